@@ -64,6 +64,8 @@ final class FollowerOptions {
                     side.monitor.absolute(),
                     side.state(),
                     bufferLimit == null ? SecondaryOptions.defaultLimitBytes(place) : bufferLimit.count(),
+                    side.onPeerLoss,
+                    side.ioTimeout,
                     side.checkpoints(),
                     partner,
                     side.arbiter(),

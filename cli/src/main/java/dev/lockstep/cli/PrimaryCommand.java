@@ -2,10 +2,8 @@ package dev.lockstep.cli;
 
 import dev.lockstep.colo.PrimaryOptions;
 import dev.lockstep.colo.Side;
-import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.colo.machine.SyncMode;
 import java.io.IOException;
-import java.time.Duration;
 import java.util.concurrent.Callable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
@@ -55,27 +53,12 @@ final class PrimaryCommand implements Callable<Integer> {
     private SyncMode sync = SyncMode.UNSPECIFIED;
 
     @Option(
-            names = "--on-peer-loss",
-            paramLabel = "continue|stop",
-            description = "What happens to the guest's writes without a secondary. continue (the default):"
-                    + " they go to this disk alone. stop: they wait for a resync, or for"
-                    + " the monitor's x-colo-lost-heartbeat, which lets them go on alone.")
-    private OnPeerLoss onPeerLoss = OnPeerLoss.CONTINUE;
-
-    @Option(
             names = "--auto-resync",
             description = "Give a secondary that was lost what it lacks as soon as it is back, without"
                     + " being asked by `colo resync`; also after a crash of this side, without"
                     + " --sync, unless this disk may be another one since, as a device"
                     + " without a serial number may.")
     private boolean autoResync;
-
-    @Option(
-            names = "--io-timeout",
-            paramLabel = "SECONDS",
-            description =
-                    "How long a request to the secondary may stay unanswered before it counts as lost. Default: 10.")
-    private Duration ioTimeout = PrimaryOptions.IO_TIMEOUT_DEFAULT;
 
     @Spec
     @SuppressWarnings("NullAway.Init")
@@ -111,9 +94,9 @@ final class PrimaryCommand implements Callable<Integer> {
                     side.monitor.absolute(),
                     side.state(),
                     sync,
-                    onPeerLoss,
+                    side.onPeerLoss,
                     autoResync,
-                    ioTimeout,
+                    side.ioTimeout,
                     side.checkpoints(),
                     side.arbiter(),
                     side.force,

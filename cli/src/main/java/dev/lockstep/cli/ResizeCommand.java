@@ -2,37 +2,39 @@ package dev.lockstep.cli;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.concurrent.Callable;
 import java.util.concurrent.locks.LockSupport;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Option;
 import picocli.CommandLine.Parameters;
 
 /// `lockstep colo resize`.
 @Command(
         name = "resize",
         description = {
-            "Make the disk of a running pair longer on both sides, while its guest goes on.",
+            "Make a disk of a running pair longer on both sides.",
             "",
-            "Ask the side that leads; both were started with `lockstep colo node`. The other side grows"
-                    + " first and gets what was written meanwhile. Then it leads, as after `lockstep"
-                    + " colo switchover`, and guests that connect again find the longer disk. Last"
-                    + " this side grows and follows. If something fails on the way, the same command does"
-                    + " the rest.",
-            "",
-            "Until the other side has caught up it has no checkpoint, and cannot take over if this one" + " dies."
+            "Ask the side that leads; both were started with `lockstep colo node`. They take a checkpoint, grow,"
+                    + " and go on with the same roles. Guests are disconnected for that moment, and find"
+                    + " the longer disk when they connect again. If something fails on the way, the same"
+                    + " command does the rest."
         },
         footer = {"", "Example:", "  lockstep colo resize --monitor unix:/run/vm1.mon 20G"})
 final class ResizeCommand implements Callable<Integer> {
     private static final long POLL_NANOS = 200_000_000L;
 
-    /// This side is asked to grow some seconds after the other one leads.
+    /// How long the pair may take to begin copying again.
     private static final Duration PATIENCE = Duration.ofMinutes(1);
 
     @Mixin
     private MonitorOption monitor = new MonitorOption();
+
+    @Option(names = "--disk", paramLabel = "NAME", description = "Which of several disks.")
+    private String disk = "";
 
     @Parameters(
             paramLabel = "SIZE",
@@ -43,46 +45,44 @@ final class ResizeCommand implements Callable<Integer> {
     @Override
     public Integer call() throws IOException, InterruptedException {
         JsonNode status = monitor.execute("colo-status", Json.object());
-        if (bytes(status) >= size.count()) {
-            throw new IOException(
-                    "the disk has %d bytes already, and the disk of a pair gets no shorter".formatted(bytes(status)));
+        if (!status.path("role").asText().equals("primary")) {
+            throw new IOException("this side is a secondary; ask its primary");
         }
-        JsonNode _ = monitor.execute("colo-grow", Json.object().put("size", size.count()));
-        do {
-            LockSupport.parkNanos(POLL_NANOS);
-            status = monitor.execute("colo-status", Json.object());
-        } while (!isRunning(status));
-        status = SwitchoverCommand.handOver(monitor);
+        long before = grow(0);
+        if (before > size.count()) {
+            throw new IOException(
+                    "the disk has %d bytes already, and the disk of a pair gets no shorter".formatted(before));
+        }
         long deadline = System.nanoTime() + PATIENCE.toNanos();
-        while (bytes(status) < size.count() || !isRunning(status)) {
-            if (System.nanoTime() - deadline >= 0) {
-                throw new IOException(
-                        "the other side leads with the longer disk, and this one does not follow yet; `lockstep colo"
-                                + " status` there says why");
+        for (String state = state(); !state.equals("running"); state = state()) {
+            if (!state.equals("syncing") && System.nanoTime() - deadline >= 0) {
+                throw new IOException("the pair does not run again yet; `lockstep colo status` says why");
             }
             LockSupport.parkNanos(POLL_NANOS);
-            status = statusOr(status);
         }
-        System.out.printf(
-                "%s: both disks have %d bytes, and the other side leads%n",
-                status.path("name").asText(), bytes(status));
+        System.out.printf("%s: both disks have %d bytes%n", status.path("name").asText(), size.count());
         return 0;
     }
 
-    /// The monitor is away while this side starts again.
-    private JsonNode statusOr(JsonNode before) throws InterruptedException {
+    /// Asks for the length, and returns the state of the side once it has that; empty before.
+    private String state() throws QmpException, InterruptedException {
         try {
-            return monitor.execute("colo-status", Json.object());
+            return grow(size.count()) < size.count()
+                    ? ""
+                    : monitor.execute("colo-status", Json.object())
+                            .path("state")
+                            .asText();
+        } catch (QmpException e) {
+            throw e;
         } catch (IOException _) {
-            return before;
+            // The monitor is away while its side starts again.
+            return "";
         }
     }
 
-    private static long bytes(JsonNode status) {
-        return status.path("disks").path(0).path("sizeBytes").asLong();
-    }
-
-    private static boolean isRunning(JsonNode status) {
-        return status.path("state").asText().equals("running");
+    private long grow(long bytes) throws IOException, InterruptedException {
+        return monitor.execute("colo-grow", Json.object().put("disk", disk).put("size", bytes))
+                .path("size")
+                .asLong();
     }
 }

@@ -89,7 +89,7 @@ final class ResyncCommand implements Callable<Integer> {
             }
             long copied = status.path("sync").path("copiedBytes").asLong();
             if (wait && copied > 0) {
-                report.tell(copied, status.path("sync").path("totalBytes").asLong());
+                report.tell(status.path("sync"));
             } else if (copied > 0) {
                 return false;
             }

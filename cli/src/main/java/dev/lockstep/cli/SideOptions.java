@@ -2,9 +2,11 @@ package dev.lockstep.cli;
 
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.Disks.Disk;
+import dev.lockstep.colo.PrimaryOptions;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.machine.Checkpoints;
 import dev.lockstep.colo.machine.OnFullBuffers;
+import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.nbd.Address;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -89,6 +91,21 @@ final class SideOptions {
                     + " writes faster than that is slowed. end: the copy ends when they are"
                     + " full. Default: checkpoint with --checkpoint-every, end without.")
     private @Nullable OnFullBuffers onFullBuffers;
+
+    @Option(
+            names = "--on-peer-loss",
+            paramLabel = "continue|stop",
+            description = "What happens to the guest's writes when this side leads and loses its secondary."
+                    + " continue (the default): they go to this disk alone. stop: they wait for a resync, or for"
+                    + " the monitor's x-colo-lost-heartbeat, which lets them go on alone.")
+    OnPeerLoss onPeerLoss = OnPeerLoss.CONTINUE;
+
+    @Option(
+            names = "--io-timeout",
+            paramLabel = "SECONDS",
+            description =
+                    "How long a request to the secondary may stay unanswered before it counts as lost. Default: 10.")
+    Duration ioTimeout = PrimaryOptions.IO_TIMEOUT_DEFAULT;
 
     @Option(
             names = "--arbiter",

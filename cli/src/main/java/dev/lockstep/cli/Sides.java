@@ -10,6 +10,7 @@ import dev.lockstep.colo.secondary.PairNode;
 import dev.lockstep.colo.secondary.SecondaryNode;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.concurrent.locks.LockSupport;
 import java.util.stream.Collectors;
@@ -60,7 +61,7 @@ final class Sides {
         SyncReport report = new SyncReport(command);
         Status.SyncProgress progress = side.status().sync();
         while (progress != null) {
-            report.tell(progress.copiedBytes(), progress.totalBytes());
+            report.tell(Json.of(progress));
             // Nothing signals progress: it is looked at once a second.
             LockSupport.parkNanos(PROGRESS_INTERVAL_NANOS);
             progress = side.status().sync();

@@ -77,9 +77,7 @@ final class StatusCommand implements Callable<Integer> {
         }
         JsonNode sync = status.path("sync");
         if (sync.isObject()) {
-            long total = Math.max(1, sync.path("totalBytes").asLong());
-            long copied = sync.path("copiedBytes").asLong();
-            line(text, "copied", "%d of %d bytes (%.0f %%)".formatted(copied, total, PERCENT * copied / total));
+            line(text, "copied", SyncReport.text(sync));
         }
         if (status.path("error").isTextual()) {
             line(text, "error", status.path("error").asText());

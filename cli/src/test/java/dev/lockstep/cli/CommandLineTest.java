@@ -183,6 +183,8 @@ class CommandLineTest {
                 Address.parse(monitor),
                 Path.of("S.raw.lockstep"),
                 SecondaryOptions.RAM_LIMIT_BYTES_DEFAULT,
+                OnPeerLoss.CONTINUE,
+                PrimaryOptions.IO_TIMEOUT_DEFAULT,
                 Checkpoints.WHEN_ASKED,
                 null,
                 null,

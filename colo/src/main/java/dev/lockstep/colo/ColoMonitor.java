@@ -45,7 +45,7 @@ import java.util.function.Supplier;
 /// | `colo-resync` | `secondary`, `secondary-monitor`, `force` |
 /// | `colo-verify` | `offset`, `repair`; answers [Side.Verified] |
 /// | `colo-switchover` | the other side leads, and this one follows |
-/// | `colo-grow` | the one that follows makes its disk longer |
+/// | `colo-grow` | `size`, `disk`; see [Side#grow] |
 public final class ColoMonitor implements AutoCloseable {
     /// Why replication ended, in the words of the schema.
     public enum ExitReason {
@@ -169,8 +169,9 @@ public final class ColoMonitor implements AutoCloseable {
         server.register("colo-switchover", List.of(), (_, _) -> switchover());
         server.register(
                 "colo-grow",
-                List.of(required("size", INTEGER)),
-                (arguments, _) -> Json.object().put("size", side.get().grow(arguments.integer("size"))));
+                List.of(required("size", INTEGER), optional("disk", STRING)),
+                (arguments, _) -> Json.object()
+                        .put("size", side.get().grow(arguments.string("disk", ""), arguments.integer("size"))));
     }
 
     private JsonNode verify(Arguments arguments) throws IOException {

@@ -14,6 +14,7 @@ import dev.lockstep.nbd.server.NbdServer;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.function.BooleanSupplier;
 import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
 
@@ -31,8 +32,15 @@ public final class GuestServer {
     /// @param edge to the pair's device
     /// @param lacking what a peer may lack of that, for clients that ask; null if it is not told
     /// @param address where it is to listen
+    /// @param serves whether clients are let in at the moment; asked on an event loop
     public GuestServer(
-            Daemon daemon, PairNodes nodes, Gate edge, @Nullable MarkedBytes lacking, PairTls tls, Address address)
+            Daemon daemon,
+            PairNodes nodes,
+            Gate edge,
+            @Nullable MarkedBytes lacking,
+            PairTls tls,
+            Address address,
+            BooleanSupplier serves)
             throws IOException {
         this.tls = tls;
         this.parts = nodes.parts();
@@ -47,7 +55,23 @@ public final class GuestServer {
             exports.add(export);
         }
         this.uris = urisAt(address);
-        this.server = NbdServer.start(Exports.of(exports.toArray(Export[]::new)), tls.serverOptions(address));
+        this.server = NbdServer.start(
+                new Offered(Exports.of(exports.toArray(Export[]::new)), serves), tls.serverOptions(address));
+    }
+
+    /// A client that is refused tries again, where one that got an I/O error would pass it on.
+    private record Offered(Exports all, BooleanSupplier serves) implements Exports {
+        @Override
+        public Answer resolve(String name) {
+            return serves.getAsBoolean()
+                    ? all.resolve(name)
+                    : new Refused("this side of the pair does not lead; attach to the one that does");
+        }
+
+        @Override
+        public List<Export> list() {
+            return all.list();
+        }
     }
 
     private static Export export(PairNodes nodes, PairNodes.Part part, Gate edge) throws BlockException {

@@ -22,7 +22,10 @@ import java.util.ArrayList;
 import java.util.BitSet;
 import java.util.List;
 import java.util.Locale;
+import java.util.Map;
 import java.util.Optional;
+import java.util.regex.Pattern;
+import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
 /// How the machine's messages travel: each request is one command of the secondary's monitor, each
@@ -70,7 +73,22 @@ public final class LinkProtocol {
     ///
     /// @param name the pair's name, and after it names and sizes of its disks if they have names
     /// @param sizeBytes the length of its disk, or of all in one
-    public record Common(String name, long sizeBytes) {}
+    public record Common(String name, long sizeBytes) {
+        private static final Pattern DISK = Pattern.compile(" (\\S+):(\\d{1,18})");
+
+        /// The names of the pair and its disks.
+        public String names() {
+            return DISK.matcher(name).replaceAll(" $1");
+        }
+
+        /// The length of each disk by its name, which is empty for a lone one.
+        public Map<String, Long> disks() {
+            Map<String, Long> named = DISK.matcher(name)
+                    .results()
+                    .collect(Collectors.toMap(disk -> disk.group(1), disk -> Long.valueOf(disk.group(2))));
+            return named.isEmpty() ? Map.of("", sizeBytes) : named;
+        }
+    }
 
     /// The side that is asked.
     public interface Secondary {

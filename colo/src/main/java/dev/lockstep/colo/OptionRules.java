@@ -1,6 +1,7 @@
 package dev.lockstep.colo;
 
 import dev.lockstep.nbd.Address;
+import java.time.Duration;
 import java.util.regex.Pattern;
 
 /// The rules that the options of both sides obey. Each refusal is one sentence that names the
@@ -25,6 +26,12 @@ public final class OptionRules {
                             + " authentication protects it: give a loopback address or"
                             + " credentials for TLS, or say --insecure")
                     .formatted(option, address));
+        }
+    }
+
+    static void checkTimeout(Duration timeout) {
+        if (!timeout.isPositive()) {
+            throw new IllegalArgumentException("--io-timeout must be longer than nothing");
         }
     }
 

@@ -15,6 +15,7 @@ import dev.lockstep.colo.Disks.Disk;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.time.Duration;
@@ -149,6 +150,19 @@ public final class PairNodes implements AutoCloseable {
     /// Each disk.
     public List<Part> parts() {
         return List.copyOf(parts);
+    }
+
+    /// The disk of a name, which a lone one need not be given.
+    public Part part(String name) throws QmpException {
+        List<String> names = parts.stream().map(part -> part.disk().name()).toList();
+        int index = name.isEmpty() && parts.size() == 1 ? 0 : names.indexOf(name);
+        if (index < 0) {
+            throw new QmpException(
+                    parts.size() == 1
+                            ? "this pair has one disk: leave out --disk"
+                            : "say with --disk which of %s is meant".formatted(String.join(", ", names)));
+        }
+        return parts.get(index);
     }
 
     /// What a peer must have too.

@@ -57,8 +57,6 @@ public record PrimaryOptions(
                     "--secondary names the export '%s', but --name is '%s': they must be equal"
                             .formatted(secondary.export(), name));
         }
-        if (!ioTimeout.isPositive()) {
-            throw new IllegalArgumentException("--io-timeout must be longer than nothing");
-        }
+        OptionRules.checkTimeout(ioTimeout);
     }
 }

@@ -2,9 +2,11 @@ package dev.lockstep.colo;
 
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.machine.Checkpoints;
+import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import java.nio.file.Path;
+import java.time.Duration;
 import org.jspecify.annotations.Nullable;
 
 /// How a secondary is started.
@@ -18,6 +20,8 @@ import org.jspecify.annotations.Nullable;
 /// @param state the durable record of this side
 /// @param bufferLimitBytes how much active and hidden disk may hold together before a write of the
 ///     primary is refused
+/// @param onPeerLoss what becomes of the guest's writes without a secondary once this side leads
+/// @param ioTimeout after how long an unanswered request makes that one count as lost
 /// @param checkpoints which are taken without being asked once this side leads
 /// @param partner the other side, with which this one settles who leads; null if an operator does
 /// @param arbiter who decides which side goes on without the other; null if an operator does
@@ -33,6 +37,8 @@ public record SecondaryOptions(
         Address monitor,
         Path state,
         long bufferLimitBytes,
+        OnPeerLoss onPeerLoss,
+        Duration ioTimeout,
         Checkpoints checkpoints,
         @Nullable Partner partner,
         @Nullable ArbiterOptions arbiter,
@@ -120,6 +126,7 @@ public record SecondaryOptions(
     /// Checks what can be checked without touching the disk.
     public SecondaryOptions {
         OptionRules.checkName(name);
+        OptionRules.checkTimeout(ioTimeout);
         OptionRules.checkPrivate("--listen", listen, insecure || tls.isOn());
         OptionRules.checkPrivate("--monitor", monitor, insecure || tls.isOn());
         if (bufferLimitBytes < LIMIT_BYTES_MIN) {
@@ -142,6 +149,8 @@ public record SecondaryOptions(
                 monitor,
                 state,
                 bufferLimitBytes,
+                onPeerLoss,
+                ioTimeout,
                 checkpoints,
                 partner,
                 arbiter,

@@ -75,12 +75,13 @@ public interface Side extends AutoCloseable {
     /// who leads, and on one that follows.
     void switchover() throws IOException;
 
-    /// Has the side that follows make its disk longer. On that one it returns once it has begun,
-    /// and what it has on connections ends; on one that leads once that is done. Refused where the
-    /// sides do not settle who leads.
+    /// Makes a disk at least so long: on both sides if this one leads. Returns once that has begun,
+    /// with which exports and monitors end; they come back, and whoever asks again hears how it went.
+    /// Refused where the sides do not settle who leads.
     ///
-    /// @return how long the disk of the one that follows is
-    long grow(long bytes) throws IOException, InterruptedException;
+    /// @param disk its name; empty for a lone one
+    /// @return how long it is here at this moment
+    long grow(String disk, long bytes) throws IOException, InterruptedException;
 
     /// The caller states that the secondary is gone: a primary goes on alone, even one that was
     /// told to hold its guest's writes. Refused on a secondary.

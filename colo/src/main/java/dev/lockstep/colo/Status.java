@@ -91,7 +91,9 @@ public record Status(
             String address, boolean connected, @Nullable Long lastHeardMs) {}
 
     /// How far the initial copy is.
-    public record SyncProgress(long copiedBytes, long totalBytes) {}
+    ///
+    /// @param secondsLeft at the rate until now; 0 before anything is copied
+    public record SyncProgress(long copiedBytes, long totalBytes, long secondsLeft) {}
 
     /// The role as it is written in JSON.
     public String roleLabel() {

@@ -258,7 +258,7 @@ class ColoMonitorTest {
         }
 
         @Override
-        public long grow(long bytes) {
+        public long grow(String disk, long bytes) {
             calls.add("grow " + bytes);
             return bytes;
         }

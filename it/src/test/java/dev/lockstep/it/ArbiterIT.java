@@ -15,13 +15,11 @@ import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Role;
 import java.io.IOException;
 import java.io.RandomAccessFile;
-import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Random;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import org.junit.jupiter.api.AfterEach;
@@ -29,23 +27,18 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// A pair whose failover an etcd decides. `-Dlockstep.seed=N` repeats what its guest writes.
+/// A pair whose failover an etcd decides. [PairSituationsIT] has the faults of hosts and cables.
 class ArbiterIT {
     private static final long SEED = Long.getLong("lockstep.seed", System.nanoTime());
     private static final Duration SOON = Duration.ofSeconds(30);
-    private static final Duration LEASE = Duration.ofSeconds(Arbiter.LEASE_SECONDS);
-    private static final int SIZE = 16 << 20;
 
-    /// The guest writes below this.
-    private static final int WRITTEN = 2 << 20;
+    private static final int SIZE = 16 << 20;
 
     private static final int RACES = 50;
 
     @TempDir
     Path folder;
 
-    private final Random random = new Random(SEED);
-    private final History history = new History();
     private Etcd etcd;
 
     @BeforeEach
@@ -58,14 +51,11 @@ class ArbiterIT {
         etcd.close();
     }
 
-    /// One side, with the cables by which the other one reaches it, and its own one to etcd.
+    /// One side.
     private final class Host implements AutoCloseable {
         final String name;
         final int targetPort = Pair.freePort();
         final int monitorPort = Pair.freePort();
-        final Link target = new Link(targetPort);
-        final Link monitor = new Link(monitorPort);
-        final Link arbiter = new Link(etcd.port());
 
         @SuppressWarnings("NullAway.Init")
         Lockstep side;
@@ -86,10 +76,10 @@ class ArbiterIT {
                             folder.resolve(name + ".sock"),
                             targetPort,
                             address(),
-                            peer.target.port(),
-                            peer.monitor.port());
+                            peer.targetPort,
+                            peer.monitorPort);
             List<String> whole = new ArrayList<>(List.of(command.split(" ")));
-            whole.addAll(etcd.options(arbiter.port()));
+            whole.addAll(etcd.options());
             whole.addAll(List.of(more));
             side = Lockstep.start(whole.toArray(String[]::new));
         }
@@ -108,81 +98,18 @@ class ArbiterIT {
                     && status.get("state").asText().equals(state);
         }
 
-        /// Returns when it was last seen to follow.
-        long awaitLead() {
-            long followedNanos = System.nanoTime();
-            while (!is("primary", "degraded")) {
-                assertTrue(System.nanoTime() - followedNanos < SOON.toNanos(), side::toString);
-                followedNanos = is("secondary", "degraded") ? System.nanoTime() : followedNanos;
-            }
-            return followedNanos;
+        void awaitLead() {
+            await().atMost(SOON).until(() -> is("primary", "degraded"));
         }
 
         @Override
         public void close() {
             side.close();
-            List.of(target, monitor, arbiter).forEach(Link::close);
         }
     }
 
     private static void awaitPair(Host leader, Host follower) {
         await().atMost(SOON).until(() -> leader.is("primary", "running") && follower.is("secondary", "running"));
-    }
-
-    private Writers guestOf(Host host) {
-        Writers guest = new Writers(host.side.uri(), random, history, WRITTEN);
-        int writes = history.size() + 500;
-        await().atMost(SOON).until(() -> history.size() > writes);
-        return guest;
-    }
-
-    /// What was acknowledged is there.
-    private void judge(Host host) throws IOException {
-        byte[] written = new byte[WRITTEN];
-        try (RandomAccessFile disk = new RandomAccessFile(host.disk().toFile(), "r")) {
-            disk.readFully(written);
-        }
-        List<String> findings = History.judge(ByteBuffer.wrap(written), history, new History(), History.Cut.AT_THE_END);
-        assertEquals(List.of(), findings.stream().limit(10).toList(), host.name);
-    }
-
-    @Test
-    void one_side_goes_on_whatever_is_cut_off_or_dies() throws Exception {
-        System.out.printf("-Dlockstep.seed=%d%n", SEED);
-        try (Host a = new Host("a");
-                Host b = new Host("b")) {
-            a.start(b);
-            b.start(a);
-            Lockstep.succeed("colo", "failover", "--to", "latest", "--force", "--monitor", a.address());
-            awaitPair(a, b);
-
-            List<Link> cables = List.of(a.arbiter, a.target, a.monitor, b.target, b.monitor);
-            try (Writers _ = guestOf(a)) {
-                cables.forEach(Link::cut);
-                long followedNanos = b.awaitLead();
-                assertTrue(history.lastAcknowledgedNanos() < followedNanos);
-                judge(b);
-                cables.forEach(Link::join);
-                awaitPair(b, a);
-            }
-
-            try (Writers guest = guestOf(b)) {
-                etcd.close();
-                int writes = history.size();
-                await().pollDelay(LEASE.plusSeconds(1)).until(() -> history.size() > writes);
-                assertTrue(b.is("primary", "running"), b.side::toString);
-                assertEquals(List.of(), guest.failures());
-                String error = Pair.status(b.address()).get("error").asText();
-                assertTrue(error.contains("etcd at 127.0.0.1"), error);
-                etcd.restart();
-                await().atMost(SOON)
-                        .until(() -> Pair.status(a.address()).get("error").isNull());
-
-                b.side.kill9();
-                long _ = a.awaitLead();
-            }
-            judge(a);
-        }
     }
 
     @Test
@@ -196,7 +123,7 @@ class ArbiterIT {
             Lockstep.succeed("colo", "failover", "--to", "latest", "--force", "--monitor", a.address());
             awaitPair(a, b);
             a.side.kill9();
-            long _ = b.awaitLead();
+            b.awaitLead();
         }
     }
 
@@ -215,7 +142,7 @@ class ArbiterIT {
                     .until(() -> Pair.status(b.address()).get("error").asText().contains(reason));
             assertTrue(b.is("secondary", "degraded"), b.side::toString);
             Files.createFile(fenced);
-            long _ = b.awaitLead();
+            b.awaitLead();
         }
     }
 

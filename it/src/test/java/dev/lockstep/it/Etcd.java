@@ -20,7 +20,7 @@ final class Etcd implements AutoCloseable {
     private final int port = Pair.freePort();
     private final int peerPort = Pair.freePort();
     private final boolean secured;
-    private Process process;
+    private final Process process;
 
     Etcd(Path folder) {
         this(folder, false);
@@ -62,10 +62,8 @@ final class Etcd implements AutoCloseable {
     }
 
     /// How a side of a pair is told of it.
-    ///
-    /// @param reached the port by which it is reached
-    List<String> options(int reached) {
-        String members = "127.0.0.1:" + reached;
+    List<String> options() {
+        String members = "127.0.0.1:" + port;
         return secured
                 ? List.of(
                         "--arbiter",
@@ -79,11 +77,6 @@ final class Etcd implements AutoCloseable {
 
     int port() {
         return port;
-    }
-
-    /// Starts it again with what it had stored.
-    void restart() {
-        process = start();
     }
 
     /// Ends it as a crash does.

@@ -52,7 +52,15 @@ final class Lockstep implements AutoCloseable {
 
     /// The same with more environment variables, for fault shims and JVM options.
     static Lockstep start(Map<String, String> environment, String... arguments) {
-        List<String> command = command(arguments);
+        return start(environment, command(arguments));
+    }
+
+    /// The same in a network of its own.
+    static Lockstep start(Namespace network, String... arguments) {
+        return start(Map.of(), List.of(network.lockstep(arguments)));
+    }
+
+    private static Lockstep start(Map<String, String> environment, List<String> command) {
         try {
             Path errors = Files.createTempFile("lockstep", ".err");
             Process process =

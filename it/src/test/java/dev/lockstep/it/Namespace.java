@@ -31,6 +31,32 @@ final class Namespace implements AutoCloseable {
         run(script, folder.toString()).expectSuccess();
     }
 
+    /// Lays a cable to another one. Its ends have the addresses `10.77.NUMBER.1` here and `.2` there.
+    void connect(Namespace other, int number) {
+        run("ip link add cable%1$d type veth peer name cable%1$d netns %2$s"
+                        .formatted(number, other.name)
+                        .split(" "))
+                .expectSuccess();
+        String up = "ip address add 10.77.%1$d.%2$d/24 dev cable%1$d && ip link set cable%1$d up && ip link set lo up";
+        run("sh", "-c", up.formatted(number, 1)).expectSuccess();
+        other.run("sh", "-c", up.formatted(number, 2)).expectSuccess();
+    }
+
+    /// Has a cable lose every packet, and tell nobody, until [#mend].
+    void cut(int number) {
+        run(
+                        "sh",
+                        "-c",
+                        "iptables -A INPUT -i cable%1$d -j DROP && iptables -A OUTPUT -o cable%1$d -j DROP"
+                                .formatted(number))
+                .expectSuccess();
+    }
+
+    /// Mends what was cut here.
+    void mend() {
+        run("iptables", "-F").expectSuccess();
+    }
+
     /// What runs a command in it.
     String[] command(String... command) {
         List<String> whole = new ArrayList<>(List.of("ip", "netns", "exec", name));

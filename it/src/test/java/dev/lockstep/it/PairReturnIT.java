@@ -74,7 +74,7 @@ class PairReturnIT {
         String[] resize = {"colo", "resize", "--monitor", at("a.mon"), "" + longer};
         try (Writers _ = new Writers(side("a").uri(), random, history, WRITTEN)) {
             Process asked = Lockstep.launch(folder.resolve("asked"), resize);
-            boolean _ = asked.waitFor(random.nextInt(20_000), TimeUnit.MILLISECONDS);
+            boolean _ = asked.waitFor(random.nextInt(2_000), TimeUnit.MILLISECONDS);
             String victim = random.nextBoolean() ? "a" : "b";
             System.out.println("kill " + victim);
             side(victim).kill9();
@@ -82,14 +82,9 @@ class PairReturnIT {
             int _ = asked.waitFor();
         }
         await().atMost(SOON).until(() -> List.of(state("a"), state("b")).equals(List.of("running", "running")));
-        if (Pair.status(at("a.mon")).get("role").asText().equals("primary")) {
-            Lockstep.succeed(resize);
-        }
-        assertEquals("secondary", Pair.status(at("a.mon")).get("role").asText());
-        String guest = side("b").uri();
-        Guest.run(guest, "write -P 7 %d 1M".formatted(SIZE + (5 << 20)));
-        Lockstep.succeed("colo", "verify", "--monitor", at("b.mon"));
-        Lockstep.succeed("colo", "checkpoint", "--monitor", at("b.mon"));
+        Lockstep.succeed(resize);
+        Guest.run(side("a").uri(), "write -P 7 %d 1M".formatted(SIZE + (5 << 20)));
+        Lockstep.succeed("colo", "verify", "--monitor", at("a.mon"));
         for (String side : List.of("a", "b")) {
             try (RandomAccessFile disk = disk(side)) {
                 assertEquals(longer, disk.length(), side);

@@ -16,6 +16,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.BitSet;
 import java.util.UUID;
+import java.util.stream.IntStream;
 import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
 
@@ -30,7 +31,8 @@ import org.jspecify.annotations.Nullable;
 /// nothing: there everything may differ.
 ///
 /// **The file.** A header of 4 KiB: "LSREGION", a version, the disk's bytes, the baseline (16
-/// bytes) and a CRC-32C of all that, little-endian. Then a bit for each region, lowest first. A
+/// bytes), a CRC-32C of the other fields, and where each further disk begins if several follow each
+/// other, little-endian. Then a bit for each region, lowest first. A
 /// torn write leaves each bit old or new, and nobody has relied on the new one yet.
 public final class RegionLog implements Closeable {
     /// How much of the disk a mark covers.
@@ -45,9 +47,11 @@ public final class RegionLog implements Closeable {
     private static final int PAGE_BITS = PAGE_BYTES * Byte.SIZE;
     private static final int CHECKED_BYTES = 5 * Long.BYTES;
     private static final int SIZE_AT = 2 * Long.BYTES;
+    private static final int STARTS_AT = CHECKED_BYTES + Long.BYTES;
 
     private final Gate file;
     private final long diskBytes;
+    private final long[] starts;
 
     /// What the file is to say.
     private final ClusterBitmap marked;
@@ -62,12 +66,13 @@ public final class RegionLog implements Closeable {
     private final ClusterBitmap changed;
 
     private final Flusher flusher = Flusher.retrying(this::store);
-    private volatile UUID baseline;
+    private volatile UUID baseline = NOTHING;
 
-    private RegionLog(BlockDevice file, long diskBytes, UUID baseline) {
+    private RegionLog(BlockDevice file, long diskBytes, long[] starts) {
+        this.starts = starts.clone();
         this.file = new Gate(file);
         this.diskBytes = diskBytes;
-        this.baseline = baseline;
+
         long regions = Math.ceilDiv(diskBytes, (long) REGION_BYTES);
         marked = new ClusterBitmap(regions);
         durable = new ClusterBitmap(regions);
@@ -78,8 +83,9 @@ public final class RegionLog implements Closeable {
     /// Opens the log of a disk, or begins one in which everything is marked. Of a disk that has
     /// become longer since, the new part is marked.
     ///
+    /// @param starts where the second disk begins, and each one after it, if several follow each other
     /// @throws BlockException also if the file is something else
-    public static RegionLog open(Path path, long diskBytes) throws BlockException {
+    public static RegionLog open(Path path, long diskBytes, long... starts) throws BlockException {
         FileOptions options = FileOptions.of(path);
         FileDevice file = Files.exists(path) ? FileDevice.open(options) : FileDevice.create(options, 0);
         boolean opened = false;
@@ -88,7 +94,7 @@ public final class RegionLog implements Closeable {
             if (file.size() < fileBytes(diskBytes)) {
                 file.resize(fileBytes(diskBytes));
             }
-            RegionLog log = open(file, diskBytes);
+            RegionLog log = open(file, diskBytes, starts);
             opened = true;
             return log;
         } finally {
@@ -99,22 +105,57 @@ public final class RegionLog implements Closeable {
     }
 
     /// The same in a device of at least [#fileBytes], which belongs to the log.
-    public static RegionLog open(BlockDevice file, long diskBytes) throws BlockException {
+    public static RegionLog open(BlockDevice file, long diskBytes, long... starts) throws BlockException {
         ByteBuffer header = readHeader(file);
-        UUID baseline = baseline(header, diskBytes);
-        if (baseline == null || baseline.equals(NOTHING)) {
-            RegionLog fresh = new RegionLog(file, diskBytes, NOTHING);
-            fresh.rebase(NOTHING);
-            return fresh;
+        RegionLog log = new RegionLog(file, diskBytes, starts);
+        log.baseline = log.baseline(header);
+        if (log.baseline.equals(NOTHING)) {
+            log.rebase(NOTHING);
+            return log;
         }
-        RegionLog log = new RegionLog(file, diskBytes, baseline);
         log.load();
-        long before = header.getLong(SIZE_AT);
-        if (before < diskBytes) {
-            log.mark(before, diskBytes - before);
-            log.name(baseline);
+        if (header.getLong(SIZE_AT) < diskBytes) {
+            log.grow(log.bounds(header));
         }
         return log;
+    }
+
+    /// Marks what disks have gained, and the places that marked regions have moved to. The old marks
+    /// stay, so that this can be done again after a crash.
+    private void grow(long[] before) throws BlockException {
+        long[] now = bounds(header(baseline));
+        for (int disk = starts.length; disk >= 0; disk--) {
+            long moved = now[disk] - before[disk];
+            long end = before[disk + 1];
+            for (long region = Math.ceilDiv(end, REGION_BYTES) - 1; region >= before[disk] / REGION_BYTES; region--) {
+                if (durable.get(region)) {
+                    note(
+                            Math.max(before[disk], region * REGION_BYTES) + moved,
+                            Math.min(end, (region + 1) * REGION_BYTES) + moved);
+                }
+            }
+            note(end + moved, now[disk + 1]);
+        }
+        changed.set(0, changed.size());
+        flush();
+        durable.setAll(marked);
+        name(baseline);
+    }
+
+    private void note(long offset, long end) {
+        if (offset < end) {
+            marked.set(offset / REGION_BYTES, Math.ceilDiv(end, REGION_BYTES));
+        }
+    }
+
+    /// Where a header has each disk begin, and the last one end.
+    private long[] bounds(ByteBuffer header) {
+        long[] bounds = new long[starts.length + 2];
+        for (int disk = 0; disk < starts.length; disk++) {
+            bounds[disk + 1] = header.getLong(STARTS_AT + disk * Long.BYTES);
+        }
+        bounds[starts.length + 1] = header.getLong(SIZE_AT);
+        return bounds;
     }
 
     /// The header after its magic, or zeroes as far as the file has none yet.
@@ -274,20 +315,24 @@ public final class RegionLog implements Closeable {
     private ByteBuffer header(UUID copy) {
         ByteBuffer header = page().putLong(MAGIC).putLong(VERSION).putLong(diskBytes);
         header.putLong(copy.getMostSignificantBits()).putLong(copy.getLeastSignificantBits());
-        return header.putLong(checksum(header)).clear();
+        header.position(STARTS_AT).asLongBuffer().put(starts);
+        return header.putLong(CHECKED_BYTES, checksum(header)).clear();
     }
 
-    /// What a header says of this disk, or null if it says nothing that can be believed.
-    private static @Nullable UUID baseline(ByteBuffer header, long diskBytes) {
-        boolean whole = header.getLong(CHECKED_BYTES) == checksum(header);
-        return whole && header.getLong() == VERSION && header.getLong() <= diskBytes
-                ? new UUID(header.getLong(), header.getLong())
-                : null;
+    /// What a header says of these disks; [#NOTHING] if it is damaged, or one of them was longer.
+    private UUID baseline(ByteBuffer header) {
+        long[] before = bounds(header);
+        long[] now = bounds(header(NOTHING));
+        boolean fits = header.getLong(CHECKED_BYTES) == checksum(header)
+                && header.getLong() == VERSION
+                && IntStream.range(1, now.length).allMatch(at -> before[at] - before[at - 1] <= now[at] - now[at - 1]);
+        return fits ? new UUID(header.position(SIZE_AT + Long.BYTES).getLong(), header.getLong()) : NOTHING;
     }
 
-    private static long checksum(ByteBuffer header) {
+    private long checksum(ByteBuffer header) {
         CRC32C crc = new CRC32C();
         crc.update(header.slice(0, CHECKED_BYTES));
+        crc.update(header.slice(STARTS_AT, starts.length * Long.BYTES));
         return crc.getValue();
     }
 

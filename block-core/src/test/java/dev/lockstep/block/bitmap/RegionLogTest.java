@@ -16,8 +16,10 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.BitSet;
+import java.util.List;
 import java.util.Random;
 import java.util.UUID;
+import java.util.stream.LongStream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -84,6 +86,28 @@ class RegionLogTest {
             assertEquals(RegionLog.NOTHING, ofAnotherDisk.baseline());
             assertEquals(7, ofAnotherDisk.nextMarked(7));
         }
+    }
+
+    @Test
+    void marks_move_with_their_disk_when_one_before_it_grows() throws IOException {
+        long region = RegionLog.REGION_BYTES;
+        Gate file = new Gate(new MemoryDevice(RegionLog.fileBytes(30 * region)));
+        RegionLog before = RegionLog.open(file, 20 * region, 10 * region);
+        before.settle(COPY);
+        before.mark(15 * region, 1);
+        for (int opened = 0; opened < 2; opened++) {
+            RegionLog log = RegionLog.open(file, 22 * region + 512, 12 * region + 512);
+            assertEquals(COPY, log.baseline());
+            assertEquals(
+                    List.of(10L, 11L, 12L, 15L, 17L, 18L),
+                    LongStream.range(0, log.regions())
+                            .filter(at -> log.nextMarked(at) == at)
+                            .boxed()
+                            .toList());
+        }
+        assertEquals(
+                RegionLog.NOTHING,
+                RegionLog.open(file, 30 * region, 11 * region).baseline());
     }
 
     @Test

@@ -16,7 +16,11 @@ public enum Acknowledgement {
 
     /// The rule for a node as it is now.
     public static Acknowledgement of(Node node) {
-        return of(node.state(), node.durable().map(DurableRecord::standing));
+        Optional<Standing> durable = node.durable().map(DurableRecord::standing);
+        if (node.settings().waitsForPeer() && durable.equals(Optional.of(Standing.ALONE))) {
+            return node.state() == State.SYNCING ? BOTH : HOLD;
+        }
+        return of(node.state(), durable);
     }
 
     static Acknowledgement of(State state, Optional<Standing> durable) {

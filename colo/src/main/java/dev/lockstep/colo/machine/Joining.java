@@ -69,7 +69,9 @@ final class Joining {
         long epoch = 1
                 + Math.max(
                         turn.record().map(DurableRecord::epoch).orElse(0L),
-                        known.record().map(DurableRecord::epoch).orElse(0L));
+                        known.record()
+                                .map(theirs -> lastEpoch(theirs, asked.sync()))
+                                .orElse(0L));
         Identity identity =
                 decision instanceof JoinDecision.Resume ? turn.ours().identity() : branch(turn);
         Message.Join join = new Message.Join(
@@ -77,6 +79,12 @@ final class Joining {
         long call = turn.ticket();
         turn.act(new Action.Send(call, join));
         advance(turn, job, Stage.JOINING, call, Optional.of(join));
+    }
+
+    /// A copy that is begun again keeps its epoch, so that joins which come to nothing do not make the
+    /// primary seem behind.
+    private static long lastEpoch(DurableRecord theirs, SyncMode sync) {
+        return theirs.epoch() - (sync == SyncMode.FULL && theirs.standing() == Standing.INCONSISTENT ? 1 : 0);
     }
 
     /// Whether somebody could still be granted what this side would give up by joining: a peer that

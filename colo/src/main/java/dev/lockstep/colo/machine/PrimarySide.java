@@ -51,7 +51,7 @@ final class PrimarySide {
             return;
         }
         boolean hold = turn.ours().standing() != Standing.ALONE && turn.settings.onPeerLoss() == OnPeerLoss.STOP;
-        lose(turn, reason, hold);
+        lose(turn, reason, hold || turn.settings.waitsForPeer());
     }
 
     private static void lose(Turn turn, String reason, boolean hold) {
@@ -123,7 +123,9 @@ final class PrimarySide {
         Identity identity = turn.record()
                 .map(record -> record.identity().branch(generation))
                 .orElseGet(() -> Identity.first(generation));
-        DurableRecord record = new DurableRecord(Standing.ALONE, identity, true, turn.settings.volatileBuffers());
+        // A side that waits for its peer goes on alone by an operator's word only, as after a failover.
+        Standing standing = turn.settings.waitsForPeer() ? Standing.PROMOTED : Standing.ALONE;
+        DurableRecord record = new DurableRecord(standing, identity, true, turn.settings.volatileBuffers());
         turn.job = new Job.Degrading(turn.store(record));
     }
 
@@ -168,8 +170,7 @@ final class PrimarySide {
         return turn.settings.rejoins()
                 && turn.state() == State.DEGRADED
                 && turn.node().knowsDisk()
-                && (!turn.node().holdsWrites() || awaitsArbiter(turn))
-                && turn.nanos - lastNanos >= Timing.REJOIN_NANOS;
+                && ((turn.telling.isEmpty() && turn.error.isEmpty()) || turn.nanos - lastNanos >= Timing.REJOIN_NANOS);
     }
 
     /// Begins to tell a peer that this side goes on without it, as soon as it can be reached.
@@ -234,6 +235,14 @@ final class PrimarySide {
     }
 
     private static void refused(Turn turn, Event.Refused refused) {
+        if (turn.settings.waitsForPeer()
+                && turn.node().holdsWrites()
+                && turn.ours().isShared()
+                && refused.reason().startsWith(StartDecision.LEADS)) {
+            // It has acknowledged nothing that the other side lacks, and ends to follow.
+            turn.act(new Action.Exit(Optional.of("the other side was promoted while this one waited for it")));
+            return;
+        }
         if (isTelling(turn, refused.call())) {
             turn.telling = Optional.of(new Node.Telling(0, turn.nanos, true));
             // Whoever takes its peer on again hears soon enough whether that can be done.

@@ -20,6 +20,12 @@ public record Settings(
         Optional<Nonce> wholeIn,
         Checkpoints checkpoints,
         boolean arbitrated) {
+    /// Whether writes wait for a peer that is taken on again unasked. They need it while it is copied
+    /// to as well: otherwise one that comes and fails again would release them.
+    boolean waitsForPeer() {
+        return rejoins && onPeerLoss == OnPeerLoss.STOP;
+    }
+
     /// The same for a process that finds the log of another one.
     Settings after(Optional<Nonce> whole) {
         return new Settings(

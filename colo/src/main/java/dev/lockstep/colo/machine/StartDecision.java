@@ -47,9 +47,12 @@ public sealed interface StartDecision {
     }
 
     /// Whether the other side has been through checkpoints that this one knows nothing of, as after
-    /// this one was put back to an older state. One may be ahead whose answer was lost.
+    /// this one was put back to an older state. One may be ahead whose answer was lost, and another
+    /// if it then agreed to a copy that this side did not live to store.
     static boolean isBehind(DurableRecord ours, Optional<DurableRecord> theirs) {
-        return theirs.filter(other -> other.epoch() > ours.epoch() + 1).isPresent();
+        return theirs.filter(
+                        other -> other.epoch() > ours.epoch() + (other.standing() == Standing.INCONSISTENT ? 2 : 1))
+                .isPresent();
     }
 
     private static StartDecision asPrimary(Optional<DurableRecord> stored, boolean force) {

@@ -48,9 +48,9 @@ final class CrashLog implements AutoCloseable {
     ///
     /// @throws IOException also if the file is something else, or cannot be removed: it might be
     ///     believed later
-    static @Nullable CrashLog open(Path file, long diskBytes) throws IOException {
+    static @Nullable CrashLog open(Path file, long diskBytes, long... starts) throws IOException {
         try {
-            return new CrashLog(file, RegionLog.open(file, diskBytes), diskBytes);
+            return new CrashLog(file, RegionLog.open(file, diskBytes, starts), diskBytes);
         } catch (BlockException e) {
             if (e.kind() == Kind.INVALID) {
                 throw e;

@@ -11,6 +11,7 @@ import dev.lockstep.block.copy.Selection;
 import dev.lockstep.block.copy.Sink;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.colo.Status;
 import java.nio.ByteBuffer;
 import java.util.concurrent.atomic.LongAdder;
 import org.jspecify.annotations.Nullable;
@@ -26,19 +27,20 @@ final class InitialSync {
     /// a guest's write behind it waits a millisecond on a link of 10 Gbit/s.
     private static final int STEP_BYTES = 1 << 20;
 
-    /// Their buffers, 4 MiB in all, are the memory of a sync.
-    private static final int STEPS_IN_FLIGHT = 4;
+    /// Their buffers, 16 MiB at most, are the memory of a sync.
+    private static final int STEPS_IN_FLIGHT = 16;
 
     /// How much is zeroed in one request: a guest's write may wait for it.
     private static final int ZERO_BYTES = 16 << 20;
 
     private static final CopyOptions OPTIONS =
-            new CopyOptions(STEP_BYTES, STEPS_IN_FLIGHT, 0, 1, true, false, false, true, true);
+            new CopyOptions(STEP_BYTES, STEPS_IN_FLIGHT, 0, Lacking.CLUSTER_BYTES, true, false, false, true, true);
 
     private final PairDevice pair;
     private final boolean onlyLacking;
     private final DeviceCopy copy;
     private final LongAdder done = new LongAdder();
+    private final long begunNanos = System.nanoTime();
 
     /// What is copied; null for everything.
     private volatile @Nullable ClusterBitmap lacking;
@@ -68,6 +70,15 @@ final class InitialSync {
         copy.cancel(new BlockException(Kind.GONE, reason));
     }
 
+    /// How far it is.
+    Status.SyncProgress progress() {
+        long copied = doneBytes();
+        long total = totalBytes();
+        double seconds = (System.nanoTime() - begunNanos) / 1e9;
+        return new Status.SyncProgress(
+                copied, total, copied == 0 ? 0 : Math.round(seconds * (total - copied) / copied));
+    }
+
     /// How many bytes have been copied.
     long doneBytes() {
         return done.sum();
@@ -95,7 +106,12 @@ final class InitialSync {
         @Override
         public void read(long offset, ByteBuffer target) throws BlockException {
             int length = target.remaining();
-            pair.twins().copy(offset, target);
+            pair.share.enter();
+            try {
+                pair.twins().copy(offset, target);
+            } finally {
+                pair.share.leave();
+            }
             done.add(length);
         }
 
@@ -116,8 +132,13 @@ final class InitialSync {
         public void zero(long offset, long length) throws BlockException {
             for (long at = offset; at < offset + length; at += ZERO_BYTES) {
                 long step = Math.min(ZERO_BYTES, offset + length - at);
-                if (!pair.twins().copyZeroes(at, step)) {
-                    copyData(at, at + step);
+                pair.share.enter();
+                try {
+                    if (!pair.twins().copyZeroes(at, step)) {
+                        copyData(at, at + step);
+                    }
+                } finally {
+                    pair.share.leave();
                 }
                 done.add(step);
             }

@@ -5,6 +5,7 @@ import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.bitmap.RegionLog;
 import dev.lockstep.colo.Actor;
+import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Message;
@@ -74,9 +75,12 @@ public final class Lacking implements MarkedBytes, AutoCloseable {
     ///
     /// @param state where the state of the disk is kept; the log is beside it
     /// @throws IOException if the log can neither be used nor removed
-    public static Lacking open(Path state, long diskBytes) throws IOException {
+    public static Lacking open(Path state, PairNodes nodes) throws IOException {
+        long diskBytes = nodes.disk().size();
+        long[] starts =
+                nodes.parts().stream().skip(1).mapToLong(PairNodes.Part::offset).toArray();
         Path file = state.resolveSibling(state.getFileName() + ".regions");
-        return new Lacking(diskBytes, CrashLog.open(file, diskBytes));
+        return new Lacking(diskBytes, CrashLog.open(file, diskBytes, starts));
     }
 
     /// The generation since which the log has what the peer may lack.

@@ -154,8 +154,7 @@ public final class Leader implements PairListener, AutoCloseable {
     public Optional<Status.SyncProgress> progress() {
         lock.lock();
         try {
-            return Optional.ofNullable(copy)
-                    .map(running -> new Status.SyncProgress(running.doneBytes(), running.totalBytes()));
+            return Optional.ofNullable(copy).map(InitialSync::progress);
         } finally {
             lock.unlock();
         }

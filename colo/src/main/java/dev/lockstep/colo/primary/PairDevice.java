@@ -52,6 +52,9 @@ public final class PairDevice implements BlockDevice, Abortable {
     private final Decisions decisions = new Decisions();
     private final Twins twins;
 
+    /// What copies to the peer leave to the guest.
+    final CopyShare share = new CopyShare();
+
     /// A pair without a peer yet, whose requests are acknowledged once they are on the local disk.
     public PairDevice(Gate local, Lacking lacking, PairListener listener) {
         this.local = local;
@@ -90,11 +93,13 @@ public final class PairDevice implements BlockDevice, Abortable {
 
     @Override
     public void read(long offset, ByteBuffer target) throws BlockException {
+        share.guestAsks();
         local.read(offset, target);
     }
 
     @Override
     public boolean readNow(long offset, ByteBuffer target) throws BlockException {
+        share.guestAsks();
         return local.readNow(offset, target);
     }
 
@@ -105,6 +110,7 @@ public final class PairDevice implements BlockDevice, Abortable {
 
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+        share.guestAsks();
         decisions.awaitNoHold();
         int length = source.remaining();
         Attempt attempt;
@@ -125,6 +131,7 @@ public final class PairDevice implements BlockDevice, Abortable {
     /// Inline while there is no peer to wait for, or a short write comes alone.
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
+        share.guestAsks();
         Policy now = decisions.policy();
         if (now.replica() != null && now.needed() == Acknowledgement.BOTH) {
             if (writeAlone(now.replica(), offset, source) && decisions.policy().equals(now)) {

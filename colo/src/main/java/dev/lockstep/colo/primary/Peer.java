@@ -1,6 +1,7 @@
 package dev.lockstep.colo.primary;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.colo.LinkProtocol;
 import dev.lockstep.colo.PairTls;
@@ -41,27 +42,28 @@ public record Peer(NbdUri target, Address monitor, PairTls tls) {
     public Message.Reply ask(Message.Request request, LinkProtocol.Common ours)
             throws IOException, InterruptedException {
         try (PeerLink link = new PeerLink(this, PrimaryOptions.IO_TIMEOUT_DEFAULT, ours, _ -> {})) {
-            return link.ask(request);
+            return LinkProtocol.decodeReply(request, link.send(request));
         }
     }
 
     /// Has a secondary whose primary stopped cleanly lead.
     public void promote() throws IOException, InterruptedException {
-        try (QmpClient client = connect(PrimaryOptions.IO_TIMEOUT_DEFAULT, new QmpClient.Listener() {})) {
-            JsonNode _ = client.execute(
-                    "colo-failover", Json.object().put("to", "latest"), PrimaryOptions.IO_TIMEOUT_DEFAULT);
-        }
+        JsonNode _ = execute("colo-failover", Json.object().put("to", "latest"));
     }
 
     /// Has a side that follows make its disk so long, for which it starts again.
     ///
     /// @return how long that is now
     /// @throws QmpException if it cannot, or has tried in vain
-    public long grow(long bytes) throws IOException, InterruptedException {
+    public long grow(String disk, long bytes) throws IOException, InterruptedException {
+        return execute("colo-grow", Json.object().put("disk", disk).put("size", bytes))
+                .path("size")
+                .asLong();
+    }
+
+    private JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException {
         try (QmpClient client = connect(PrimaryOptions.IO_TIMEOUT_DEFAULT, new QmpClient.Listener() {})) {
-            return client.execute("colo-grow", Json.object().put("size", bytes), PrimaryOptions.IO_TIMEOUT_DEFAULT)
-                    .path("size")
-                    .asLong();
+            return client.execute(command, arguments, PrimaryOptions.IO_TIMEOUT_DEFAULT);
         }
     }
 

@@ -8,6 +8,7 @@ import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.Map;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
@@ -53,14 +54,23 @@ final class PeerLink implements AutoCloseable {
         if (request instanceof Message.Join) {
             requireHeartbeat();
         }
-        LinkProtocol.Command command = LinkProtocol.encode(request);
-        JsonNode value = client().execute(command.name(), command.arguments(), answerPatience);
+        JsonNode value = send(request);
         if (request instanceof Message.Query) {
-            requireSame(LinkProtocol.common(value));
+            requireSizes(LinkProtocol.common(value).disks());
             peer.requireTarget(answerPatience);
             prepareHeartbeat();
         }
         return LinkProtocol.decodeReply(request, value);
+    }
+
+    /// Asks a side of this pair, whether or not it could join.
+    JsonNode send(Message.Request request) throws IOException, InterruptedException {
+        LinkProtocol.Command command = LinkProtocol.encode(request);
+        JsonNode value = client().execute(command.name(), command.arguments(), answerPatience);
+        if (request instanceof Message.Query) {
+            requireNames(LinkProtocol.common(value));
+        }
+        return value;
     }
 
     @Override
@@ -140,22 +150,33 @@ final class PeerLink implements AutoCloseable {
         }
     }
 
-    /// A secondary may be longer, as one is that grows first. One that is shorter grows if it can.
-    private void requireSame(LinkProtocol.Common other) throws IOException, InterruptedException {
-        if (!other.name().equals(ours.name())) {
+    private void requireNames(LinkProtocol.Common other) throws QmpException {
+        if (!other.names().equals(ours.names())) {
             throw new QmpException(
                     "the secondary at %s is of the pair '%s', not of '%s': both sides need the same --name, and disks of the same names, order and size"
                             .formatted(peer.monitor(), other.name(), ours.name()));
         }
-        if (other.sizeBytes() < ours.sizeBytes()) {
-            try {
-                long _ = peer.grow(ours.sizeBytes());
-            } catch (QmpException e) {
-                throw new QmpException(
-                        "the disks differ in size: %d bytes here, %d on the secondary at %s, which does not grow: %s"
-                                .formatted(ours.sizeBytes(), other.sizeBytes(), peer.monitor(), e.description()));
+    }
+
+    /// A disk that is shorter there grows if it can. A lone one may be longer there; one of several
+    /// may not, since that moves those after it.
+    private void requireSizes(Map<String, Long> theirs) throws IOException, InterruptedException {
+        for (Map.Entry<String, Long> disk : ours.disks().entrySet()) {
+            long there = theirs.getOrDefault(disk.getKey(), 0L);
+            String differ = "the disks differ in size: %d bytes here, %d on the secondary at %s"
+                    .formatted(disk.getValue(), there, peer.monitor());
+            if (there > disk.getValue() && theirs.size() > 1) {
+                throw new QmpException("%s; `lockstep colo resize --disk %s %d` makes this one as long"
+                        .formatted(differ, disk.getKey(), there));
             }
-            throw new IOException("the secondary makes its disk as long as this one first");
+            if (there < disk.getValue()) {
+                try {
+                    long _ = peer.grow(disk.getKey(), disk.getValue());
+                } catch (QmpException e) {
+                    throw new QmpException(differ + ", which does not grow: " + e.description());
+                }
+                throw new IOException("the secondary makes its disk as long as this one first");
+            }
         }
     }
 }

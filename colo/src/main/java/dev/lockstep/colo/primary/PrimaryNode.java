@@ -86,8 +86,7 @@ public final class PrimaryNode implements Side {
                     instanceof StartDecision.Refuse(String reason)) {
                 throw new IOException(reason);
             }
-            Lacking lacking =
-                    resources.add(Lacking.open(options.state(), nodes.disk().size()));
+            Lacking lacking = resources.add(Lacking.open(options.state(), nodes));
             leader = new Leader(
                     nodes,
                     nodes.disk(),
@@ -156,7 +155,8 @@ public final class PrimaryNode implements Side {
                 nodes.serve(new GuestSteps(guest)),
                 leader.pair().lacking(),
                 options.tls(),
-                options.export());
+                options.export(),
+                () -> true);
         resources.add(() -> server.close(() -> guest.fail(Leader.stopped())));
         server.listen(options.export());
         return server;
@@ -264,7 +264,7 @@ public final class PrimaryNode implements Side {
     }
 
     @Override
-    public long grow(long bytes) throws QmpException {
+    public long grow(String disk, long bytes) throws QmpException {
         throw new QmpException(Leader.SETTLED_BY_OPERATORS);
     }
 

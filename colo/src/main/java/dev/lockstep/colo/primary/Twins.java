@@ -70,7 +70,12 @@ final class Twins {
             if (!readsAsZeroes(local, offset, length)) {
                 return false;
             }
-            onPeer(offset, length, peer -> peer.zero(offset, length, WriteFlag.UNMAP));
+            onPeer(offset, length, peer -> {
+                // The peer would fill its buffers with the zeroes that it has there.
+                if (!readsAsZeroes(peer, offset, length)) {
+                    peer.zero(offset, length, WriteFlag.UNMAP);
+                }
+            });
             return true;
         }
     }

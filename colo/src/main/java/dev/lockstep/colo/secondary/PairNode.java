@@ -2,30 +2,24 @@ package dev.lockstep.colo.secondary;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import dev.lockstep.block.graph.Gate;
-import dev.lockstep.block.open.Inherited;
-import dev.lockstep.block.open.Options;
+import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.SecondaryOptions;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.primary.Peer;
 import dev.lockstep.colo.store.StateFile;
-import dev.lockstep.image.Drivers;
-import dev.lockstep.image.OpenImage;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
-import java.nio.file.Path;
-import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.Semaphore;
-import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicReference;
-import java.util.concurrent.locks.LockSupport;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -35,8 +29,6 @@ import org.slf4j.LoggerFactory;
 /// To follow after it has led, it ends its [SecondaryNode] and begins another one.
 public final class PairNode implements Side {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
-    private static final Duration GROWTH_PATIENCE = Duration.ofMinutes(1);
-    private static final long POLL_NANOS = TimeUnit.MILLISECONDS.toNanos(200);
 
     private final SecondaryOptions options;
     private final Peer partner;
@@ -91,68 +83,47 @@ public final class PairNode implements Side {
         }
 
         @Override
-        public long grow(Status status, long bytes) throws IOException, InterruptedException {
-            if (options.disks().areNamed()) {
-                throw new QmpException("several disks are made longer while both sides are stopped");
-            }
-            if (status.role() == Role.PRIMARY) {
-                return growPartner(bytes);
+        public long grow(Status status, PairNodes.Part disk, long bytes) throws IOException, InterruptedException {
+            long size = disk.edge().size();
+            if (changing.availablePermits() == 0) {
+                return size;
             }
             QmpException refusal = refusedGrowth.getAndSet(null);
+            if (size >= bytes) {
+                return size;
+            }
             if (refusal != null) {
                 throw refusal;
             }
-            long size = status.disks().getFirst().sizeBytes();
-            if (size < bytes && changing.tryAcquire()) {
-                Thread.ofVirtual().name("colo-grow").start(() -> beginAgain(() -> growDisk(bytes)));
+            Growth growth = new Growth(disk.disk(), bytes, status.role() == Role.PRIMARY ? partner : null);
+            growth.check(status.state(), disk.edge());
+            if (changing.tryAcquire()) {
+                Thread.ofVirtual().name("colo-grow").start(() -> run(growth));
             }
             return size;
         }
     }
 
-    private long growPartner(long bytes) throws IOException, InterruptedException {
-        long deadline = System.nanoTime() + GROWTH_PATIENCE.toNanos();
-        while (true) {
+    /// A side that led a moment ago goes on without a partner that was lost meanwhile, as at any other time.
+    private void run(Growth growth) {
+        AtomicBoolean lost = new AtomicBoolean();
+        beginAgain(() -> {
             try {
-                long size = partner.grow(bytes);
-                if (size >= bytes) {
-                    return size;
-                }
-            } catch (QmpException e) {
-                throw e;
+                growth.run(options.buffers());
             } catch (IOException e) {
-                // It starts again.
-                if (System.nanoTime() - deadline >= 0) {
-                    throw e;
-                }
+                LOG.warn("the disk keeps its length: {}", e.getMessage());
+                refusedGrowth.set(new QmpException(String.valueOf(e.getMessage())));
+                lost.set(e instanceof Growth.PartnerLost);
             }
-            LockSupport.parkNanos(POLL_NANOS);
-        }
-    }
-
-    private void growDisk(long bytes) {
-        Options disk = options.disks().all().getFirst().tree();
+        });
         try {
-            if (options.buffers() instanceof SecondaryOptions.Buffers.Durable(Path folder)) {
-                // They are for a disk of the old length. Until it is paired again this side has no
-                // checkpoint.
-                BufferFolder.forget(folder);
+            if (lost.get() && options.onPeerLoss() == OnPeerLoss.CONTINUE) {
+                current.failover(FailoverTo.LATEST, options.arbiter() == null);
             }
-            lengthen(disk, bytes);
         } catch (IOException e) {
-            LOG.warn("the disk keeps its length: {}", e.getMessage());
-            refusedGrowth.set(new QmpException(String.valueOf(e.getMessage())));
-        }
-    }
-
-    private static void lengthen(Options disk, long bytes) throws IOException {
-        try (OpenImage image = OpenImage.open(disk, Inherited.NOTHING, Drivers.all())) {
-            Gate edge = image.connect(false);
-            // A volume was made longer by its manager.
-            if (edge.size() < bytes) {
-                edge.resize(bytes);
-                edge.flush();
-            }
+            LOG.warn("does not go on alone: {}", e.getMessage());
+        } catch (InterruptedException _) {
+            Thread.currentThread().interrupt();
         }
     }
 
@@ -252,8 +223,8 @@ public final class PairNode implements Side {
     }
 
     @Override
-    public long grow(long bytes) throws IOException, InterruptedException {
-        return current.grow(bytes);
+    public long grow(String disk, long bytes) throws IOException, InterruptedException {
+        return current.grow(disk, bytes);
     }
 
     @Override

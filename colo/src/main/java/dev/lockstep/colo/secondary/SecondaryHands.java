@@ -6,7 +6,6 @@ import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.ColoMonitor;
 import dev.lockstep.colo.ColoMonitor.ExitReason;
 import dev.lockstep.colo.PairNodes;
-import dev.lockstep.colo.PrimaryOptions;
 import dev.lockstep.colo.SecondaryOptions;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.BufferUse;
@@ -29,6 +28,7 @@ import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.server.NbdServer;
 import dev.lockstep.qmp.Caller;
 import java.io.IOException;
+import java.time.Duration;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
@@ -286,7 +286,7 @@ final class SecondaryHands implements Actor.Hands, SecondaryStack.Listener, Auto
                 lacking,
                 _ -> stack.guest(),
                 partner,
-                PrimaryOptions.IO_TIMEOUT_DEFAULT,
+                Duration.ofNanos(actor.node().settings().answerNanos()),
                 actor::post,
                 monitor::report);
     }

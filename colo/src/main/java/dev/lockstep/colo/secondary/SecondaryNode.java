@@ -12,12 +12,12 @@ import dev.lockstep.colo.ColoMonitor;
 import dev.lockstep.colo.GuestServer;
 import dev.lockstep.colo.LinkProtocol;
 import dev.lockstep.colo.PairNodes;
-import dev.lockstep.colo.PrimaryOptions;
 import dev.lockstep.colo.SecondaryOptions;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.machine.Advice;
 import dev.lockstep.colo.machine.BufferUse;
+import dev.lockstep.colo.machine.Checkpoints;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Identity;
@@ -27,7 +27,6 @@ import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Moment;
 import dev.lockstep.colo.machine.Node;
 import dev.lockstep.colo.machine.Nonce;
-import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Settings;
@@ -83,7 +82,7 @@ public final class SecondaryNode implements Side {
         void begin() throws QmpException;
 
         /// The same as [Side#grow] for a node that is as `status` says.
-        long grow(Status status, long bytes) throws IOException, InterruptedException;
+        long grow(Status status, PairNodes.Part disk, long bytes) throws IOException, InterruptedException;
     }
 
     private SecondaryNode(
@@ -105,8 +104,7 @@ public final class SecondaryNode implements Side {
         StateFile state = resources.add(StateFile.open(options.state(), options.disks()));
         Peer partner = partner(options).orElse(null);
         this.settlement = partner == null ? null : new Settlement(partner, nodes.common(options.name()));
-        Lacking lacking =
-                resources.add(Lacking.open(options.state(), nodes.disk().size()));
+        Lacking lacking = resources.add(Lacking.open(options.state(), nodes));
         BufferSource buffers = resources.add(buffers(options.buffers(), throughBuffers));
         this.hands = resources.add(new SecondaryHands(
                 options,
@@ -201,9 +199,9 @@ public final class SecondaryNode implements Side {
         Nonce incarnation = new Nonce(random.nextLong(), random.nextLong());
         Moment now = new Moment(System.nanoTime(), new Nonce(random.nextLong(), random.nextLong()));
         Settings settings = new Settings(
-                OnPeerLoss.CONTINUE,
+                options.onPeerLoss(),
                 options.partner() != null,
-                PrimaryOptions.IO_TIMEOUT_DEFAULT.toNanos(),
+                options.ioTimeout().toNanos(),
                 !options.buffers().outlivesProcess(),
                 sameDisk,
                 wholeIn,
@@ -227,10 +225,20 @@ public final class SecondaryNode implements Side {
         BlockDevice hidden = new RefusingDevice(
                 "hidden buffer", disk.size(), disk.capabilities(), "it can only be read through the node above it");
         Gate guest = nodes.serve(new GuestSteps(stack.guest()), hidden, options.buffers());
-        GuestServer server = new GuestServer(monitor.daemon(), nodes, guest, null, options.tls(), options.export());
+        GuestServer server = new GuestServer(
+                monitor.daemon(), nodes, guest, null, options.tls(), options.export(), this::admitsGuests);
         resources.add(monitor.daemon());
         resources.add(() -> server.close(() -> stack.refuseGuest("this side has stopped")));
         return server;
+    }
+
+    /// Where roles change by themselves, a guest may come to the side that follows by mistake. It is let
+    /// in only where a manager takes the checkpoints, each of which drops what it wrote.
+    private boolean admitsGuests() {
+        return settlement == null
+                || hands.leader() != null
+                || (options.checkpoints().equals(Checkpoints.WHEN_ASKED)
+                        && actor.node().hasCheckpoint());
     }
 
     private void listen() throws IOException {
@@ -344,11 +352,11 @@ public final class SecondaryNode implements Side {
     }
 
     @Override
-    public long grow(long bytes) throws IOException, InterruptedException {
+    public long grow(String disk, long bytes) throws IOException, InterruptedException {
         if (change == null) {
             throw new QmpException(Leader.SETTLED_BY_OPERATORS);
         }
-        return change.grow(status(), bytes);
+        return change.grow(status(), nodes.part(disk), bytes);
     }
 
     @Override
@@ -409,9 +417,10 @@ public final class SecondaryNode implements Side {
         }
     }
 
-    /// Whether this side has ended because the arbiter had the other one lead.
+    /// Whether this side has ended because the other one leads.
     boolean wasOutranked() {
-        return actor.isEnded() && actor.node().job() instanceof Job.Claiming;
+        return actor.isEnded()
+                && (actor.node().job() instanceof Job.Claiming || actor.node().holdsWrites());
     }
 
     private static @Nullable Long lastHeardMs(Node node) {

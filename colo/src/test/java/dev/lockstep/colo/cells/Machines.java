@@ -151,6 +151,8 @@ final class Machines {
                 socket("s.monitor"),
                 state(host),
                 1 << 20,
+                OnPeerLoss.CONTINUE,
+                PrimaryOptions.IO_TIMEOUT_DEFAULT,
                 Checkpoints.WHEN_ASKED,
                 null,
                 null,

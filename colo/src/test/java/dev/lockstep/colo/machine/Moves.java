@@ -76,7 +76,7 @@ final class Moves {
     }
 
     /// A while in which nothing goes wrong, so that what was begun gets done.
-    private void calm() {
+    void calm() {
         for (int move = 0; move < CALM_MOVES; move++) {
             progress();
             copy(leader());
@@ -149,7 +149,12 @@ final class Moves {
         host.lacking[write.block] |= write.remote != Write.Remote.PENDING;
         Acknowledgement rule = world.twist.rule(host.up());
         boolean allowed = switch (rule) {
-            case BOTH -> write.remote == Write.Remote.DONE;
+            // What a peer has missed, the copy gives it.
+            case BOTH ->
+                write.remote == Write.Remote.DONE
+                        || (write.remote != Write.Remote.PENDING
+                                && host.remote != null
+                                && host.up().state() == State.SYNCING);
             case LOCAL_ONLY -> write.remote != Write.Remote.PENDING;
             case HOLD -> false;
         };
@@ -173,7 +178,10 @@ final class Moves {
     }
 
     private void secondaryGuestWrites(Host host) {
-        if (host.is(Role.SECONDARY) && host.guestOpen && host.up().servesGuest()) {
+        if (!world.unattended
+                && host.is(Role.SECONDARY)
+                && host.guestOpen
+                && host.up().servesGuest()) {
             int block = world.random.nextInt(Host.BLOCKS);
             int value = world.value();
             world.say(() -> host.name + "'s own guest writes " + value + " to " + block);
@@ -217,7 +225,7 @@ final class Moves {
         }
     }
 
-    private void heartbeat(Host from, Host to) {
+    void heartbeat(Host from, Host to) {
         boolean lost = !world.calm && world.chance(15);
         if (!from.is(Role.PRIMARY) || !to.isUp() || !world.linkUp || lost) {
             return;
@@ -236,7 +244,7 @@ final class Moves {
     }
 
     private void order(Host host) {
-        if (!host.isUp()) {
+        if (!host.isUp() || world.unattended) {
             return;
         }
         boolean force = !world.arbitrated && world.chance(15);
@@ -320,7 +328,7 @@ final class Moves {
         }
     }
 
-    private boolean bothAre(State state) {
+    boolean bothAre(State state) {
         return world.a.up().state() == state && world.b.up().state() == state;
     }
 
@@ -341,7 +349,7 @@ final class Moves {
     }
 
     private void restart(Host host) {
-        if (host.isUp()) {
+        if (host.isUp() || world.unattended) {
             return;
         }
         boolean primary = world.chance(75) == host.asPrimary;
@@ -354,8 +362,10 @@ final class Moves {
         start(host, primary ? Role.PRIMARY : Role.SECONDARY, sync, force);
     }
 
-    private void start(Host host, Role role, SyncMode sync, boolean force) {
-        StartDecision decision = StartDecision.decide(host.stored, role, force);
+    void start(Host host, Role role, SyncMode sync, boolean force) {
+        StartDecision decision = world.unattended
+                ? StartDecision.decide(host.stored, force)
+                : StartDecision.decide(host.stored, role, force);
         world.say(() -> host.name + " starts as " + role + ", sync " + sync + ", " + decision);
         host.asPrimary = role == Role.PRIMARY;
         host.forced = force;

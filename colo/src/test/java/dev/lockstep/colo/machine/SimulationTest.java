@@ -1,6 +1,7 @@
 package dev.lockstep.colo.machine;
 
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -51,6 +52,16 @@ class SimulationTest {
             }
         }
         assertTrue(HISTORIES < 100_000 || missed.isEmpty(), "never reached: " + missed);
+    }
+
+    @Test
+    void a_pair_that_nobody_looks_after_is_whole_again_once_faults_end() {
+        for (int history = 0; history < Math.ceilDiv(HISTORIES, 10); history++) {
+            long seed = SEED + history;
+            World world = new World(
+                    seed, Twist.NONE, new EnumMap<>(Probe.class), HISTORIES == 1 ? System.out::println : null);
+            assertDoesNotThrow(() -> world.heal(3 * MOVES), () -> "-Dlockstep.seed=" + seed);
+        }
     }
 
     @Test

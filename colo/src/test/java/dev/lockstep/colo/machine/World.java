@@ -67,6 +67,9 @@ final class World {
     /// Whether no process crashes of itself.
     boolean calm;
 
+    /// Whether both sides run `colo node`, and no operator does anything.
+    boolean unattended;
+
     int connection = 1;
 
     World(long seed, Twist twist, Map<Probe, Integer> probes, @Nullable Consumer<String> trace) {
@@ -95,6 +98,16 @@ final class World {
             play.random();
             rules.check();
         }
+    }
+
+    /// Runs a pair that nobody looks after through faults, and then until it is whole again.
+    void heal(int moves) {
+        checkpoints = OWN_CHECKPOINTS;
+        arbitrated = chance(50);
+        OnPeerLoss onPeerLoss = chance(30) ? OnPeerLoss.STOP : OnPeerLoss.CONTINUE;
+        Settings settings = new Settings(
+                onPeerLoss, true, 3_000 * MILLI, chance(50), true, Optional.empty(), checkpoints, arbitrated);
+        new Unattended(this, actor, new Moves(this, actor, settings)).run(moves);
     }
 
     /// Runs a pair in which nothing goes wrong until both its sides are stopped.

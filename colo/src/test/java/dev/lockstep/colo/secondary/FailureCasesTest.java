@@ -17,10 +17,12 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.PairTls;
+import dev.lockstep.colo.PrimaryOptions;
 import dev.lockstep.colo.SecondaryOptions;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.machine.Checkpoints;
 import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.SyncMode;
@@ -68,6 +70,8 @@ class FailureCasesTest {
                         monitor,
                         folder.resolve("state"),
                         20L * CLUSTER,
+                        OnPeerLoss.CONTINUE,
+                        PrimaryOptions.IO_TIMEOUT_DEFAULT,
                         Checkpoints.WHEN_ASKED,
                         null,
                         null,

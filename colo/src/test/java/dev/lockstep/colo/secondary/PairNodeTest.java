@@ -8,11 +8,13 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.PairTls;
+import dev.lockstep.colo.PrimaryOptions;
 import dev.lockstep.colo.SecondaryOptions;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.SecondaryOptions.Partner;
 import dev.lockstep.colo.machine.Checkpoints;
 import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.nbd.Address;
@@ -80,6 +82,8 @@ class PairNodeTest {
                 socket(host, "monitor"),
                 folder.resolve(host + ".state"),
                 1 << 20,
+                OnPeerLoss.CONTINUE,
+                PrimaryOptions.IO_TIMEOUT_DEFAULT,
                 Checkpoints.WHEN_ASKED,
                 new Partner(new NbdUri(socket(other, "target"), "vm1"), socket(other, "monitor")),
                 null,

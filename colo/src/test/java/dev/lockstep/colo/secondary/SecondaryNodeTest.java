@@ -15,6 +15,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.PairTls;
+import dev.lockstep.colo.PrimaryOptions;
 import dev.lockstep.colo.SecondaryOptions;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.machine.Checkpoints;
@@ -23,6 +24,7 @@ import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.SyncMode;
@@ -453,6 +455,8 @@ class SecondaryNodeTest {
                 monitor(disk),
                 folder.resolve(disk + ".state"),
                 limitBytes,
+                OnPeerLoss.CONTINUE,
+                PrimaryOptions.IO_TIMEOUT_DEFAULT,
                 Checkpoints.WHEN_ASKED,
                 null,
                 null,
