@@ -17,7 +17,7 @@ import java.util.concurrent.locks.LockSupport;
 ///
 /// Each family of commands is rehearsed in a process of its own and gets a cache of its own: the
 /// server, what asks and copies over NBD, what converts files, what else works on images, the sides
-/// of a pair, and what asks their monitors. All classes of a cache are loaded at every start,
+/// of a pair, the daemon, and what asks their monitors. All classes of a cache are loaded at every start,
 /// needed or not, and a cache for everything would cost each command a fifth of its start.
 ///
 /// The build runs this file as it stands, when the program is complete: `java StartCaches.java
@@ -69,8 +69,18 @@ final class StartCaches {
             "colo secondary --name vm1 --disk standby -f raw --buffers ram --listen unix:listen"
                     + " --export unix:export --monitor unix:monitor";
 
-    private static final List<String> MONITOR =
-            List.of("colo status --monitor unix:monitor", "colo status --json --monitor unix:monitor");
+    private static final String DAEMON =
+            "daemon --chardev socket,id=qmp,path=qmp,server=on,wait=off --monitor chardev=qmp"
+                    + " --blockdev file,node-name=file,filename=base --blockdev raw,node-name=base,file=file"
+                    + " --nbd-server addr.type=unix,addr.path=served --export nbd,id=disk,node-name=base";
+
+    private static final List<String> MONITOR = List.of(
+            "ctl --monitor unix:qmp blockdev-snapshot-sync node-name=base snapshot-file=mid snapshot-node-name=mid",
+            "ctl --monitor unix:qmp blockdev-snapshot-sync node-name=mid snapshot-file=top snapshot-node-name=top",
+            "ctl --monitor unix:qmp block-commit job-id=job device=top top-node=mid",
+            "ctl --monitor unix:qmp query-named-block-nodes",
+            "colo status --monitor unix:monitor",
+            "colo status --json --monitor unix:monitor");
 
     /// The JVM that will run the program, if it is not this one: `java -Druntime=FOLDER ...`.
     private final String runtime = System.getProperty("runtime", System.getProperty("java.home"));
@@ -106,6 +116,8 @@ final class StartCaches {
         dropOld();
         makeDisk("disk");
         makeDisk("standby");
+        makeDisk("base");
+        Process daemon = start("daemon", List.of(DAEMON));
         Process server = start("nbd", List.of("nbd -f raw -t -e 0 -k socket disk"));
         Process secondary = start("pair", List.of(SECONDARY));
         if (listens(server, "socket")) {
@@ -113,11 +125,13 @@ final class StartCaches {
             keep("img", start("img", IMAGES));
             keep("convert", start("convert", CONVERSIONS));
         }
-        if (listens(secondary, "monitor")) {
+        if (listens(secondary, "monitor") && listens(daemon, "qmp")) {
             keep("monitor", start("monitor", MONITOR));
         }
         server.destroy();
         secondary.destroy();
+        daemon.destroy();
+        keep("daemon", daemon);
         keep("nbd", server);
         keep("pair", secondary);
     }

@@ -29,7 +29,8 @@ final class EarlyEnd {
                 || command.equals("agent")
                 || command.equals("storage-daemon")
                 || (command.equals("hub") && role.equals("serve"))
-                || (command.equals("colo") && (role.equals("primary") || role.equals("secondary")));
+                || (command.equals("colo")
+                        && (role.equals("primary") || role.equals("secondary") || role.equals("node")));
     }
 
     /// Somebody else sees to the end now.
