@@ -13,7 +13,8 @@ import org.slf4j.LoggerFactory;
 /// When a loop that found no more work looks again. Confined to the loop's thread.
 ///
 /// With few requests about, it polls for a while and only then sleeps until there is more: waking a
-/// thread costs tens of microseconds, which is most of the time of a lone small request.
+/// thread costs tens of microseconds, which is most of the time of a lone small request. It does so
+/// only after requests that it did itself: those that it handed over need the core.
 ///
 /// With many, polling does harm: it picks up every request by itself, so that each costs a read and
 /// a write of the socket, and a wake-up of the client too. So the loop then naps between its ticks,
@@ -66,7 +67,7 @@ final class LoopPacing implements SelectStrategy {
     private long tickBeganNanos;
     private long tickBeforeNanos;
     private boolean idle;
-    private long idleSinceNanos;
+    private long pollsUntilNanos;
     private boolean napsAreShort;
 
     LoopPacing(Duration spin) {
@@ -89,9 +90,9 @@ final class LoopPacing implements SelectStrategy {
         }
         if (!idle) {
             idle = true;
-            idleSinceNanos = now;
+            pollsUntilNanos = requests > 0 ? now + spinNanos : now;
         }
-        if (now - idleSinceNanos < spinNanos) {
+        if (now - pollsUntilNanos < 0) {
             Thread.onSpinWait();
             return 0;
         }
