@@ -15,6 +15,7 @@ import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.server.NbdServer;
+import dev.lockstep.nbd.server.ServerOptions;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
 import dev.lockstep.repagent.agent.Agent;
@@ -167,8 +168,9 @@ final class AgentCommand implements Callable<Integer> {
             if (monitor != null) {
                 Address _ = commands.listen(monitor, tls.server(monitor));
             }
-            NbdServer server =
-                    opened.add(NbdServer.start(Exports.of(exports.toArray(Export[]::new)), tls.serverOptions(export)));
+            NbdServer server = opened.add(NbdServer.start(
+                    Exports.of(exports.toArray(Export[]::new)),
+                    tls.serverOptions(export).withSpin(ServerOptions.SPIN_ALONE)));
             Address bound = Reachable.from(server.listen(export));
             done = true;
             return new ServerProcess.Server(

@@ -26,7 +26,7 @@ final class Outgoing {
     static final long LIMIT_BYTES = 256L << 20;
 
     /// The guest's writes are sent together: when there are so many bytes, or after a pause.
-    private static final int WAKING_BYTES = 256 << 10;
+    private static final int WAKING_BYTES = 1 << 20;
 
     private static final long PAUSE_NANOS = TimeUnit.MILLISECONDS.toNanos(5);
 
