@@ -34,7 +34,7 @@ final class InitialSync {
     private static final int ZERO_BYTES = 16 << 20;
 
     private static final CopyOptions OPTIONS =
-            new CopyOptions(STEP_BYTES, STEPS_IN_FLIGHT, 0, Lacking.CLUSTER_BYTES, true, false, false, true, true);
+            new CopyOptions(STEP_BYTES, STEPS_IN_FLIGHT, 0, 1, true, false, false, true, true);
 
     private final PairDevice pair;
     private final boolean onlyLacking;
