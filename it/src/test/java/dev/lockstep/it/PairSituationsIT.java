@@ -1,11 +1,6 @@
 package dev.lockstep.it;
 
 import static org.awaitility.Awaitility.await;
-/// What happens to a pair, one situation after the other: two hosts with two disks each and an etcd,
-/// in networks of their own. Comments name the test of DRBD's suite that a situation corresponds to.
-///
-/// After each the pair is whole again without an operator, and both sides have every write that was
-/// acknowledged. `-Dlockstep.seed=N` repeats what the guest writes.
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -27,6 +22,11 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.TestInstance;
 import org.junit.jupiter.api.io.TempDir;
 
+/// What happens to a pair, one situation after the other: two hosts with two disks each and an etcd,
+/// in networks of their own. Comments name the test of DRBD's suite that a situation corresponds to.
+///
+/// After each the pair is whole again without an operator, and both sides have every write that was
+/// acknowledged. `-Dlockstep.seed=N` repeats what the guest writes.
 @TestInstance(TestInstance.Lifecycle.PER_CLASS)
 @SuppressWarnings("NullAway.Init")
 class PairSituationsIT {

@@ -1,12 +1,12 @@
 package dev.lockstep.colo.primary;
 
 import java.util.concurrent.TimeUnit;
-/// Leaves the disks and the link to a guest for half of the time while they are copied: after each
-/// burst of steps none begins for as long as the burst took. A guest that rests is left nothing.
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.LockSupport;
 import java.util.concurrent.locks.ReentrantLock;
 
+/// Leaves the disks and the link to a guest for half of the time while they are copied: after each
+/// burst of steps none begins for as long as the burst took. A guest that rests is left nothing.
 final class CopyShare {
     private static final long BURST_NANOS = TimeUnit.MILLISECONDS.toNanos(20);
 

@@ -4,10 +4,6 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.colo.Disks;
-/// Makes a disk longer while its side is stopped. A side that leads has left a last checkpoint by
-/// then, so both disks are whole and equal throughout, and neither needs buffers.
-///
-/// @param follower who grows first; null on the side that follows
 import dev.lockstep.colo.PrimaryOptions;
 import dev.lockstep.colo.SecondaryOptions;
 import dev.lockstep.colo.machine.State;
@@ -23,6 +19,10 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
 import org.jspecify.annotations.Nullable;
 
+/// Makes a disk longer while its side is stopped. A side that leads has left a last checkpoint by
+/// then, so both disks are whole and equal throughout, and neither needs buffers.
+///
+/// @param follower who grows first; null on the side that follows
 record Growth(Disks.Disk disk, long bytes, @Nullable Peer follower) {
     private static final long POLL_NANOS = TimeUnit.MILLISECONDS.toNanos(20);
     private static final int SECTOR_BYTES = 512;

@@ -2,6 +2,7 @@ package dev.lockstep.colo.machine;
 
 import java.util.Arrays;
 import java.util.List;
+
 /// A pair whose sides a service manager starts again, and that settle who leads.
 
 record Unattended(World world, Actor actor, Moves play) {
