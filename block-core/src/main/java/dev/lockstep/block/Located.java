@@ -8,8 +8,8 @@ public interface Located {
     /// @param length how much of it is alike and lies in one piece, at least 1
     /// @param position where in the child, or -1 if its bytes lie nowhere as they are, because they
     ///     are compressed or not there
-    /// @param child the name of the edge to the child: `file`, `data-file`
-    record Place(long length, long position, String child) {}
+    /// @param child the device that has it: the image's file, its data file or an extent
+    record Place(long length, long position, BlockDevice child) {}
 
     /// Tells where `[offset, offset + length)` begins to lie.
     ///

@@ -64,6 +64,20 @@ class ForeignDisksIT {
         }
     }
 
+    @ParameterizedTest
+    @CsvSource({"vpc, fixed", "vmdk, monolithicFlat", "vmdk, twoGbMaxExtentFlat", "vmdk, twoGbMaxExtentSparse"})
+    void a_map_names_the_file_and_the_place_of_data(String format, String kind) {
+        tool("qemu-img", List.of("create", "-f", format, "-o", "subformat=" + kind, "disk"), "3G");
+        tool("qemu-io", List.of("-f", format, "-c", "write 1M 64k", "-c", "write 2047M 2M"), "disk");
+        assertEquals(
+                img("qemu-img", List.of("map", "-f", format), "disk")
+                        .expectSuccess()
+                        .output(),
+                Lockstep.runIn(folder, "img", "map", "-f", format, "disk")
+                        .expectSuccess()
+                        .output());
+    }
+
     /// Some noise, and a hole.
     private void makeRaw() throws IOException {
         Random random = new Random(5);

@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.Located;
 import dev.lockstep.block.PagePipe;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
@@ -15,7 +16,7 @@ import java.util.Set;
 import java.util.TreeMap;
 
 /// Devices one after the other, as one.
-public final class Concatenation implements BlockDevice {
+public final class Concatenation implements BlockDevice, Located {
     /// By where each begins. An empty one gives its place to the next.
     private final TreeMap<Long, Gate> parts = new TreeMap<>();
 
@@ -151,6 +152,15 @@ public final class Concatenation implements BlockDevice {
         return part.getValue().extents(offset - start, there).stream()
                 .map(e -> new Extent(e.offset() + start, e.length(), e.kind(), e.depth()))
                 .toList();
+    }
+
+    @Override
+    public Place locate(long offset, long length) throws BlockException {
+        Map.Entry<Long, Gate> part = parts.floorEntry(offset);
+        long from = offset - part.getKey();
+        BlockDevice device = part.getValue().device();
+        long there = Math.min(length, device.size() - from);
+        return device instanceof Located located ? located.locate(from, there) : new Place(there, -1, device);
     }
 
     @Override

@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.Located;
 import dev.lockstep.block.PagePipe;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
@@ -16,7 +17,7 @@ import java.util.List;
 import java.util.Set;
 
 /// A window of another device. Whatever that can do without blocking, this can.
-public final class RawDevice implements BlockDevice, Resizable {
+public final class RawDevice implements BlockDevice, Resizable, Located {
     private final Gate file;
     private final long start;
     private final boolean whole;
@@ -104,6 +105,11 @@ public final class RawDevice implements BlockDevice, Resizable {
     public List<Extent> extents(long offset, long length) throws BlockException {
         List<Extent> found = file.extents(start + offset, length);
         return start == 0 ? found : found.stream().map(this::shifted).toList();
+    }
+
+    @Override
+    public Place locate(long offset, long length) {
+        return new Place(length, start + offset, file.device());
     }
 
     @Override

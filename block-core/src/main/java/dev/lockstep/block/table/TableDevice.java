@@ -284,7 +284,10 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
     @Override
     public final Place locate(long offset, long length) throws BlockException {
         Run run = map.lookup(offset, length);
-        return new Place(run.length(), run.kind() == Run.Kind.DATA ? run.host() : -1, "file");
+        return new Place(
+                run.length(),
+                run.kind() == Run.Kind.DATA ? run.host() : -1,
+                file.gate().device());
     }
 
     @Override

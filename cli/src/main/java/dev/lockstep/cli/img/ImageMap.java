@@ -100,11 +100,9 @@ final class ImageMap {
         return file.isEmpty() ? layer.device().description() : file;
     }
 
-    private Entry inFile(Place place, int depth, Node layer, boolean zero) throws BlockException {
-        Gate edge = layer.children().get(place.child());
-        Node file = edge == null ? null : Layers.node(image, edge);
-        boolean placed = edge != null && place.position() >= 0;
-        String name = placed && file != null ? name(file) : "";
-        return new Entry(place.length(), depth, true, zero, true, placed ? place.position() : -1, name);
+    private Entry inFile(Place place, int depth, Node layer, boolean zero) {
+        Node file = Layers.node(image, place.child());
+        String name = place.position() < 0 ? "" : name(file == null ? layer : file);
+        return new Entry(place.length(), depth, true, zero, true, place.position(), name);
     }
 }

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.img;
 
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
@@ -26,15 +27,15 @@ record Layers(List<Node> nodes) {
         while (next != null) {
             nodes.add(next);
             Gate below = next.children().get("backing");
-            next = below == null ? null : node(image, below);
+            next = below == null ? null : node(image, below.device());
         }
         return new Layers(List.copyOf(nodes));
     }
 
-    /// The node behind an edge.
-    static @Nullable Node node(OpenImage image, Gate edge) {
+    /// The node of a device.
+    static @Nullable Node node(OpenImage image, BlockDevice device) {
         return image.graph().nodes().stream()
-                .filter(node -> node.device().equals(edge.device()))
+                .filter(node -> node.device().equals(device))
                 .findFirst()
                 .orElse(null);
     }
