@@ -7,6 +7,7 @@ import java.time.LocalDateTime;
 import java.time.LocalTime;
 import java.time.ZoneId;
 import java.time.ZonedDateTime;
+import java.time.format.DateTimeFormatter;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
@@ -56,13 +57,13 @@ final class When {
 
     /// A time as people here read it, to the second.
     static String local(Instant time, ZoneId zone) {
-        return LocalDateTime.ofInstant(time, zone).withNano(0).toString();
+        return LocalDateTime.ofInstant(time, zone).withNano(0).format(DateTimeFormatter.ISO_LOCAL_DATE_TIME);
     }
 
     private static @Nullable Instant time(String text, ZonedDateTime now) {
         try {
             if (text.endsWith("Z")) {
-                return Instant.parse(text);
+                return endOfSecond(ZonedDateTime.parse(text));
             }
             if (text.indexOf('T') > 0 || text.indexOf(' ') > 0) {
                 return endOfSecond(LocalDateTime.parse(text.replace(' ', 'T')).atZone(now.getZone()));

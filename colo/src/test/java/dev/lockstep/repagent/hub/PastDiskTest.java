@@ -168,6 +168,8 @@ class PastDiskTest {
         assertEquals(12, at("2026-12-20T11:59:52"));
         assertEquals(12, at("2026-12-20 11:59:59"));
         assertEquals(10, at("2026-12-20T10:59:50.500Z"));
+        assertEquals(11, at("2026-12-20T10:59:51Z"));
+        assertEquals("2026-12-20T11:00:00", When.local(NOON, ZoneId.of("UTC")));
         assertTrue(String.valueOf(
                         assertThrows(IOException.class, () -> find("12:00:01")).getMessage())
                 .contains("the oldest moment is of 2026-12-20T11:59:50"));
