@@ -2,6 +2,8 @@ package dev.lockstep.it;
 
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.WriteFlag;
@@ -23,6 +25,12 @@ import org.junit.jupiter.api.io.TempDir;
 /// A guest that writes all the time, its agent and a hub, each of which is killed.
 class AgentIT {
     private static final int DISK_BYTES = 32 << 20;
+    private static final String VERIFIED =
+            "fio --rw=randwrite --size=2m --end_fsync=1 --verify=crc32c --verify_state_save=0 ";
+
+    /// Makes, syncs and deletes files without end.
+    private static final String LOAD = "fio --name=load --thread --rw=randwrite --size=2m --nrfiles=32 --fsync=8"
+            + " --create_on_open=1 --unlink_each_loop=1 --loops=100000 --directory=";
 
     @TempDir
     private Path folder;
@@ -70,6 +78,105 @@ class AgentIT {
             }
             assertEquals(7, read("V1@later").get(DISK_BYTES / 2));
         }
+    }
+
+    @Test
+    void a_full_hub_says_so_whoever_is_restarted_and_goes_on_when_there_is_room() throws Exception {
+        shell("head -c %d /dev/urandom >a.raw; mkdir replicas; mount -t tmpfs -o size=48m full replicas"
+                .formatted(DISK_BYTES));
+        try (Lockstep hub = startHub()) {
+            try (Lockstep agent = startAgent()) {
+                Cut _ = mark("first");
+                shell("! cat /dev/zero >replicas/filler");
+                Guest.run(agent.uri(), "write -P 1 0 4M");
+                awaitStatus("paused");
+            }
+            try (Lockstep _ = startAgent()) {
+                // The hub logs the end of the first connection when the second one arrives.
+                await().atMost(Lockstep.RUN_LIMIT).until(() -> hub.errors().contains("the agent of vm1"));
+                awaitStatus("paused");
+                hub.kill9();
+                try (Lockstep second = startHub()) {
+                    awaitStatus("make room");
+                    assertFalse(second.errors().contains("damaged"), second::errors);
+                    Files.delete(folder.resolve("replicas/filler"));
+                    Cut _ = mark("second");
+                    assertEquals(ByteBuffer.wrap(Files.readAllBytes(folder.resolve("a.raw"))), read("V1@second"));
+                }
+            }
+        } finally {
+            shell("umount -l replicas");
+        }
+    }
+
+    private void awaitStatus(String part) {
+        try (Monitor hub = new Monitor("unix:" + folder.resolve("hub.mon"))) {
+            await().atMost(Lockstep.RUN_LIMIT)
+                    .until(() -> hub.execute("hub-status", "{}").toString(), status -> status.contains(part));
+        }
+    }
+
+    /// The host's ext4 lies on the agent's export, through nbdfuse and a loop device.
+    @Test
+    void every_moment_of_a_busy_ext4_is_sound_whoever_is_killed() throws Exception {
+        shell("mkdir fuse guest then; truncate -s %d a.raw; mkfs.ext4 -q -b 4096 a.raw".formatted(DISK_BYTES));
+        try (Lockstep hub = startHub();
+                Lockstep agent = startAgent()) {
+            Process fuse = Peer.start(folder.resolve("fuse.log"), "nbdfuse", folder + "/fuse/nbd", agent.uri());
+            try {
+                await().until(() -> Files.exists(folder.resolve("fuse/nbd")));
+                shell("mount -o loop,errors=remount-ro fuse/nbd guest");
+                killUnderLoad(hub, agent);
+            } finally {
+                Peer.run("umount", "-l", folder + "/guest", folder + "/fuse");
+                fuse.destroyForcibly().waitFor();
+            }
+        }
+    }
+
+    private void killUnderLoad(Lockstep hub, Lockstep agent) throws Exception {
+        Process load = Peer.start(folder.resolve("load.log"), (LOAD + folder.resolve("guest")).split(" "));
+        try {
+            shell(VERIFIED + "--directory=guest --name=first");
+            Cut _ = mark("first");
+            hub.kill9();
+            shell(VERIFIED + "--directory=guest --name=second");
+            try (Lockstep _ = startHub()) {
+                Cut _ = mark("second");
+                shell(VERIFIED + "--directory=guest --name=third");
+                assertTrue(load.isAlive(), Files.readString(folder.resolve("load.log")));
+                agent.kill9();
+                try (Lockstep _ = startAgent()) {
+                    Cut _ = mark("third");
+                }
+                assertEquals(ByteBuffer.wrap(Files.readAllBytes(folder.resolve("a.raw"))), read("V1@third"));
+                checkFileSystems();
+            }
+        } finally {
+            load.destroyForcibly().waitFor();
+        }
+    }
+
+    /// Each moment needs only its journal replayed; a named one has the file of its name.
+    private void checkFileSystems() throws IOException {
+        try (Monitor hub = new Monitor("unix:" + folder.resolve("hub.mon"))) {
+            for (JsonNode point : hub.execute("hub-points", "{\"machine\": \"vm1\"}")) {
+                String name = point.get("name").asText();
+                String moment = name.isEmpty() ? point.get("time").asText() : name;
+                Files.write(folder.resolve("then.raw"), read("V1@" + moment).array());
+                String verify = name.isEmpty()
+                        ? "true"
+                        : VERIFIED + "--verify_only --allow_file_create=0 --directory=then --name=" + name;
+                // The mount is private: a namespace that another test makes meanwhile would keep it.
+                shell("unshare -m sh -ec 'mount -o loop then.raw then; %s; umount then'; e2fsck -fn then.raw"
+                        .formatted(verify));
+            }
+        }
+    }
+
+    private void shell(String commands) {
+        Peer.run(new ProcessBuilder("sh", "-ec", commands).directory(folder.toFile()), Lockstep.RUN_LIMIT)
+                .expectSuccess();
     }
 
     /// What the guest writes last is in the last moment.

@@ -144,6 +144,15 @@ public final class Hub implements AutoCloseable {
             machines.put(name, fresh);
             failed.remove(name);
             return fresh;
+        } catch (IOException e) {
+            // A journal needs room to be completed; a full tmpfs cannot even map its holes.
+            if (options.folder().toFile().getUsableSpace() == 0) {
+                throw new IOException(
+                        "there is no room in %s to open %s: make room on the hub's disk"
+                                .formatted(options.folder(), name),
+                        e);
+            }
+            throw e;
         } finally {
             adding.unlock();
         }

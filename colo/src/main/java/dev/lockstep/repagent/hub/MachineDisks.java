@@ -92,7 +92,10 @@ final class MachineDisks implements Closeable {
             numbers.add(number);
         }
         openImages(volumes);
-        store(record.with(volumes));
+        // An agent is taken on also while the disk is full.
+        if (!volumes.equals(record.volumes())) {
+            store(record.with(volumes));
+        }
         return numbers;
     }
 

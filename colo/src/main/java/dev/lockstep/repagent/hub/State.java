@@ -32,10 +32,10 @@ public enum State {
     RETURNING(
             "runs here, and its disks are being copied home",
             "start its agent at home; when little is left, stop its guest here, and the agent serves it"),
-    /// Its files are damaged.
+    /// Its files are damaged, or there is no room to open them.
     FAILED(
             "cannot be opened",
-            "restore its folder, or move it away and let its agent begin anew; then restart the hub");
+            "mend what the error says and restart the hub; as a last resort move its folder away first");
 
     /// An agent tells of a moment each second.
     private static final Duration SILENCE_MAX = Duration.ofSeconds(10);
