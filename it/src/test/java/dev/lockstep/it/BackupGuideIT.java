@@ -16,12 +16,12 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Random;
 import java.util.regex.Pattern;
-import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// What `docs/backup.md` has people paste, run as it stands there while a guest writes.
+/// The backup that another program pulls in `docs/backup.md`, while a guest writes and across a
+/// restart of the daemon. [ManualIT] runs the whole page.
 class BackupGuideIT {
     private static final Path PAGE = Lockstep.ROOT.resolve("docs/backup.md");
     private static final Duration SOON = Duration.ofMinutes(1);
@@ -39,16 +39,16 @@ class BackupGuideIT {
         assertTrue(begin >= 0, section);
         int end = page.indexOf("\n## ", begin);
         String text = page.substring(begin, end < 0 ? page.length() : end);
-        return Pattern.compile("(?m)(^    .*\n(\n(?=    ))?)+")
+        return Pattern.compile("(?s)```sh\n(.*?)```")
                 .matcher(text)
                 .results()
-                .map(block -> block.group().replaceAll("(?m)^    ", ""))
+                .map(block -> block.group(1))
                 .toList();
     }
 
     /// Disks are smaller here.
     private void paste(String commands) {
-        ProcessBuilder shell = new ProcessBuilder("sh", "-euc", commands.replace(" 1G\n", " %d\n".formatted(SIZE)))
+        ProcessBuilder shell = new ProcessBuilder("sh", "-euc", commands.replace(" 64M\n", " %d\n".formatted(SIZE)))
                 .directory(folder.toFile());
         shell.environment().put("LOCKSTEP_MONITOR", "unix:qmp.sock");
         shell.environment().put("LOCKSTEP_NO_BUILD", "1");
@@ -89,20 +89,6 @@ class BackupGuideIT {
         assertEquals(-1, Files.mismatch(folder.resolve(one), folder.resolve(other)), one);
     }
 
-    @Test
-    void a_full_backup_is_the_disk() throws Exception {
-        NumberedBlocks guest = new NumberedBlocks(new Random(1));
-        Files.write(folder.resolve("disk.raw"), new byte[SIZE]);
-        try (StorageDaemon daemon = serve("raw")) {
-            Thread writer = write(daemon, guest);
-            ends = true;
-            writer.join();
-            paste(blocks("A full backup").getFirst());
-        }
-        paste("lockstep img convert -O raw monday.qcow2 monday.raw");
-        assertSame("disk.raw", "monday.raw");
-    }
-
     @ParameterizedTest
     @ValueSource(strings = {"raw", "qcow2"})
     void increments_that_another_program_pulls_make_the_disk_of_their_moment(String format) throws Exception {
@@ -112,15 +98,14 @@ class BackupGuideIT {
         Lockstep.runIn(folder, "img", "create", "-f", format, "disk." + format, "" + SIZE)
                 .expectSuccess();
         List<String> steps = blocks("Another program makes the backup");
-        String end = steps.get(1);
-        Files.writeString(folder.resolve("pull.py"), steps.get(3));
+        paste(steps.get(3));
         String reference = "nbdcopy 'nbd+unix:///then?socket=nbd.sock' reference.raw";
         try (StorageDaemon daemon = serve(format)) {
             Thread writer = write(daemon, guest);
             paste(steps.get(0));
             paste(reference);
             assertSame("reference.raw", "monday.raw");
-            paste(end);
+            paste(steps.get(1));
             ends = true;
             writer.join();
             try (Monitor monitor = daemon.monitor()) {
@@ -136,38 +121,8 @@ class BackupGuideIT {
             paste(reference);
             assertSame("reference.raw", "tuesday.raw");
             assertFalse(Files.mismatch(folder.resolve("monday.raw"), folder.resolve("tuesday.raw")) < 0);
-            paste(end);
-            paste("lockstep ctl block-dirty-bitmap-remove node=disk name=monday");
             ends = true;
             writer.join();
-        }
-    }
-
-    @ParameterizedTest
-    @ValueSource(strings = {"qcow2", "overlay"})
-    void a_raw_disk_moves_to_another_image(String format) throws Exception {
-        long seed = System.nanoTime();
-        System.out.println("BackupGuideIT: seed " + seed);
-        NumberedBlocks guest = new NumberedBlocks(new Random(seed));
-        Files.write(folder.resolve("disk.raw"), new byte[SIZE]);
-        try (StorageDaemon daemon = serve("raw");
-                Monitor monitor = daemon.monitor()) {
-            Thread writer = write(daemon, guest);
-            paste(blocks("Move a disk to another image while it is used")
-                    .getFirst()
-                    .replace("qcow2", format));
-            await().atMost(SOON).until(() -> monitor.execute("query-jobs", "{}").isEmpty());
-            ends = true;
-            writer.join();
-            monitor.execute("quit", "{}");
-            daemon.process().onExit().join();
-        }
-        Files.delete(folder.resolve("disk.raw"));
-        Lockstep.runIn(folder, "img", "convert", "-O", "raw", "new.img", "seen.raw")
-                .expectSuccess();
-        guest.verify(folder.resolve("seen.raw"));
-        if (format.equals("overlay")) {
-            assertSame("seen.raw", "new.img.data");
         }
     }
 }

@@ -62,6 +62,9 @@ class LiveOverlayIT {
         String told =
                 Lockstep.runIn(folder, "img", "info", recorded).expectSuccess().output();
         assertFalse(told.contains("backing file"), told);
+        if (format.equals("overlay")) {
+            guest.verify(folder.resolve("new.img.data"));
+        }
     }
 
     /// Serves the disk, and has it switched and copied as far as that gets.

@@ -64,6 +64,12 @@ final class Namespace implements AutoCloseable {
         return whole.toArray(String[]::new);
     }
 
+    /// A shell in it. Unlike [#command] it has no copy of the mounts, which would keep other tests'
+    /// file systems in use.
+    ProcessBuilder shell() {
+        return new ProcessBuilder("nsenter", "--net=/run/netns/" + name, "bash");
+    }
+
     /// Runs a program in it to its end.
     Peer.Result run(String... command) {
         return Peer.run(command(command));

@@ -14,7 +14,6 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
-import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import javax.tools.JavaCompiler;
 import javax.tools.JavaFileObject;
@@ -76,17 +75,20 @@ class ExamplesTest {
             }
         }
         assertTrue(tests.size() >= 4, "the examples were not found");
-        tests.add(DynamicTest.dynamicTest(PAGE, () -> run(page())));
+        tests.add(DynamicTest.dynamicTest(PAGE, () -> run(String.join("", blocks(PAGE)))));
+        for (String code : blocks("../docs/testing.md")) {
+            tests.add(DynamicTest.dynamicTest("testing.md", () -> run(code)));
+        }
         return tests;
     }
 
-    /// What a page shows in parts, the test last.
-    private static String page() throws IOException {
+    /// The Java that a page shows.
+    private static List<String> blocks(String page) throws IOException {
         return Pattern.compile("^```java\\R(.*?)^```$", Pattern.DOTALL | Pattern.MULTILINE)
-                .matcher(Files.readString(Path.of(PAGE)))
+                .matcher(Files.readString(Path.of(page)))
                 .results()
                 .map(part -> part.group(1))
-                .collect(Collectors.joining());
+                .toList();
     }
 
     private void run(String code) throws Exception {
