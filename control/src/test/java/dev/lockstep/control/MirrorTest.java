@@ -119,11 +119,6 @@ class MirrorTest extends WrittenDisk {
         run("blockdev-mirror", "{'job-id': 'm', 'device': 'source', 'target': 'target', 'sync': 'full'}");
         awaitEvent("BLOCK_JOB_READY");
         run("block-export-add", "{'type': 'nbd', 'id': 'late', 'node-name': 'source', 'name': 'late'}");
-        // The mirror would not see what it writes.
-        assertTrue(daemon.refusal("block-export-add", """
-            {'type': 'nbd', 'id': 'writer', 'node-name': 'source', 'name': 'writer',
-             'writable': true}\
-            """).contains("'write'"));
         run("job-complete", "{'id': 'm'}");
         awaitForgotten();
         client.write(100, ByteBuffer.wrap(new byte[] {1, 2, 3}), WriteFlag.NONE);
@@ -147,5 +142,25 @@ class MirrorTest extends WrittenDisk {
         client.write(0, ByteBuffer.wrap(new byte[] {7}), WriteFlag.NONE);
         assertArrayEquals(copy, Files.readAllBytes(folder.resolve("target")));
         assertArrayEquals(seen(), Files.readAllBytes(folder.resolve("source")));
+    }
+
+    @ParameterizedTest
+    @CsvSource({"mirror, ready", "backup, running"})
+    void nobody_writes_past_a_job_on_a_disk_that_was_only_read(String job, String status) throws Exception {
+        run("block-export-add", "{'type': 'nbd', 'id': 'reader', 'node-name': 'target'}");
+        run("drive-" + job, "{'job-id': 'j', 'device': 'target', 'target': '%s', 'format': 'qcow2', 'sync': 'none'}".formatted(file("copy")));
+        awaitJobs(status);
+        run("blockdev-add", "{'driver': 'raw', 'node-name': 'beside', 'file': 'target'}");
+        String writer = "{'type': 'nbd', 'id': '%1$s', 'node-name': '%1$s', 'name': 'to-%1$s', 'writable': true}";
+        assertTrue(daemon.refusal("block-export-add", writer.formatted("beside")).contains("Permission conflict"));
+        run("block-export-add", writer.formatted("target"));
+        try (RemoteDevice late = daemon.connect("to-target")) {
+            late.write(0, ByteBuffer.wrap(new byte[] {1}), WriteFlag.NONE);
+            run("block-job-cancel", "{'device': 'j'}");
+            awaitForgotten();
+            late.write(0, ByteBuffer.wrap(new byte[] {2}), WriteFlag.NONE);
+        }
+        Host.run("qemu-io", "-rU", "-c", "read -P %d 0 1".formatted(job.equals("mirror") ? 1 : 0), file("copy"));
+        run("block-export-add", writer.formatted("beside"));
     }
 }

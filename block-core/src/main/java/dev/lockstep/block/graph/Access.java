@@ -29,6 +29,9 @@ public record Access(
         /// As the users of the parent write, it does, and nobody else may then: a filter that has
         /// to see every write.
         EVERY_WRITE,
+        /// The same, and nobody else may at any time: such a filter from when a [Change] puts it in
+        /// until one takes it out.
+        INSERTED,
         /// As the users of the parent write, it does, and nobody else may at any time: a quorum.
         USERS_ALONE
     }
@@ -71,5 +74,10 @@ public record Access(
     /// The same with other changes allowed.
     Access allowing(Changes other) {
         return new Access(readOnly, sharing, other, thread, permissions);
+    }
+
+    /// The same, shared in another way.
+    Access sharedAs(Sharing other) {
+        return new Access(readOnly, other, changes, thread, permissions);
     }
 }

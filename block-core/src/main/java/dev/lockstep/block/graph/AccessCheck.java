@@ -94,7 +94,7 @@ final class AccessCheck {
 
     private static boolean isOfFilter(Use use) {
         Sharing sharing = use.access().sharing();
-        return sharing == Sharing.AS_USERS || sharing == Sharing.EVERY_WRITE;
+        return sharing == Sharing.AS_USERS || sharing == Sharing.EVERY_WRITE || sharing == Sharing.INSERTED;
     }
 
     /// Whether a user of a node writes to it.

@@ -340,7 +340,7 @@ public final class Change implements AutoCloseable {
     }
 
     private void lead(Collection<Gate> edges, Node before, Node after) throws BlockException {
-        graph.lead(edges, after);
+        graph.lead(edges, before, after);
         List<Gate> done = new ArrayList<>();
         try {
             boolean _ = graph.claims().update(graph.below(after));
@@ -349,7 +349,7 @@ public final class Change implements AutoCloseable {
                 done.add(edge);
             }
         } catch (BlockException e) {
-            graph.lead(edges, before);
+            graph.lead(edges, after, before);
             for (Gate edge : done) {
                 put(edge, before);
             }

@@ -1,5 +1,6 @@
 package dev.lockstep.block.graph;
 
+import dev.lockstep.block.graph.Access.Sharing;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Claimable.Claim;
 import java.util.ArrayDeque;
@@ -37,6 +38,18 @@ final class Edges {
         }
     }
 
+    /// Where a new root of a node leads: to the filters that have to see what it writes, if it allows that.
+    Node entry(Node node, Access access) {
+        if (access.servedBy(null).equals(Access.shared(false))) {
+            for (Use use : of(node)) {
+                if (use.parent() != null && use.access().sharing() == Sharing.INSERTED) {
+                    return entry(use.parent(), access);
+                }
+            }
+        }
+        return node;
+    }
+
     /// Returns what the edge was, or null if it is none of these.
     @Nullable
     Use remove(Gate edge) {
@@ -50,16 +63,27 @@ final class Edges {
 
     /// Has the user of an edge allow other changes than before.
     void allow(Gate edge, Access.Changes changes) {
-        uses.computeIfPresent(edge, (_, use) -> use.allowing(changes));
+        uses.computeIfPresent(edge, (_, use) -> use.with(use.access().allowing(changes)));
     }
 
-    /// Has edges lead to another node.
+    /// Has the edge from a filter to a node be shared in another way, if there is such an edge.
+    private void share(Node filter, Node node, Sharing before, Sharing after) {
+        for (Use use : of(node)) {
+            if (filter.equals(use.parent()) && use.access().sharing() == before) {
+                uses.put(use.gate(), use.with(use.access().sharedAs(after)));
+            }
+        }
+    }
+
+    /// Has edges lead to another node, which puts a filter in or takes it out if one is above the other.
     ///
     /// @throws BlockException if its users do not agree; then they lead where they did
-    void lead(Collection<Gate> edges, Node target) throws BlockException {
+    void lead(Collection<Gate> edges, Node from, Node target) throws BlockException {
         Map<Gate, Use> before = new HashMap<>(uses);
-        boolean _ = before.keySet().retainAll(edges);
-        before.forEach((edge, use) -> uses.put(edge, use.leadingTo(target)));
+        boolean _ = before.values().removeIf(use -> !edges.contains(use.gate()) && !from.equals(use.parent()) && !target.equals(use.parent()));
+        edges.forEach(edge -> uses.computeIfPresent(edge, (_, use) -> use.leadingTo(target)));
+        share(target, from, Sharing.EVERY_WRITE, Sharing.INSERTED);
+        share(from, target, Sharing.INSERTED, Sharing.EVERY_WRITE);
         try {
             AccessCheck.check(uses.values());
             AccessCheck.checkReached(uses.values());

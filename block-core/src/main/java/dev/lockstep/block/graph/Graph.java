@@ -97,7 +97,7 @@ public final class Graph {
     }
 
     /// Makes an edge to a node. Until a node is added with it, it is a root. A change that goes on
-    /// there is waited for.
+    /// there is waited for. Who writes and minds nobody is led through the filters of the node's jobs.
     ///
     /// @param user who will use it, for people: `export 'e0'`
     /// @throws BlockException if another user of the node does not agree, with both users' names
@@ -127,8 +127,9 @@ public final class Graph {
         try {
             changes.awaitOthers(() -> Set.of(node), System.nanoTime() + FOREVER.toNanos());
             checkPresent(node);
-            Gate edge = new Gate(node, access.readOnly());
-            edges.add(edge, node, user, role, access);
+            Node entry = role.equals("root") ? edges.entry(node, access) : node;
+            Gate edge = new Gate(entry, access.readOnly());
+            edges.add(edge, entry, user, role, access);
             return edge;
         } finally {
             lock.unlock();
@@ -402,10 +403,10 @@ public final class Graph {
     /// Notes that edges lead to another node.
     ///
     /// @throws BlockException if its users do not agree; then they lead where they did
-    void lead(Collection<Gate> moved, Node target) throws BlockException {
+    void lead(Collection<Gate> moved, Node from, Node target) throws BlockException {
         lock.lock();
         try {
-            edges.lead(moved, target);
+            edges.lead(moved, from, target);
         } finally {
             lock.unlock();
         }

@@ -35,8 +35,8 @@ record Use(
         return new Use(number, gate, target, parent, user, purpose, access, other);
     }
 
-    Use allowing(Access.Changes changes) {
-        return new Use(number, gate, target, parent, user, purpose, access.allowing(changes), asked);
+    Use with(Access other) {
+        return new Use(number, gate, target, parent, user, purpose, other, asked);
     }
 
     /// Whether no node has the edge, nor will have it.
