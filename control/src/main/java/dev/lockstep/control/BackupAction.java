@@ -80,13 +80,17 @@ final class BackupAction implements TransactionAction {
         begun.begin(change);
     }
 
-    private static Requests requests(@Nullable Performance wanted) {
+    private static Requests requests(@Nullable Performance wanted) throws QmpException {
         Requests some = Requests.DEFAULT;
-        return wanted == null
-                ? some
-                : Requests.near(
-                        Objects.requireNonNullElse(wanted.maxChunk(), (long) some.bytes()),
-                        Objects.requireNonNullElse(wanted.maxWorkers(), (long) some.most()));
+        if (wanted == null) {
+            return some;
+        }
+        long bytes = Objects.requireNonNullElse(wanted.maxChunk(), 0L);
+        long most = Objects.requireNonNullElse(wanted.maxWorkers(), (long) some.most());
+        if (bytes < 0 || most < 1) {
+            throw new QmpException("Parameter 'x-perf' allows no request: give 'max-workers' from 1 and 'max-chunk' from 0");
+        }
+        return Requests.near(bytes == 0 ? some.bytes() : bytes, most);
     }
 
     private Sync sync() throws QmpException {

@@ -112,12 +112,15 @@ final class ChainCommands {
     }
 
     private void stream(Stream asked) throws QmpException, BlockException {
-        if (asked.base() != null && asked.baseNode() != null) {
-            throw new QmpException("'base' and 'base-node' cannot be specified at the same time");
-        }
+        notBoth("base", asked.base(), "base-node", asked.baseNode());
+        notBoth("base", asked.base(), "bottom", asked.bottom());
+        notBoth("bottom", asked.bottom(), "base-node", asked.baseNode());
         Node image = names.device(asked.device());
         ImageChain chain = ImageChain.of(graph, image);
         Node base = base(asked, chain);
+        if (base == null && asked.backingFile() != null) {
+            throw new QmpException("Nothing stays below '%s' that 'backing-file' could name: leave it out, or give a base".formatted(asked.device()));
+        }
         List<Node> copied = base == null
                 ? chain.nodes()
                 : chain.nodes().subList(0, chain.nodes().indexOf(base));
@@ -158,6 +161,12 @@ final class ChainCommands {
         jobs.start(id, "stream", asked.job().terms(new Failures(asked.onError(), asked.onError()), null), work, busy);
     }
 
+    private static void notBoth(String one, @Nullable String first, String other, @Nullable String second) throws QmpException {
+        if (first != null && second != null) {
+            throw new QmpException("'%s' and '%s' cannot be specified at the same time".formatted(one, other));
+        }
+    }
+
     private void makeWritable(Node image) throws QmpException {
         try {
             reopen(image, false);
@@ -178,9 +187,9 @@ final class ChainCommands {
         if (asked.baseNode() != null) {
             return chain.named(names.node(null, asked.baseNode()).name());
         } else if (asked.base() != null) {
-            return chain.ofFile(asked.base());
+            return chain.named(chain.ofFile(asked.base()).name());
         }
-        return asked.bottom() == null ? null : ImageChain.below(graph, chain.named(asked.bottom()));
+        return asked.bottom() == null ? null : ImageChain.below(graph, image(chain, asked.bottom(), null, chain.nodes().getFirst()));
     }
 
     /// What now lies below a node.
@@ -197,6 +206,8 @@ final class ChainCommands {
     }
 
     private void commit(Commit asked) throws QmpException, BlockException {
+        notBoth("base", asked.base(), "base-node", asked.baseNode());
+        notBoth("top", asked.top(), "top-node", asked.topNode());
         Node disk = names.device(asked.device());
         ImageChain chain = ImageChain.of(graph, disk);
         List<Node> images = chain.images();
@@ -208,7 +219,9 @@ final class ChainCommands {
         }
         boolean active = top.equals(images.getFirst());
         requireFree(chain.between(active ? disk : top, bottom), asked.device());
-        if (!active) {
+        if (active) {
+            checkActive(asked, disk, bottom);
+        } else {
             requireFree(List.of(images.get(images.indexOf(top) - 1)), asked.device());
         }
         String id = jobs.id(asked.job(), asked.device(), names);
@@ -238,6 +251,18 @@ final class ChainCommands {
                         ? new MirrorWork(options, first, grown(base, disk), MirrorOptions.BACKGROUND)
                         : new MergeWork(options, highest, base, relink));
         jobs.start(id, "commit", asked.job().terms(new Failures(asked.onError(), asked.onError()), null), work, busy);
+    }
+
+    /// The base takes the disk's place, and no image's header is changed.
+    private void checkActive(Commit asked, Node disk, Node base) throws QmpException {
+        Node above = above(disk);
+        if (above != null) {
+            throw new QmpException("Node '%s' lies below '%s': give it as 'top-node', and the highest image as 'device'".formatted(disk.name(), above.name()));
+        } else if (asked.backingFile() != null) {
+            throw new QmpException("No image lies above '%s' that could take 'backing-file': leave it out".formatted(disk.name()));
+        } else if (base.device().size() > disk.device().size()) {
+            throw new QmpException("Node '%s' is shorter than its base '%s': give it %d bytes with block_resize first".formatted(disk.name(), base.name(), base.device().size()));
+        }
     }
 
     private static Node image(ImageChain chain, @Nullable String name, @Nullable String file, Node otherwise)

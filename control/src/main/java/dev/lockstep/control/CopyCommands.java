@@ -1,5 +1,6 @@
 package dev.lockstep.control;
 
+import dev.lockstep.block.graph.EdgeReport;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Graph;
@@ -188,13 +189,34 @@ final class CopyCommands {
     }
 
     private TargetImages.Maker named(String target) {
-        return (_, _) -> new Target(names.device(target), (_, node) -> node);
+        return (disk, _) -> {
+            Node found = names.device(target);
+            if (!found.equals(disk)) {
+                checkTarget(found);
+            }
+            return new Target(found, (_, node) -> node);
+        };
+    }
+
+    private void checkTarget(Node target) throws QmpException {
+        jobs.requireFree(target.name(), target.name());
+        if (target.device().capabilities().readOnly()) {
+            throw new QmpException("Node '%s' is read-only: reopen it for writing, or copy to another".formatted(target.name()));
+        }
+        for (EdgeReport edge : names.graph().edges()) {
+            Node above = edge.parent();
+            if (edge.target().equals(target) && above != null && above.driver().equals("copy-before-write")) {
+                throw new QmpException("Node '%s' is part of a backup: wait for its end, or copy to another".formatted(target.name()));
+            }
+        }
     }
 
     private void mirror(FileMirror asked) throws IOException {
         String name = asked.nodeName();
         if (asked.mirror().replaces() != null && name == null) {
             throw new QmpException("a node-name must be provided when replacing a named node of the graph");
+        } else if (name != null) {
+            NodeCommands.checkName(name);
         }
         start(asked.mirror(), (disk, sync) -> images.open(disk, sync, asked.place(), true, name), null, asked.unmap());
     }
@@ -203,6 +225,7 @@ final class CopyCommands {
             throws IOException {
         Node source = names.device(mirror.device());
         String id = jobs.id(mirror.job(), mirror.device(), names);
+        jobs.requireFree(source.name(), mirror.device());
         Node replaced = mirror.replaces() == null ? null : names.node(mirror.replaces());
         if (replaced != null && !shows(source, replaced)) {
             throw new QmpException(("Cannot replace '%s' by a node mirrored from '%s', because it cannot be guaranteed"
@@ -278,8 +301,11 @@ final class CopyCommands {
         return asked == 0 ? MirrorOptions.GRANULARITY_DEFAULT : (int) asked;
     }
 
-    private static Requests requests(@Nullable Long buffer) {
-        return buffer == null ? Requests.DEFAULT : Requests.near(buffer, buffer / Requests.DEFAULT.bytes());
+    private static Requests requests(@Nullable Long buffer) throws QmpException {
+        if (buffer != null && buffer < 0) {
+            throw new QmpException("Parameter 'buf-size' is negative: give a number of bytes, or 0 for the default");
+        }
+        return buffer == null || buffer == 0 ? Requests.DEFAULT : Requests.near(buffer, buffer / Requests.DEFAULT.bytes());
     }
 
     /// How many images are copied.

@@ -145,9 +145,9 @@ final class JobCommands implements LiveListener {
         if (id == null) {
             Node node = names.graph().node(device);
             id = node == null ? device : names.holder(node).orElse("");
-            if (id.isEmpty()) {
-                throw new QmpException("Invalid job ID ''");
-            }
+        }
+        if (id.isEmpty()) {
+            throw new QmpException("Invalid job ID ''");
         }
         requireUnused(id);
         return id;

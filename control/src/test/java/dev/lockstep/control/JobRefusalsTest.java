@@ -1,0 +1,61 @@
+package dev.lockstep.control;
+
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+
+/// Jobs that would do harm or could not end are not begun.
+class JobRefusalsTest extends WrittenDisk {
+    private static final String COPY = "'device': 'disk', 'sync': 'full', 'target': 'target'";
+
+    @BeforeEach
+    void cover() throws Exception {
+        for (String name : new String[] {"mid", "top"}) {
+            run("blockdev-snapshot-sync", "{'device': 'disk', 'snapshot-file': '%s', 'snapshot-node-name': '%s'}".formatted(file(name), name));
+        }
+    }
+
+    @Test
+    void arguments_that_make_no_sense() throws Exception {
+        refused("block-stream", "'device': 'disk', 'backing-file': 'x'", "Nothing stays below");
+        refused("block-stream", "'device': 'disk', 'base': '%s'".formatted(file("top")), "not a backing image");
+        refused("block-stream", "'device': 'disk', 'bottom': 'mid', 'base-node': 'source'", "at the same time");
+        refused("block-commit", "'device': 'disk', 'top': 'x', 'top-node': 'mid'", "at the same time");
+        refused("block-commit", "'device': 'disk', 'backing-file': 'x'", "No image lies above");
+        refused("block-commit", "'device': 'mid', 'job-id': 'j'", "lies below 'top'");
+        refused("blockdev-mirror", COPY + ", 'job-id': ''", "job ID");
+        refused("blockdev-mirror", COPY + ", 'buf-size': -1", "negative");
+        refused("blockdev-backup", COPY + ", 'x-perf': {'max-workers': 0}", "allows no request");
+        refused("blockdev-backup", "'device': 'disk', 'sync': 'full', 'target': 'mid'", "read-only");
+        assertArrayEquals(expected, seen());
+        run("block_resize", "{'node-name': 'top', 'size': 1048576}");
+        refused("block-commit", "'device': 'disk'", "block_resize");
+    }
+
+    @Test
+    void two_copies_to_one_target() throws Exception {
+        String backup = "{'type': 'blockdev-backup', 'data': {" + COPY + ", 'job-id': '";
+        refused("transaction", "'actions': [%1$sa'}}, %1$sb'}}]".formatted(backup), "part of a backup");
+        run("blockdev-mirror", "{%s}".formatted(COPY));
+        for (String command : new String[] {"blockdev-mirror", "blockdev-backup"}) {
+            refused(command, "'job-id': 'j', 'device': 'mid', 'sync': 'full', 'target': 'target'", "'target' is busy");
+        }
+    }
+
+    @Test
+    void a_mirror_of_an_image_that_another_job_opens_anew() throws Exception {
+        run("block-stream", "{'job-id': 'j', 'device': 'disk', 'auto-finalize': false}");
+        refused("blockdev-mirror", COPY, "is busy");
+    }
+
+    private void refused(String command, String arguments, String reason) throws Exception {
+        JsonNode nodes = daemon.run("query-named-block-nodes", "{}");
+        String said = daemon.refusal(command, "{%s}".formatted(arguments));
+        assertTrue(said.contains(reason), said);
+        assertEquals(nodes.size(), daemon.run("query-named-block-nodes", "{}").size());
+    }
+}
