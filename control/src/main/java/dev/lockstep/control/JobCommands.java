@@ -366,6 +366,10 @@ final class JobCommands implements LiveListener {
 
     /// Programs know failed requests by the host's words; what failed where is in the log.
     private static String text(BlockException error, boolean onDisk) {
+        if (onDisk && error.kind() == BlockException.Kind.DENIED && error.getCause() instanceof BlockException cause) {
+            // A backup that has lost its moment tells what kept it from copying.
+            return text(cause, true);
+        }
         return switch (error.kind()) {
             case IO, GONE, TIMEOUT -> "Input/output error";
             case NO_SPACE -> "No space left on device";

@@ -133,6 +133,7 @@ class LiveJobsTest extends WrittenDisk {
         guest.stop();
         assertArrayEquals(expected, seen());
         assertTrue(statuses().contains("aborting"));
+        assertTrue(daemon.events().toString().contains("No space left on device"));
     }
 
     @Test

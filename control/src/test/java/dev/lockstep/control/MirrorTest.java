@@ -163,4 +163,17 @@ class MirrorTest extends WrittenDisk {
         Host.run("qemu-io", "-rU", "-c", "read -P %d 0 1".formatted(job.equals("mirror") ? 1 : 0), file("copy"));
         run("block-export-add", writer.formatted("beside"));
     }
+
+    @Test
+    void a_mirror_that_is_completed_while_it_rests_ends_when_it_goes_on() throws Exception {
+        run("blockdev-mirror", "{'device': 'disk', 'target': 'target', 'sync': 'full'}");
+        awaitJobs("ready");
+        run("job-pause", "{'id': 'disk'}");
+        awaitJobs("standby");
+        run("job-complete", "{'id': 'disk'}");
+        write(0);
+        run("job-resume", "{'id': 'disk'}");
+        awaitForgotten();
+        assertArrayEquals(expected, Files.readAllBytes(folder.resolve("target")));
+    }
 }

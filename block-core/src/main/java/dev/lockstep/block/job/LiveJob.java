@@ -63,7 +63,7 @@ public final class LiveJob {
             return switch (this) {
                 case CANCEL -> status.compareTo(PENDING) <= 0;
                 case PAUSE, RESUME, SET_SPEED -> status.compareTo(STANDBY) <= 0;
-                case COMPLETE -> status == READY;
+                case COMPLETE -> status == READY || status == STANDBY;
                 case FINALIZE -> status == PENDING;
                 case DISMISS -> status == CONCLUDED;
             };
