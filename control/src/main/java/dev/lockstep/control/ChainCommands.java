@@ -52,6 +52,9 @@ final class ChainCommands {
             @Argument("What is written into the image as the name of its new backing file.") @Nullable
             String backingFile,
 
+            @Argument("Taken and without effect: a backing file without a format is always recorded as `raw`.") @Nullable
+            Boolean backingMaskProtocol,
+
             @Argument("The lowest node to copy.") @Nullable String bottom,
 
             @Argument(value = "What a failure does.", otherwise = "\"report\"")
@@ -81,6 +84,9 @@ final class ChainCommands {
 
             @Argument("What is written into the image above as the name of its new backing file.") @Nullable
             String backingFile,
+
+            @Argument("Taken and without effect: a backing file without a format is always recorded as `raw`.") @Nullable
+            Boolean backingMaskProtocol,
 
             @Argument(value = "What a failure does.", otherwise = "\"report\"")
             OnError onError,

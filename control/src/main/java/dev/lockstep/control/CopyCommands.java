@@ -140,6 +140,8 @@ final class CopyCommands {
             @Argument("What the job's filter above the disk is called.") @Nullable
             String filterNodeName,
 
+            @Argument("Taken and without effect: the disk keeps what was copied.") @Nullable Boolean discardSource,
+
             @Argument("How requests are made.") @Nullable Performance xPerf) {}
 
     /// Arguments of `blockdev-backup`.

@@ -1,5 +1,7 @@
 package dev.lockstep.control;
 
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import java.util.concurrent.ConcurrentHashMap;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
@@ -49,6 +51,7 @@ public final class Daemon implements Closeable {
     private final CountDownLatch quit = new CountDownLatch(1);
     private final CountDownLatch closed = new CountDownLatch(1);
     private final Map<String, Command<?>> commands = new TreeMap<>();
+    private final Map<String, ObjectNode> chardevs = new ConcurrentHashMap<>();
 
     /// A daemon without nodes, which protects no disks.
     ///
@@ -96,7 +99,7 @@ public final class Daemon implements Closeable {
                         jobs.commands(),
                         copies.commands(),
                         new ChainCommands(names, nodes, jobs).commands(),
-                        descriptors.commands(),
+                        descriptors.commands(), Monitors.commands(chardevs),
                         new QomCommands(objects).commands(),
                         new ObjectCommands(objects, nodes, exports).commands(),
                         replication.commands(),
@@ -156,6 +159,11 @@ public final class Daemon implements Closeable {
     /// What nodes, servers and monitors can name.
     UserObjects objects() {
         return objects;
+    }
+
+    /// What `query-chardev` tells, by id.
+    Map<String, ObjectNode> chardevs() {
+        return chardevs;
     }
 
     /// Runs a command whose arguments a person wrote.

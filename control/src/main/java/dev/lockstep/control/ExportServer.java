@@ -1,5 +1,6 @@
 package dev.lockstep.control;
 
+import java.time.Duration;
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
@@ -138,7 +139,9 @@ final class ExportServer implements Exports {
     void start(ServerDescription asked, UserObjects objects) throws IOException {
         ServerTls tls = tls(asked, objects);
         long limit = asked.maxConnections();
+        long seconds = asked.handshakeMaxSeconds();
         ServerOptions options = ServerOptions.DEFAULT
+.withHandshakeDeadline(Duration.ofSeconds(seconds == 0 ? Integer.MAX_VALUE : Math.min(seconds, Integer.MAX_VALUE)))
                 .withSpin(ServerOptions.SPIN_ALONE)
                 .withMaxConnections(limit == 0 ? ServerOptions.CONNECTIONS_DEFAULT : Math.toIntExact(limit))
                 .withTls(tls);

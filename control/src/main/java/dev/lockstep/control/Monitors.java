@@ -1,5 +1,9 @@
 package dev.lockstep.control;
 
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import java.util.List;
+import dev.lockstep.qmp.Json;
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.image.UserObjects;
@@ -27,6 +31,7 @@ public final class Monitors {
     private final UserObjects objects;
     private final ByteChannel standardStreams;
     private final boolean insecure;
+    private final Map<String, ObjectNode> told;
     private final Map<String, Chardev> chardevs = new HashMap<>();
 
     /// A place to speak at.
@@ -58,8 +63,32 @@ public final class Monitors {
     public Monitors(QmpServer server, Daemon daemon, ByteChannel standardStreams, boolean insecure) {
         this.server = server;
         this.objects = daemon.objects();
+        this.told = daemon.chardevs();
         this.standardStreams = standardStreams;
         this.insecure = insecure;
+    }
+
+    /// What tells of character devices.
+    static List<Command<?>> commands(Map<String, ObjectNode> told) {
+        return List.of(
+                Command.query("query-chardev", "Tells where monitors can be.", _ -> Json.array().addAll(told.values())),
+                Command.query("query-chardev-backends", "Tells which kinds of such places there are.", _ -> {
+                    ArrayNode all = Json.array();
+                    for (Backend backend : Backend.values()) {
+                        all.addObject().put("name", JobCommands.name(backend));
+                    }
+                    return all;
+                }));
+    }
+
+    private void tell(String id, Chardev chardev) {
+        String place = switch (chardev) {
+            case Stdio _ -> "stdio";
+            case Inherited(int descriptor) -> "fd:" + descriptor;
+            case Connecting(Address address) -> address.toString();
+            case Listening listening -> listening.places().addresses().getFirst() + ",server=on";
+        };
+        told.put(id, Json.object().put("label", id).put("filename", place).put("frontend-open", false));
     }
 
     /// What `--chardev help` prints.
@@ -83,6 +112,7 @@ public final class Monitors {
         if (chardevs.putIfAbsent(id, made) != null) {
             throw options.invalid("Chardev with id '%s' already exists".formatted(id));
         }
+        tell(id, made);
     }
 
     private Chardev socket(OptionReader options) throws IOException {
@@ -131,6 +161,7 @@ public final class Monitors {
         // It is for people's eyes alone: replies are one line each.
         boolean _ = options.truth("pretty", false);
         options.finish();
+        told.computeIfPresent(id, (_, info) -> info.deepCopy().put("frontend-open", true));
         switch (chardevs.get(id)) {
             case null -> throw options.invalid("chardev \"%s\" not found".formatted(id));
             case Stdio _ -> server.serve(standardStreams, "standard input");

@@ -18,7 +18,9 @@ public record ServerDescription(
         String tlsAuthz,
 
         @Argument(value = "Clients at a time, 0 for any number.", otherwise = "0")
-        long maxConnections) {
+        long maxConnections,
+
+@Argument(value = "How long a client may take to choose an export, 0 for no limit.", otherwise = "10") long handshakeMaxSeconds) {
     /// The kinds of addresses.
     enum Kind {
         INET,
@@ -103,7 +105,9 @@ public record ServerDescription(
             String tlsAuthz,
 
             @Argument(value = "Clients at a time, 0 for any number.", otherwise = "0")
-            long maxConnections) {
+            long maxConnections,
+
+@Argument(value = "How long a client may take to choose an export, 0 for no limit.", otherwise = "10") long handshakeMaxSeconds) {
         ServerDescription description() {
             Data data = addr.data();
             return new ServerDescription(
@@ -119,7 +123,7 @@ public record ServerDescription(
                             data.numeric()),
                     tlsCreds,
                     tlsAuthz,
-                    maxConnections);
+                    maxConnections, handshakeMaxSeconds);
         }
     }
 
