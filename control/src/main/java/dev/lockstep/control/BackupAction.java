@@ -88,7 +88,8 @@ final class BackupAction implements TransactionAction {
         long bytes = Objects.requireNonNullElse(wanted.maxChunk(), 0L);
         long most = Objects.requireNonNullElse(wanted.maxWorkers(), (long) some.most());
         if (bytes < 0 || most < 1) {
-            throw new QmpException("Parameter 'x-perf' allows no request: give 'max-workers' from 1 and 'max-chunk' from 0");
+            throw new QmpException(
+                    "Parameter 'x-perf' allows no request: give 'max-workers' from 1 and 'max-chunk' from 0");
         }
         return Requests.near(bytes == 0 ? some.bytes() : bytes, most);
     }

@@ -52,7 +52,8 @@ final class ChainCommands {
             @Argument("What is written into the image as the name of its new backing file.") @Nullable
             String backingFile,
 
-            @Argument("Taken and without effect: a backing file without a format is always recorded as `raw`.") @Nullable
+            @Argument("Taken and without effect: a backing file without a format is always recorded as `raw`.")
+            @Nullable
             Boolean backingMaskProtocol,
 
             @Argument("The lowest node to copy.") @Nullable String bottom,
@@ -85,7 +86,8 @@ final class ChainCommands {
             @Argument("What is written into the image above as the name of its new backing file.") @Nullable
             String backingFile,
 
-            @Argument("Taken and without effect: a backing file without a format is always recorded as `raw`.") @Nullable
+            @Argument("Taken and without effect: a backing file without a format is always recorded as `raw`.")
+            @Nullable
             Boolean backingMaskProtocol,
 
             @Argument(value = "What a failure does.", otherwise = "\"report\"")
@@ -125,7 +127,9 @@ final class ChainCommands {
         ImageChain chain = ImageChain.of(graph, image);
         Node base = base(asked, chain);
         if (base == null && asked.backingFile() != null) {
-            throw new QmpException("Nothing stays below '%s' that 'backing-file' could name: leave it out, or give a base".formatted(asked.device()));
+            throw new QmpException(
+                    "Nothing stays below '%s' that 'backing-file' could name: leave it out, or give a base"
+                            .formatted(asked.device()));
         }
         List<Node> copied = base == null
                 ? chain.nodes()
@@ -167,7 +171,8 @@ final class ChainCommands {
         jobs.start(id, "stream", asked.job().terms(new Failures(asked.onError(), asked.onError()), null), work, busy);
     }
 
-    private static void notBoth(String one, @Nullable String first, String other, @Nullable String second) throws QmpException {
+    private static void notBoth(String one, @Nullable String first, String other, @Nullable String second)
+            throws QmpException {
         if (first != null && second != null) {
             throw new QmpException("'%s' and '%s' cannot be specified at the same time".formatted(one, other));
         }
@@ -195,7 +200,10 @@ final class ChainCommands {
         } else if (asked.base() != null) {
             return chain.named(chain.ofFile(asked.base()).name());
         }
-        return asked.bottom() == null ? null : ImageChain.below(graph, image(chain, asked.bottom(), null, chain.nodes().getFirst()));
+        return asked.bottom() == null
+                ? null
+                : ImageChain.below(
+                        graph, image(chain, asked.bottom(), null, chain.nodes().getFirst()));
     }
 
     /// What now lies below a node.
@@ -263,11 +271,14 @@ final class ChainCommands {
     private void checkActive(Commit asked, Node disk, Node base) throws QmpException {
         Node above = above(disk);
         if (above != null) {
-            throw new QmpException("Node '%s' lies below '%s': give it as 'top-node', and the highest image as 'device'".formatted(disk.name(), above.name()));
+            throw new QmpException("Node '%s' lies below '%s': give it as 'top-node', and the highest image as 'device'"
+                    .formatted(disk.name(), above.name()));
         } else if (asked.backingFile() != null) {
-            throw new QmpException("No image lies above '%s' that could take 'backing-file': leave it out".formatted(disk.name()));
+            throw new QmpException(
+                    "No image lies above '%s' that could take 'backing-file': leave it out".formatted(disk.name()));
         } else if (base.device().size() > disk.device().size()) {
-            throw new QmpException("Node '%s' is shorter than its base '%s': give it %d bytes with block_resize first".formatted(disk.name(), base.name(), base.device().size()));
+            throw new QmpException("Node '%s' is shorter than its base '%s': give it %d bytes with block_resize first"
+                    .formatted(disk.name(), base.name(), base.device().size()));
         }
     }
 

@@ -1,8 +1,8 @@
 package dev.lockstep.control;
 
-import dev.lockstep.block.graph.EdgeReport;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.graph.EdgeReport;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.job.LiveOptions;
@@ -140,7 +140,8 @@ final class CopyCommands {
             @Argument("What the job's filter above the disk is called.") @Nullable
             String filterNodeName,
 
-            @Argument("Taken and without effect: the disk keeps what was copied.") @Nullable Boolean discardSource,
+            @Argument("Taken and without effect: the disk keeps what was copied.") @Nullable
+            Boolean discardSource,
 
             @Argument("How requests are made.") @Nullable Performance xPerf) {}
 
@@ -203,12 +204,14 @@ final class CopyCommands {
     private void checkTarget(Node target) throws QmpException {
         jobs.requireFree(target.name(), target.name());
         if (target.device().capabilities().readOnly()) {
-            throw new QmpException("Node '%s' is read-only: reopen it for writing, or copy to another".formatted(target.name()));
+            throw new QmpException(
+                    "Node '%s' is read-only: reopen it for writing, or copy to another".formatted(target.name()));
         }
         for (EdgeReport edge : names.graph().edges()) {
             Node above = edge.parent();
             if (edge.target().equals(target) && above != null && above.driver().equals("copy-before-write")) {
-                throw new QmpException("Node '%s' is part of a backup: wait for its end, or copy to another".formatted(target.name()));
+                throw new QmpException(
+                        "Node '%s' is part of a backup: wait for its end, or copy to another".formatted(target.name()));
             }
         }
     }
@@ -307,7 +310,9 @@ final class CopyCommands {
         if (buffer != null && buffer < 0) {
             throw new QmpException("Parameter 'buf-size' is negative: give a number of bytes, or 0 for the default");
         }
-        return buffer == null || buffer == 0 ? Requests.DEFAULT : Requests.near(buffer, buffer / Requests.DEFAULT.bytes());
+        return buffer == null || buffer == 0
+                ? Requests.DEFAULT
+                : Requests.near(buffer, buffer / Requests.DEFAULT.bytes());
     }
 
     /// How many images are copied.

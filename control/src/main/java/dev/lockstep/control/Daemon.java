@@ -1,8 +1,7 @@
 package dev.lockstep.control;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
-import java.util.concurrent.ConcurrentHashMap;
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -21,6 +20,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.TreeMap;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.Stream;
@@ -99,7 +99,8 @@ public final class Daemon implements Closeable {
                         jobs.commands(),
                         copies.commands(),
                         new ChainCommands(names, nodes, jobs).commands(),
-                        descriptors.commands(), Monitors.commands(chardevs),
+                        descriptors.commands(),
+                        Monitors.commands(chardevs),
                         new QomCommands(objects).commands(),
                         new ObjectCommands(objects, nodes, exports).commands(),
                         replication.commands(),

@@ -1,6 +1,5 @@
 package dev.lockstep.control;
 
-import java.time.Duration;
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
@@ -15,6 +14,7 @@ import dev.lockstep.nbd.tls.ServerTls;
 import dev.lockstep.nbd.tls.TlsCredentials;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
+import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.locks.LockSupport;
@@ -141,7 +141,8 @@ final class ExportServer implements Exports {
         long limit = asked.maxConnections();
         long seconds = asked.handshakeMaxSeconds();
         ServerOptions options = ServerOptions.DEFAULT
-.withHandshakeDeadline(Duration.ofSeconds(seconds == 0 ? Integer.MAX_VALUE : Math.min(seconds, Integer.MAX_VALUE)))
+                .withHandshakeDeadline(
+                        Duration.ofSeconds(seconds == 0 ? Integer.MAX_VALUE : Math.min(seconds, Integer.MAX_VALUE)))
                 .withSpin(ServerOptions.SPIN_ALONE)
                 .withMaxConnections(limit == 0 ? ServerOptions.CONNECTIONS_DEFAULT : Math.toIntExact(limit))
                 .withTls(tls);

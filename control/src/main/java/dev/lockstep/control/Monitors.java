@@ -1,20 +1,20 @@
 package dev.lockstep.control;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
-import java.util.List;
-import dev.lockstep.qmp.Json;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.image.UserObjects;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.tls.ServerTls;
+import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
 import dev.lockstep.qmp.UnixConnection;
 import java.io.IOException;
 import java.nio.channels.ByteChannel;
 import java.nio.channels.SocketChannel;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.concurrent.locks.LockSupport;
@@ -71,7 +71,10 @@ public final class Monitors {
     /// What tells of character devices.
     static List<Command<?>> commands(Map<String, ObjectNode> told) {
         return List.of(
-                Command.query("query-chardev", "Tells where monitors can be.", _ -> Json.array().addAll(told.values())),
+                Command.query(
+                        "query-chardev",
+                        "Tells where monitors can be.",
+                        _ -> Json.array().addAll(told.values())),
                 Command.query("query-chardev-backends", "Tells which kinds of such places there are.", _ -> {
                     ArrayNode all = Json.array();
                     for (Backend backend : Backend.values()) {

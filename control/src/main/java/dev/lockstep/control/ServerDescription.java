@@ -20,7 +20,8 @@ public record ServerDescription(
         @Argument(value = "Clients at a time, 0 for any number.", otherwise = "0")
         long maxConnections,
 
-@Argument(value = "How long a client may take to choose an export, 0 for no limit.", otherwise = "10") long handshakeMaxSeconds) {
+        @Argument(value = "How long a client may take to choose an export, 0 for no limit.", otherwise = "10")
+        long handshakeMaxSeconds) {
     /// The kinds of addresses.
     enum Kind {
         INET,
@@ -107,7 +108,8 @@ public record ServerDescription(
             @Argument(value = "Clients at a time, 0 for any number.", otherwise = "0")
             long maxConnections,
 
-@Argument(value = "How long a client may take to choose an export, 0 for no limit.", otherwise = "10") long handshakeMaxSeconds) {
+            @Argument(value = "How long a client may take to choose an export, 0 for no limit.", otherwise = "10")
+            long handshakeMaxSeconds) {
         ServerDescription description() {
             Data data = addr.data();
             return new ServerDescription(
@@ -123,7 +125,8 @@ public record ServerDescription(
                             data.numeric()),
                     tlsCreds,
                     tlsAuthz,
-                    maxConnections, handshakeMaxSeconds);
+                    maxConnections,
+                    handshakeMaxSeconds);
         }
     }
 

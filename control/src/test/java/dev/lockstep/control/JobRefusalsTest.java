@@ -15,7 +15,10 @@ class JobRefusalsTest extends WrittenDisk {
     @BeforeEach
     void cover() throws Exception {
         for (String name : new String[] {"mid", "top"}) {
-            run("blockdev-snapshot-sync", "{'device': 'disk', 'snapshot-file': '%s', 'snapshot-node-name': '%s'}".formatted(file(name), name));
+            run(
+                    "blockdev-snapshot-sync",
+                    "{'device': 'disk', 'snapshot-file': '%s', 'snapshot-node-name': '%s'}"
+                            .formatted(file(name), name));
         }
     }
 

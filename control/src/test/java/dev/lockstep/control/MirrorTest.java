@@ -148,11 +148,15 @@ class MirrorTest extends WrittenDisk {
     @CsvSource({"mirror, ready", "backup, running"})
     void nobody_writes_past_a_job_on_a_disk_that_was_only_read(String job, String status) throws Exception {
         run("block-export-add", "{'type': 'nbd', 'id': 'reader', 'node-name': 'target'}");
-        run("drive-" + job, "{'job-id': 'j', 'device': 'target', 'target': '%s', 'format': 'qcow2', 'sync': 'none'}".formatted(file("copy")));
+        run(
+                "drive-" + job,
+                "{'job-id': 'j', 'device': 'target', 'target': '%s', 'format': 'qcow2', 'sync': 'none'}"
+                        .formatted(file("copy")));
         awaitJobs(status);
         run("blockdev-add", "{'driver': 'raw', 'node-name': 'beside', 'file': 'target'}");
         String writer = "{'type': 'nbd', 'id': '%1$s', 'node-name': '%1$s', 'name': 'to-%1$s', 'writable': true}";
-        assertTrue(daemon.refusal("block-export-add", writer.formatted("beside")).contains("Permission conflict"));
+        assertTrue(
+                daemon.refusal("block-export-add", writer.formatted("beside")).contains("Permission conflict"));
         run("block-export-add", writer.formatted("target"));
         try (RemoteDevice late = daemon.connect("to-target")) {
             late.write(0, ByteBuffer.wrap(new byte[] {1}), WriteFlag.NONE);

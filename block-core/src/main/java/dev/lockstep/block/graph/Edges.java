@@ -1,7 +1,7 @@
 package dev.lockstep.block.graph;
 
-import dev.lockstep.block.graph.Access.Sharing;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.graph.Access.Sharing;
 import dev.lockstep.block.graph.Claimable.Claim;
 import java.util.ArrayDeque;
 import java.util.Collection;
@@ -80,7 +80,9 @@ final class Edges {
     /// @throws BlockException if its users do not agree; then they lead where they did
     void lead(Collection<Gate> edges, Node from, Node target) throws BlockException {
         Map<Gate, Use> before = new HashMap<>(uses);
-        boolean _ = before.values().removeIf(use -> !edges.contains(use.gate()) && !from.equals(use.parent()) && !target.equals(use.parent()));
+        boolean _ = before.values()
+                .removeIf(use ->
+                        !edges.contains(use.gate()) && !from.equals(use.parent()) && !target.equals(use.parent()));
         edges.forEach(edge -> uses.computeIfPresent(edge, (_, use) -> use.leadingTo(target)));
         share(target, from, Sharing.EVERY_WRITE, Sharing.INSERTED);
         share(from, target, Sharing.INSERTED, Sharing.EVERY_WRITE);
