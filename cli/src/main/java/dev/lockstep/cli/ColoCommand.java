@@ -17,7 +17,7 @@ import picocli.CommandLine.Command;
             VerifyCommand.class,
             NodeCommand.class,
             SwitchoverCommand.class,
-            ResizeCommand.class
+            PairResizeCommand.class
         },
         footer = {
             "",

@@ -39,10 +39,10 @@ import org.slf4j.event.Level;
 ///
 /// What is common to both sides is done here: stores (one after the other, off the thread), the
 /// clock, the log of states, the answers to operators and to the peer. The rest is handed to the
-/// side's [Hands].
+/// side's [Executor].
 public final class Actor implements AutoCloseable {
     /// What a side does about its machine's actions.
-    public interface Hands {
+    public interface Executor {
         /// Hears of the node that a step installed, before the step's actions are carried out. On
         /// the actor's thread; it must not block.
         void installed(Node node);
@@ -76,10 +76,10 @@ public final class Actor implements AutoCloseable {
     /// Random numbers of which none may ever come twice, on any host.
     private final SecureRandom random = new SecureRandom();
 
-    private final Hands hands;
+    private final Executor executor;
     private final BlockingQueue<Event> events = new LinkedBlockingQueue<>();
-    private final Replies<Optional<String>> answers = new Replies<>();
-    private final Replies<CallOutcome> calls = new Replies<>();
+    private final PendingCalls<Optional<String>> answers = new PendingCalls<>();
+    private final PendingCalls<CallOutcome> calls = new PendingCalls<>();
     private final AtomicLong nextRequest = new AtomicLong(1);
     private final RecordStore store;
     private final ExecutorService storer = Executors.newSingleThreadExecutor(
@@ -103,10 +103,10 @@ public final class Actor implements AutoCloseable {
     ///
     /// @param arbiter who answers the machine's claims; null if it is to make none
     /// @throws IOException if the certificates for the arbiter cannot be read
-    public Actor(String name, Step first, RecordStore store, @Nullable ArbiterOptions arbiter, Hands hands)
+    public Actor(String name, Step first, RecordStore store, @Nullable ArbiterOptions arbiter, Executor executor)
             throws IOException {
         this.arbitration = arbiter == null ? null : new Arbitration(arbiter, this);
-        this.hands = hands;
+        this.executor = executor;
         this.store = store;
         this.node = first.node();
         this.thread = Thread.ofPlatform().name("colo-" + name).unstarted(() -> run(first));
@@ -239,7 +239,7 @@ public final class Actor implements AutoCloseable {
 
     private void apply(Step step) {
         node = step.node();
-        hands.installed(step.node());
+        executor.installed(step.node());
         for (Action action : step.actions()) {
             carryOut(action);
         }
@@ -261,11 +261,11 @@ public final class Actor implements AutoCloseable {
                                 changed.to().label(),
                                 changed.reason(),
                                 changed.epoch());
-                hands.carryOut(changed);
+                executor.carryOut(changed);
             }
             case Action.Warn(String what) -> LOG.warn("{}", what);
             case Action.Exit(Optional<String> reason) -> {
-                hands.carryOut(action);
+                executor.carryOut(action);
                 end(reason);
             }
             case Action.Flush _,
@@ -282,7 +282,7 @@ public final class Actor implements AutoCloseable {
                     Action.ForgetState _,
                     Action.DropBuffers _,
                     Action.StartCopy _,
-                    Action.Ready _ -> hands.carryOut(action);
+                    Action.Ready _ -> executor.carryOut(action);
         }
     }
 
@@ -315,7 +315,8 @@ public final class Actor implements AutoCloseable {
         }
     }
 
-    private <T> T exchange(Replies<T> replies, LongFunction<Event> event, T otherwise) throws InterruptedException {
+    private <T> T exchange(PendingCalls<T> replies, LongFunction<Event> event, T otherwise)
+            throws InterruptedException {
         long request = nextRequest.getAndIncrement();
         replies.expect(request, otherwise);
         post(event.apply(request));

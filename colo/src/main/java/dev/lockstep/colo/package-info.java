@@ -8,7 +8,7 @@
 ///
 /// The [Actor] is the part of the runtime that is the same on both sides: it takes one event at a
 /// time, steps the machine, stores records in order, and hands every other action to the side's
-/// [Actor.Hands].
+/// [Actor.Executor].
 ///
 /// The layers below: `machine` decides, purely; `store` remembers durably; `primary` and
 /// `secondary` are the two runtimes.

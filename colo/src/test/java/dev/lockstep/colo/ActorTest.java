@@ -20,7 +20,7 @@ class ActorTest {
     @Test
     void a_side_that_can_decide_nothing_any_more_ends() throws Exception {
         List<Action> carriedOut = new CopyOnWriteArrayList<>();
-        Actor.Hands broken = new Actor.Hands() {
+        Actor.Executor broken = new Actor.Executor() {
             @Override
             public void installed(Node node) {
                 throw new IllegalStateException("broken");

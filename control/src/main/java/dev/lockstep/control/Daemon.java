@@ -91,8 +91,8 @@ public final class Daemon implements Closeable {
                         new HumanCommands(names, nodes).commands(),
                         guests.commands(),
                         List.of(
-                                new CreateCommand(names, nodes, jobs, objects).command(),
-                                new AmendCommand(names, nodes, jobs, objects).command()),
+                                new BlockdevCreate(names, nodes, jobs, objects).command(),
+                                new BlockdevAmend(names, nodes, jobs, objects).command()),
                         new MediumCommands(names, guests, exports, jobs, monitor::event).commands(),
                         exports.commands(),
                         bitmaps.commands(),

@@ -59,7 +59,7 @@ public final class QmpClient implements AutoCloseable {
     private final Address address;
     private final ByteChannel channel;
     private final Listener listener;
-    private final Outbox outbox;
+    private final MessageWriter outbox;
     private final AtomicLong nextId = new AtomicLong();
     private final Map<Long, BlockingQueue<Outcome>> waiting = new ConcurrentHashMap<>();
     private final AtomicReference<@Nullable IOException> end = new AtomicReference<>();
@@ -68,7 +68,7 @@ public final class QmpClient implements AutoCloseable {
         this.address = address;
         this.channel = channel;
         this.listener = listener;
-        this.outbox = new Outbox(channel);
+        this.outbox = new MessageWriter(channel);
     }
 
     /// Writes and reads a message once. A fresh process takes long to load what does that, and a

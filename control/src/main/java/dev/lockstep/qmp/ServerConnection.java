@@ -26,7 +26,7 @@ final class ServerConnection implements Caller {
     private final ByteChannel channel;
     private final long number;
     private final String description;
-    private final Outbox outbox;
+    private final MessageWriter outbox;
 
     /// Guards: goneActions, gone.
     private final ReentrantLock lock = new ReentrantLock();
@@ -40,7 +40,7 @@ final class ServerConnection implements Caller {
         this.channel = channel;
         this.number = number;
         this.description = description;
-        this.outbox = new Outbox(channel);
+        this.outbox = new MessageWriter(channel);
     }
 
     void start() {

@@ -7,7 +7,7 @@
 ///
 /// Both ends read with a [JsonStream], which finds the messages in a stream of bytes (nothing says
 /// that a message ends with a line or that a read ends with a message) and comes back to its senses
-/// after garbage. Both write through an [Outbox], which bounds what is queued for a peer that does
+/// after garbage. Both write through an [MessageWriter], which bounds what is queued for a peer that does
 /// not read.
 ///
 /// **Order.** The commands of one connection run one after the other, in the order they came;

@@ -50,7 +50,8 @@ class QmpServerTest {
             slowMayEnd.await();
             return Json.object();
         });
-        server.register("big", List.of(), (_, _) -> Json.object().put("text", "x".repeat(Outbox.QUEUED_BYTES_MAX / 4)));
+        server.register(
+                "big", List.of(), (_, _) -> Json.object().put("text", "x".repeat(MessageWriter.QUEUED_BYTES_MAX / 4)));
         server.register("fail", List.of(), (_, _) -> {
             throw new QmpException(ErrorClass.DEVICE_NOT_FOUND, "no such disk");
         });

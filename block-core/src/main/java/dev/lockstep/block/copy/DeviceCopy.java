@@ -25,7 +25,7 @@ public final class DeviceCopy {
     private final CopyOptions options;
     private final Walk walk;
     private final Workers workers;
-    private final Order order;
+    private final WriteOrder order;
     private final Lanes lanes;
     private final Frontier frontier = new Frontier();
     private final CopyControl control;
@@ -48,7 +48,7 @@ public final class DeviceCopy {
         this.sink = sink;
         sparse = new SparseSink(sink, options.allocate() ? 0 : options.sparseBytes());
         walk = new Walk(source, length, options);
-        order = new Order(sink.isOrdered() ? options.workers() : 1);
+        order = new WriteOrder(sink.isOrdered() ? options.workers() : 1);
         lanes = Lanes.of(options.workers(), source, sink);
         workers = new Workers(lanes.count(), control.workersPerCore(), Lane::new);
     }

@@ -35,7 +35,7 @@ final class GlusterFile implements LibraryDisk {
     private static final int EXTENTS_MAX = 1024;
 
     private final String description;
-    private final Volume volume;
+    private final GlusterVolume volume;
     private final Gfapi api;
 
     private final String path;
@@ -44,7 +44,7 @@ final class GlusterFile implements LibraryDisk {
     /// A `glfs_fd_t *`.
     private final long file;
 
-    private GlusterFile(String description, Volume volume, String path, boolean fresh, long file) {
+    private GlusterFile(String description, GlusterVolume volume, String path, boolean fresh, long file) {
         this.description = description;
         this.volume = volume;
         this.api = volume.api;
@@ -56,9 +56,9 @@ final class GlusterFile implements LibraryDisk {
     /// Opens a file, which blocks.
     ///
     /// @param create whether one is made if there is none
-    static GlusterFile open(String description, Volume.Key key, String path, boolean readOnly, boolean create)
+    static GlusterFile open(String description, GlusterVolume.Key key, String path, boolean readOnly, boolean create)
             throws BlockException {
-        Volume volume = Volume.connect(key);
+        GlusterVolume volume = GlusterVolume.connect(key);
         long file = -EEXIST;
         boolean fresh;
         try (Arena arena = Arena.ofConfined()) {

@@ -41,8 +41,8 @@ public final class GlusterOpener {
                 ? GlusterPlace.parse(options.text("filename"))
                 : new GlusterPlace(servers(options), options.text("volume"), options.text("path"));
         String logFile = options.textOrNull("logfile");
-        Volume.Key volume =
-                new Volume.Key(place.servers(), place.volume(), logFile == null ? "/dev/stderr" : logFile, (int)
+        GlusterVolume.Key volume =
+                new GlusterVolume.Key(place.servers(), place.volume(), logFile == null ? "/dev/stderr" : logFile, (int)
                         options.number("debug", 0, LOG_LEVEL_MAX, LOG_LEVEL_DEFAULT));
         boolean create = options.truth("create", false);
         boolean readOnly = options.common().readOnly();

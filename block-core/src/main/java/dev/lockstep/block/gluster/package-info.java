@@ -2,7 +2,7 @@
 /// needed.
 ///
 /// [GlusterOpener] reads the options, [GlusterPlace] the name in one piece. [Gfapi] is the part of
-/// `glfs.h` that is needed, [Volume] a connection to a volume and [GlusterFile] an open file of
+/// `glfs.h` that is needed, [GlusterVolume] a connection to a volume and [GlusterFile] an open file of
 /// one.
 @NullMarked
 package dev.lockstep.block.gluster;

@@ -42,7 +42,7 @@ final class JobState implements CopyControl {
     private final ReentrantLock lock = new ReentrantLock();
 
     private final Condition changed = lock.newCondition();
-    private final Turns turns = new Turns();
+    private final RateLimit turns = new RateLimit();
     private final Set<Verb> told = EnumSet.noneOf(Verb.class);
     private Status status = CREATED;
     private IoStatus ioStatus = IoStatus.OK;

@@ -145,7 +145,7 @@ public final class QedChecker {
     }
 
     private boolean l2Entry(long place, long value) throws BlockException {
-        if (value == Tables.ZERO) {
+        if (value == QedTables.ZERO) {
             return true;
         }
         if (!header.isPlace(value, header.clusterBytes(), end)) {

@@ -19,9 +19,9 @@ import org.slf4j.LoggerFactory;
 public final class QedDevice extends TableDevice implements Resizable, Layer {
     private static final Logger LOG = LoggerFactory.getLogger(QedDevice.class);
 
-    private final Tables tables;
+    private final QedTables tables;
 
-    private QedDevice(HostFile file, Tables tables, Backing backing, boolean readOnly) {
+    private QedDevice(HostFile file, QedTables tables, Backing backing, boolean readOnly) {
         super("qed", file, tables, backing, readOnly);
         this.tables = tables;
     }
@@ -42,7 +42,7 @@ public final class QedDevice extends TableDevice implements Resizable, Layer {
             }
             header = Header.read(host);
         }
-        return new QedDevice(host, new Tables(host, header), new Backing(backing), readOnly);
+        return new QedDevice(host, new QedTables(host, header), new Backing(backing), readOnly);
     }
 
     /// Reads and checks the header of an image.

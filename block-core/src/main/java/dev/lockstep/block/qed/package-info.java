@@ -6,7 +6,7 @@
 /// Whoever does that holds the guest's clusters exclusively in a [dev.lockstep.block.RangeLock]
 /// until the data is written and the table's entry set.
 ///
-/// **Tables.** [Tables] translates. Entries change in memory, in pages of tables that
+/// **Tables.** [QedTables] translates. Entries change in memory, in pages of tables that
 /// [dev.lockstep.block.table.Pages] keeps, and reach the file together at the next flush, or when
 /// too many wait.
 ///

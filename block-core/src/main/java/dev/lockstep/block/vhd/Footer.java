@@ -59,7 +59,7 @@ record Footer(DiskType type, long size, long headerOffset, ByteBuffer bytes) {
         ByteBuffer bytes = fields.bytes();
         byte[] creator = new byte[4];
         bytes.get(28, creator);
-        Geometry geometry = new Geometry(bytes.getShort(56) & 0xffff, bytes.get(58) & 0xff, bytes.get(59) & 0xff);
+        Chs geometry = new Chs(bytes.getShort(56) & 0xffff, bytes.get(58) & 0xff, bytes.get(59) & 0xff);
         long size = fields.u64(48);
         boolean byGeometry = switch (sizeBy) {
             case "chs" -> true;
@@ -78,7 +78,7 @@ record Footer(DiskType type, long size, long headerOffset, ByteBuffer bytes) {
     /// One for a new image.
     ///
     /// @param exact whether others are to go by the length alone
-    static Footer of(DiskType type, long size, Geometry geometry, boolean exact) {
+    static Footer of(DiskType type, long size, Chs geometry, boolean exact) {
         long header = type == DiskType.FIXED ? -1 : BYTES;
         ByteBuffer bytes = ByteBuffer.allocate(BYTES);
         bytes.put(COOKIE.getBytes(StandardCharsets.US_ASCII)).putInt(2).putInt(0x0001_0000);

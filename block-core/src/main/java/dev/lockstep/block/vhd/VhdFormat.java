@@ -68,7 +68,7 @@ public final class VhdFormat implements DiskFormat {
     @Override
     public void create(NewDisk disk) throws BlockException {
         boolean exact = disk.isOn(FORCE_SIZE);
-        Geometry geometry = Geometry.above(disk.bytes(), exact);
+        Chs geometry = Chs.above(disk.bytes(), exact);
         long size = geometry.length(disk.bytes());
         Gate file = disk.file();
         switch (disk.get(SUBFORMAT)) {

@@ -47,7 +47,7 @@ final class Metadata {
         Fields list = null;
         for (long start : REGION_LISTS) {
             list = Fields.read(file, "VHDX", start, LIST_BYTES, ByteOrder.LITTLE_ENDIAN);
-            if (Header.isWhole(list, "regi")) {
+            if (VhdxHeader.isWhole(list, "regi")) {
                 return regions(list);
             }
         }
@@ -61,7 +61,8 @@ final class Metadata {
         for (int at = 16; at < 16 + count * ENTRY_BYTES; at += ENTRY_BYTES) {
             Place place = new Place(list.u64(at + 16), list.u32(at + 24), list.u32(at + 28) != 0);
             list.require(
-                    place.start() >= Header.END && place.start() <= list.file().size() - place.bytes(),
+                    place.start() >= VhdxHeader.END
+                            && place.start() <= list.file().size() - place.bytes(),
                     "a region of %d bytes at %d lies outside of the file",
                     place.bytes(),
                     place.start());
@@ -114,7 +115,7 @@ final class Metadata {
         list.putInt((int) table.bytes()).putInt(1);
         list.put(HexFormat.of().parseHex(ITEMS)).putLong(items.start());
         list.putInt((int) items.bytes()).putInt(1);
-        list.rewind().putInt(4, Header.checksum(list));
+        list.rewind().putInt(4, VhdxHeader.checksum(list));
         for (long start : REGION_LISTS) {
             file.write(start, list.duplicate(), WriteFlag.NONE);
         }

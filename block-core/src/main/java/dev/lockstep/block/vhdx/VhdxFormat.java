@@ -41,10 +41,10 @@ public final class VhdxFormat implements DiskFormat {
         HostFile file = HostFile.ofData(parts.file());
         Fields mark = Fields.read(file, "VHDX", 0, Long.BYTES, ByteOrder.LITTLE_ENDIAN);
         mark.require(mark.has(0, SIGNATURE), "its signature is missing");
-        Header header = Header.read(file);
+        VhdxHeader header = VhdxHeader.read(file);
         boolean logged = header.hasLog();
         if (logged) {
-            Log log = Log.open(file, header);
+            VhdxLog log = VhdxLog.open(file, header);
             file = parts.readOnly() ? copy(parts.file(), log.fileBytes()) : file;
             log.replay(file);
             header = header.renew(file, false);
@@ -61,7 +61,7 @@ public final class VhdxFormat implements DiskFormat {
                 logged && parts.readOnly(),
                 Map.of());
         HostFile held = file;
-        Header current = header;
+        VhdxHeader current = header;
         Image image = TableImage.open(
                 name(),
                 held,
@@ -81,7 +81,7 @@ public final class VhdxFormat implements DiskFormat {
 
     private static HostFile copy(Gate file, long bytes) throws BlockException {
         return HostFile.ofData(new Gate(new BufferOverlay(
-                file.description(), file, new MemoryDevice(bytes), Header.BYTES, ByteBudget.unlimited())));
+                file.description(), file, new MemoryDevice(bytes), VhdxHeader.BYTES, ByteBudget.unlimited())));
     }
 
     @Override
@@ -116,14 +116,14 @@ public final class VhdxFormat implements DiskFormat {
                 Long.bitCount(block) == 1 && block >= VhdxLayout.MEBIBYTE && block <= 256 * VhdxLayout.MEBIBYTE,
                 "block_size is a power of two from 1M to 256M");
         require(
-                log >= VhdxLayout.MEBIBYTE && log <= Log.BYTES_MAX && log % VhdxLayout.MEBIBYTE == 0,
+                log >= VhdxLayout.MEBIBYTE && log <= VhdxLog.BYTES_MAX && log % VhdxLayout.MEBIBYTE == 0,
                 "log_size is a multiple of 1M, at most 256M");
         require(size <= SIZE_MAX * GIBIBYTE, "it has at most 64 TiB");
         boolean fixed = disk.get(SUBFORMAT).equals("fixed");
         require(fixed || List.of("", "dynamic").contains(disk.get(SUBFORMAT)), "subformat is dynamic or fixed");
         long blocks = Math.ceilDiv(size, block);
         long entries = blocks + blocks / ((512L << 23) / block);
-        long start = Header.END + log;
+        long start = VhdxHeader.END + log;
         Place table = new Place(
                 start,
                 Math.max(1, Math.ceilDiv(entries * Long.BYTES, VhdxLayout.MEBIBYTE)) * VhdxLayout.MEBIBYTE,
@@ -141,7 +141,7 @@ public final class VhdxFormat implements DiskFormat {
         }
         Metadata.writeRegions(file, table, items);
         Metadata.writeItems(file, items, block, size, fixed);
-        Header _ = Header.of(Header.END, log).renew(HostFile.ofData(file), true);
+        VhdxHeader _ = VhdxHeader.of(VhdxHeader.END, log).renew(HostFile.ofData(file), true);
         byte[] mark = (SIGNATURE + "Lockstep").getBytes(StandardCharsets.US_ASCII);
         file.write(0, ByteBuffer.wrap(mark), WriteFlag.NONE);
         file.flush();

@@ -43,7 +43,7 @@ record VhdxLayout(
     /// Blocks of this length would have 64 MiB in memory while they are read for their parent.
     private static final long UNITED_BYTES_MAX = 64 * MEBIBYTE;
 
-    static VhdxLayout read(HostFile file, Header header) throws BlockException {
+    static VhdxLayout read(HostFile file, VhdxHeader header) throws BlockException {
         Map<String, Place> regions = Metadata.regions(file);
         Place table = regions.get(Metadata.TABLE);
         Place region = regions.get(Metadata.ITEMS);
@@ -95,7 +95,7 @@ record VhdxLayout(
 
     @Override
     public long dataStart() {
-        return Header.END;
+        return VhdxHeader.END;
     }
 
     @Override

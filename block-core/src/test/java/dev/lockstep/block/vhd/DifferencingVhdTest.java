@@ -60,7 +60,7 @@ class DifferencingVhdTest {
     /// The first block has data; of its first 16 sectors, 2 to 7 and 9 are the disk's own.
     private static byte[] image(Gate below) throws BlockException {
         RecordingDevice file = new RecordingDevice(new byte[0]);
-        Geometry geometry = Geometry.above(SIZE, true);
+        Chs geometry = Chs.above(SIZE, true);
         Footer footer = Footer.of(DiskType.DYNAMIC, SIZE, geometry, true);
         VhdFormat.createDynamic(new Gate(file), footer);
         Image dynamic = new VhdFormat().open(new Below(new Gate(file), false, below));
@@ -124,7 +124,7 @@ class DifferencingVhdTest {
     void a_guest_cannot_have_another_disk_opened_by_writing_an_image_to_its_own() throws Exception {
         Gate other = Gate.readOnly(new RecordingDevice(new byte[SIZE]));
         byte[] fixed = Arrays.copyOf(image(other), SIZE + Footer.BYTES);
-        Geometry geometry = Geometry.above(SIZE, true);
+        Chs geometry = Chs.above(SIZE, true);
         Footer.of(DiskType.FIXED, SIZE, geometry, true).bytes().get(0, fixed, SIZE, Footer.BYTES);
         Gate file = new Gate(new RecordingDevice(fixed));
         Image image = new VhdFormat().open(new Below(file, false, other));

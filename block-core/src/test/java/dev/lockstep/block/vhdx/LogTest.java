@@ -60,7 +60,7 @@ class LogTest {
         Map<String, String> settings = Map.of("log_size", "1048576", "block_size", "1048576", "subformat", "dynamic");
         new VhdxFormat().create(new NewDisk(new Gate(device), "disk", 4 << 20, settings, null));
         HostFile file = HostFile.ofData(new Gate(device));
-        Header header = Header.read(file);
+        VhdxHeader header = VhdxHeader.read(file);
         long end = file.size();
         UUID id = new UUID(1, 2);
         ByteBuffer entry = ByteBuffer.allocate(2 * 4096).order(ByteOrder.LITTLE_ENDIAN);
@@ -70,11 +70,11 @@ class LogTest {
         entry.put(64, "desc".getBytes(StandardCharsets.US_ASCII))
                 .putLong(80, end)
                 .putLong(88, 1);
-        entry.putInt(4, Header.checksum(entry.rewind()));
+        entry.putInt(4, VhdxHeader.checksum(entry.rewind()));
         file.write(header.logStart(), entry);
         ByteBuffer bytes = header.bytes().duplicate().order(ByteOrder.LITTLE_ENDIAN);
         bytes.putLong(48, id.getMostSignificantBits()).putLong(56, id.getLeastSignificantBits());
-        bytes.putInt(4, Header.checksum(bytes.rewind()));
+        bytes.putInt(4, VhdxHeader.checksum(bytes.rewind()));
         file.write(header.place(), bytes);
         Gate read = Gate.readOnly(new RecordingDevice(device.contents()));
         assertEquals(4 << 20, new VhdxFormat().open(new Read(read)).device().size());
@@ -83,7 +83,7 @@ class LogTest {
     /// Each sector says that an entry begins there which takes all of the log.
     @Test
     void a_log_of_broken_entries_is_not_read_for_ever() throws BlockException {
-        int start = (int) Header.END;
+        int start = (int) VhdxHeader.END;
         ByteBuffer contents = ByteBuffer.allocate(start + LOG_BYTES);
         contents.order(ByteOrder.LITTLE_ENDIAN);
         for (int at = start; at < contents.limit(); at += 4096) {
@@ -98,7 +98,7 @@ class LogTest {
             }
         });
         BlockException refused = assertThrows(
-                BlockException.class, () -> Log.open(HostFile.ofData(counted), Header.of(start, LOG_BYTES)));
+                BlockException.class, () -> VhdxLog.open(HostFile.ofData(counted), VhdxHeader.of(start, LOG_BYTES)));
         assertEquals(Kind.CORRUPT, refused.kind());
         assertTrue(read.get() < 10 * LOG_BYTES, "%d bytes were read".formatted(read.get()));
     }

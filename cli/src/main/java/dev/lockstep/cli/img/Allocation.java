@@ -30,7 +30,8 @@ final class Allocation {
     }
 
     /// Where two images of one length first differ in what is allocated, or in what is zeroes.
-    static OptionalLong difference(Gate left, Layers leftLayers, Gate right, Layers rightLayers) throws BlockException {
+    static OptionalLong difference(Gate left, BackingLayers leftLayers, Gate right, BackingLayers rightLayers)
+            throws BlockException {
         Allocation ours = new Allocation(left);
         Allocation theirs = new Allocation(right);
         long end = left.size();

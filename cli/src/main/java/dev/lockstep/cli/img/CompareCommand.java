@@ -122,7 +122,7 @@ final class CompareCommand implements Callable<Integer> {
         }
         try {
             OptionalLong allocation = strict
-                    ? Allocation.difference(left, Layers.of(leftImage), right, Layers.of(rightImage))
+                    ? Allocation.difference(left, BackingLayers.of(leftImage), right, BackingLayers.of(rightImage))
                     : OptionalLong.empty();
             OptionalLong content = contentDifference(left, right);
             if (allocation.isPresent() && allocation.getAsLong() <= content.orElse(Long.MAX_VALUE)) {

@@ -6,7 +6,7 @@ import dev.lockstep.block.Located;
 import dev.lockstep.block.Located.Place;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
-import dev.lockstep.cli.img.Layers.Owner;
+import dev.lockstep.cli.img.BackingLayers.Owner;
 import dev.lockstep.image.OpenImage;
 import org.jspecify.annotations.Nullable;
 
@@ -14,7 +14,7 @@ import org.jspecify.annotations.Nullable;
 final class ImageMap {
     private final OpenImage image;
     private final Allocation allocation;
-    private final Layers layers;
+    private final BackingLayers layers;
 
     /// What is known of the position that was asked for last, to tell what is alike in one piece.
     private @Nullable Entry ahead;
@@ -48,7 +48,7 @@ final class ImageMap {
     ImageMap(OpenImage image, Gate gate) {
         this.image = image;
         this.allocation = new Allocation(gate);
-        this.layers = Layers.of(image);
+        this.layers = BackingLayers.of(image);
     }
 
     /// The entry that begins at a position, as long as it goes on alike. Positions never go back.
@@ -101,7 +101,7 @@ final class ImageMap {
     }
 
     private Entry inFile(Place place, int depth, Node layer, boolean zero) {
-        Node file = Layers.node(image, place.child());
+        Node file = BackingLayers.node(image, place.child());
         String name = place.position() < 0 ? "" : name(file == null ? layer : file);
         return new Entry(place.length(), depth, true, zero, true, place.position(), name);
     }

@@ -86,7 +86,7 @@ public final class ImgCommand implements Callable<Integer> {
     private static Object command(String name) {
         return switch (name) {
             case "create" -> new CreateCommand();
-            case "info" -> new InfoCommand();
+            case "info" -> new ImageInfoCommand();
             case "check" -> new CheckCommand();
             case "convert" -> new ConvertCommand();
             case "dd" -> new DdCommand();

@@ -11,7 +11,7 @@ import org.jspecify.annotations.Nullable;
 /// failure of one keeps the other from being tried, and nothing is thrown before both are done.
 final class Attempt {
     /// Who was attached when the request was made, or null if nobody was.
-    final @Nullable Replica replica;
+    final @Nullable AttachedPeer replica;
 
     @Nullable
     BlockException localFailure;
@@ -21,7 +21,7 @@ final class Attempt {
 
     private @Nullable Pending pending;
 
-    Attempt(@Nullable Replica replica) {
+    Attempt(@Nullable AttachedPeer replica) {
         this.replica = replica;
     }
 

@@ -20,9 +20,9 @@ final class Decisions {
     /// What requests look at, once each.
     ///
     /// @param replica the peer that is attached, or null
-    record Policy(Acknowledgement needed, @Nullable Replica replica) {
+    record Policy(Acknowledgement needed, @Nullable AttachedPeer replica) {
         /// Whether a request may be acknowledged that is on the local disk, but not on `missed`.
-        boolean permits(@Nullable Replica missed) {
+        boolean permits(@Nullable AttachedPeer missed) {
             return switch (needed) {
                 case LOCAL_ONLY -> true;
                 case BOTH -> replica != null && replica != missed;
@@ -36,7 +36,7 @@ final class Decisions {
     }
 
     /// Attaches a peer, or none.
-    void peer(@Nullable Replica replica) {
+    void peer(@Nullable AttachedPeer replica) {
         change(now -> new Policy(now.needed, replica));
     }
 
@@ -58,7 +58,7 @@ final class Decisions {
 
     /// @param missed the peer that did not do the request, or null if there was none. Another peer,
     ///     attached since, is given it by the copy that makes it whole
-    void awaitAcknowledgement(@Nullable Replica missed) throws BlockException {
+    void awaitAcknowledgement(@Nullable AttachedPeer missed) throws BlockException {
         if (policy.needed == Acknowledgement.LOCAL_ONLY) {
             return;
         }

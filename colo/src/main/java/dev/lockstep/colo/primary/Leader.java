@@ -30,7 +30,7 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// The hands of a side that leads: carries out what the machine of a primary decides, over a pair
+/// The executor of a side that leads: carries out what the machine of a primary decides, over a pair
 /// device that it owns and the gate of the guest. A secondary that was promoted uses the same one
 /// for its disk.
 ///

@@ -162,7 +162,7 @@ public final class PairDevice implements BlockDevice, Abortable {
 
     /// Writes to both on an event loop. What is not done in a moment is left to [#write], which
     /// does it again: its range is held until this has ended on the peer.
-    private boolean writeAlone(Replica replica, long offset, ByteBuffer source) throws BlockException {
+    private boolean writeAlone(AttachedPeer replica, long offset, ByteBuffer source) throws BlockException {
         int length = source.remaining();
         if (length > ALONE_BYTES_MAX
                 || Thread.currentThread().isVirtual()
@@ -189,7 +189,7 @@ public final class PairDevice implements BlockDevice, Abortable {
         return ByteBuffer.allocate(bytes.remaining()).put(bytes).flip();
     }
 
-    private boolean sendAlone(Replica replica, RangeLock.Hold range, long offset, ByteBuffer sent) {
+    private boolean sendAlone(AttachedPeer replica, RangeLock.Hold range, long offset, ByteBuffer sent) {
         int length = sent.remaining();
         Attempt attempt = new Attempt(replica);
         if (attempt.succeedsSoon(peer -> peer.startWrite(offset, sent, WriteFlag.NONE))) {
@@ -272,7 +272,7 @@ public final class PairDevice implements BlockDevice, Abortable {
         if (whole) {
             lacking.peerHolds(true);
         }
-        decisions.peer(new Replica(peer, whole));
+        decisions.peer(new AttachedPeer(peer, whole));
     }
 
     /// Begins a copy to the peer that is attached.
@@ -292,7 +292,7 @@ public final class PairDevice implements BlockDevice, Abortable {
 
     /// Says that the whole disk has been copied to the peer that is attached.
     public void copied() {
-        Replica replica = decisions.policy().replica();
+        AttachedPeer replica = decisions.policy().replica();
         if (replica != null) {
             replica.whole = true;
             lacking.peerHolds(true);
@@ -311,7 +311,7 @@ public final class PairDevice implements BlockDevice, Abortable {
 
     /// Gives the attached peer up, as a request does that fails on it. The listener is not told.
     public void losePeer(BlockException cause) {
-        Replica replica = decisions.policy().replica();
+        AttachedPeer replica = decisions.policy().replica();
         if (replica != null) {
             replica.lose(cause);
         }
@@ -340,7 +340,7 @@ public final class PairDevice implements BlockDevice, Abortable {
     ///
     /// @param repair whether the peer is given what the local disk holds where they differ
     public Side.Verified verify(long offset, boolean repair) throws BlockException {
-        Replica replica = decisions.policy().replica();
+        AttachedPeer replica = decisions.policy().replica();
         if (replica == null || !replica.whole || offset < 0) {
             throw new BlockException(Kind.INVALID, "only a running pair has two disks that can be compared");
         }
@@ -353,7 +353,7 @@ public final class PairDevice implements BlockDevice, Abortable {
     }
 
     private Attempt flushBoth() {
-        Replica replica = decisions.policy().replica();
+        AttachedPeer replica = decisions.policy().replica();
         // A copy that ends meanwhile may have written what the peer's flush did not cover.
         boolean whole = replica != null && replica.whole;
         ClusterBitmap covered = lacking.beginFlush();
@@ -371,7 +371,7 @@ public final class PairDevice implements BlockDevice, Abortable {
     }
 
     private void checkFastZero(long offset, long length) throws BlockException {
-        Replica replica = decisions.policy().replica();
+        AttachedPeer replica = decisions.policy().replica();
         boolean fast = local.capabilities().zero() == Support.NATIVE
                 && (replica == null || replica.gate.capabilities().zero() == Support.NATIVE);
         if (!fast) {

@@ -37,7 +37,7 @@ import java.util.Optional;
 import java.util.concurrent.CountDownLatch;
 
 /// A primary as it runs: the disk, the durable record, the guest's export, the monitor, and the
-/// actor that runs the machine with a [Leader] as its hands.
+/// actor that runs the machine with a [Leader] as its executor.
 public final class PrimaryNode implements Side {
     private final PrimaryOptions options;
 
@@ -115,7 +115,7 @@ public final class PrimaryNode implements Side {
                             new Moment(System.nanoTime(), nonce(random))),
                     lacking.storeWith(state),
                     options.arbiter(),
-                    new Hands());
+                    new Executor());
             resources.add(actor);
             actor.start();
             complete = true;
@@ -170,7 +170,7 @@ public final class PrimaryNode implements Side {
     }
 
     /// Carries out what the machine decides.
-    private final class Hands implements Actor.Hands {
+    private final class Executor implements Actor.Executor {
         @Override
         public void installed(Node node) {
             leader.installed(node);

@@ -138,8 +138,8 @@ final class Twins {
         void run(Gate peer) throws BlockException;
     }
 
-    private Replica peer() throws BlockException {
-        Replica replica = decisions.policy().replica();
+    private AttachedPeer peer() throws BlockException {
+        AttachedPeer replica = decisions.policy().replica();
         if (replica == null) {
             throw new BlockException(Kind.GONE, "the pair on %s has no peer".formatted(local.description()));
         }
@@ -147,7 +147,7 @@ final class Twins {
     }
 
     private void onPeer(long offset, long length, PeerRequest request) throws BlockException {
-        Replica replica = peer();
+        AttachedPeer replica = peer();
         try {
             request.run(replica.gate);
         } catch (BlockException e) {

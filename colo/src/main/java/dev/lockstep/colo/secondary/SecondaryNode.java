@@ -52,7 +52,7 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// A running secondary: its disk and record, its three listeners, and the [SecondaryHands] that do
+/// A running secondary: its disk and record, its three listeners, and the [SecondaryExecutor] that do
 /// what the machine decides.
 ///
 /// After a failover it is a primary, and serves on under the same guest's edge.
@@ -67,7 +67,7 @@ public final class SecondaryNode implements Side {
     private final Closing resources;
     private final PairNodes nodes;
     private final ColoMonitor monitor;
-    private final SecondaryHands hands;
+    private final SecondaryExecutor executor;
     private final Actor actor;
     private final SecondaryStack stack;
     private final @Nullable Settlement settlement;
@@ -106,7 +106,7 @@ public final class SecondaryNode implements Side {
         this.settlement = partner == null ? null : new Settlement(partner, nodes.common(options.name()));
         Lacking lacking = resources.add(Lacking.open(options.state(), nodes));
         BufferSource buffers = resources.add(buffers(options.buffers(), throughBuffers));
-        this.hands = resources.add(new SecondaryHands(
+        this.executor = resources.add(new SecondaryExecutor(
                 options,
                 nodes,
                 throughDisk.apply(nodes.disk()),
@@ -120,8 +120,8 @@ public final class SecondaryNode implements Side {
                 lacking,
                 partner,
                 monitor));
-        this.actor = hands.actor();
-        this.stack = hands.stack();
+        this.actor = executor.actor();
+        this.stack = executor.stack();
         this.guests = serveGuest();
     }
 
@@ -236,7 +236,7 @@ public final class SecondaryNode implements Side {
     /// in only where a manager takes the checkpoints, each of which drops what it wrote.
     private boolean admitsGuests() {
         return settlement == null
-                || hands.leader() != null
+                || executor.leader() != null
                 || (options.checkpoints().equals(Checkpoints.WHEN_ASKED)
                         && actor.node().hasCheckpoint());
     }
@@ -246,7 +246,7 @@ public final class SecondaryNode implements Side {
         resources.add(monitor);
         actor.start();
         targetExport = new NbdUri(
-                hands.listen(options.listen()), options.name(), options.tls().uri(options.listen()));
+                executor.listen(options.listen()), options.name(), options.tls().uri(options.listen()));
         monitorAddress = monitor.listen(options.monitor(), options.tls());
         if (settlement != null && actor.node().role() == Role.PRIMARY) {
             settlement.requireSoleLeader();
@@ -265,7 +265,7 @@ public final class SecondaryNode implements Side {
     @Override
     public Status status() {
         Node node = actor.node();
-        Leader leader = hands.leader();
+        Leader leader = executor.leader();
         return new Status(
                 options.name(),
                 node.role(),
@@ -300,7 +300,7 @@ public final class SecondaryNode implements Side {
 
     private Status.@Nullable Peer peer(Node node, @Nullable Leader leader) {
         String address = leader == null
-                ? hands.primaryAddress()
+                ? executor.primaryAddress()
                 : leader.peer().map(peer -> peer.monitor().toString()).orElse(null);
         return address == null ? null : new Status.Peer(address, node.hearsPeer(), lastHeardMs(node));
     }
@@ -315,13 +315,13 @@ public final class SecondaryNode implements Side {
     public FailoverOutcome failover(FailoverTo to, boolean force) throws IOException, InterruptedException {
         Long heard = lastHeardMs(actor.node());
         actor.order(new Order.Failover(to, force));
-        return new FailoverOutcome(hands.droppedBytes(), heard);
+        return new FailoverOutcome(executor.droppedBytes(), heard);
     }
 
     @Override
     public void resync(NbdUri secondary, Address secondaryMonitor, boolean force)
             throws IOException, InterruptedException {
-        Leader leader = hands.leader();
+        Leader leader = executor.leader();
         if (leader == null) {
             actor.order(new Order.Resync(force));
         } else {
@@ -370,7 +370,7 @@ public final class SecondaryNode implements Side {
     }
 
     private Leader leader() throws QmpException {
-        Leader leader = hands.leader();
+        Leader leader = executor.leader();
         if (leader == null) {
             throw new QmpException("this side is a secondary; ask its primary");
         }
@@ -389,7 +389,7 @@ public final class SecondaryNode implements Side {
 
     @Override
     public void awaitQuit() throws IOException, InterruptedException {
-        Optional<String> failure = hands.awaitEnd();
+        Optional<String> failure = executor.awaitEnd();
         if (failure.isPresent()) {
             throw new IOException(failure.get());
         }
@@ -399,7 +399,7 @@ public final class SecondaryNode implements Side {
     public void close() throws IOException {
         try {
             if (!actor.isEnded()) {
-                if (actor.node().state() == State.RUNNING && hands.leader() == null) {
+                if (actor.node().state() == State.RUNNING && executor.leader() == null) {
                     LOG.warn(
                             "waits up to {} s for the primary to stop too, which spares the pair a copy",
                             PARTING_PATIENCE.toSeconds());
@@ -433,13 +433,13 @@ public final class SecondaryNode implements Side {
         public Message.Reply call(Message.Request request) throws IOException, InterruptedException {
             Message.Reply reply = actor.call(request);
             return reply instanceof Message.Known known
-                    ? known.with(hands.lacking().diverged())
+                    ? known.with(executor.lacking().diverged())
                     : reply;
         }
 
         @Override
         public void heard(Nonce session, Caller caller) {
-            hands.heard(session, caller);
+            executor.heard(session, caller);
         }
 
         @Override

@@ -64,10 +64,10 @@ public final class Agent implements DiskAgent {
     private final AgentOptions options;
     private final InstantSource clock;
     private final List<Volume> volumes = new CopyOnWriteArrayList<>();
-    private final Outgoing outgoing;
+    private final SendQueue outgoing;
     private final @Nullable FreezeHook hook;
     private final CountDownLatch closing = new CountDownLatch(1);
-    private volatile @Nullable Session session;
+    private volatile @Nullable HubSession session;
 
     /// Where moments keep old bytes: beside the first log.
     private volatile BufferStore buffers = BufferStore.inMemory();
@@ -81,7 +81,7 @@ public final class Agent implements DiskAgent {
         this.options = options;
         this.clock = clock;
         this.pauseMillisMin = pauseMillisMin;
-        outgoing = new Outgoing(clock, queueBytes);
+        outgoing = new SendQueue(clock, queueBytes);
         Path program = options.freezeHook();
         hook = program == null ? null : new FreezeHook(program);
     }
@@ -117,7 +117,7 @@ public final class Agent implements DiskAgent {
     /// An agent that calls nobody before [#begin], for who has several disks to open first.
     public static Agent of(AgentOptions options, InstantSource clock) {
         long memory = Runtime.getRuntime().maxMemory() / 2;
-        return new Agent(options, clock, Math.min(Outgoing.LIMIT_BYTES, memory), PAUSE_MILLIS_MIN);
+        return new Agent(options, clock, Math.min(SendQueue.LIMIT_BYTES, memory), PAUSE_MILLIS_MIN);
     }
 
     /// Calls the hub, as often as it takes.
@@ -242,7 +242,7 @@ public final class Agent implements DiskAgent {
         }
         tidyLog(volume, true);
         volumes.remove(volume);
-        Session last = session;
+        HubSession last = session;
         if (last != null && volumes.isEmpty()) {
             if (whole) {
                 outgoing.tell(new AgentShutdown());
@@ -258,7 +258,7 @@ public final class Agent implements DiskAgent {
 
     /// Ends the connection; the next one is made soon.
     void hangUp() {
-        Session current = session;
+        HubSession current = session;
         if (current != null) {
             current.close();
         }
@@ -285,7 +285,7 @@ public final class Agent implements DiskAgent {
     /// @return whether there was a connection
     private boolean converse(List<Volume> present) {
         boolean greeted = false;
-        try (Session now = connect(present)) {
+        try (HubSession now = connect(present)) {
             session = now;
             if (closing.getCount() == 0 || !present.equals(volumes)) {
                 return false;
@@ -306,14 +306,15 @@ public final class Agent implements DiskAgent {
     private void tell(Throwable e) {
         String why = Objects.requireNonNullElse(e.getMessage(), "the connection was closed");
         if (!why.equals(problem) && !volumes.isEmpty() && closing.getCount() > 0) {
-            String later =
-                    e instanceof Session.RefusedException ? "" : "; guests go on, and the hub will get what it lacks";
+            String later = e instanceof HubSession.RefusedException
+                    ? ""
+                    : "; guests go on, and the hub will get what it lacks";
             LOG.warn("'{}' is not protected now: the hub {}: {}{}", options.machine(), options.hub(), why, later);
         }
         problem = why;
     }
 
-    private Session connect(List<Volume> present) throws IOException {
+    private HubSession connect(List<Volume> present) throws IOException {
         SocketChannel socket = Dialer.DEFAULT.connect(options.hub(), CONNECT_PATIENCE);
         boolean done = false;
         try (Deadline _ = Deadline.closing(CONNECT_PATIENCE, socket)) {
@@ -323,7 +324,7 @@ public final class Agent implements DiskAgent {
                             : TlsChannel.handshake(socket, options.tls().newEngine(options.hub())));
             Rounds rounds = new Rounds(present, outgoing, buffers, clock);
             done = true;
-            return new Session(channel, present, outgoing, rounds, hook);
+            return new HubSession(channel, present, outgoing, rounds, hook);
         } finally {
             if (!done) {
                 socket.close();
@@ -336,7 +337,7 @@ public final class Agent implements DiskAgent {
         try {
             while (!closing.await(Protocol.HEARTBEAT.toMillis(), TimeUnit.MILLISECONDS)) {
                 outgoing.point("", false);
-                Session current = session;
+                HubSession current = session;
                 if (current != null
                         && (current.isSilentFor(Protocol.SILENCE_MAX)
                                 || !current.volumes().equals(volumes))) {

@@ -24,7 +24,7 @@ final class FreezeHook {
     }
 
     /// Marks a moment at which the guest is frozen, or a common one if that fails.
-    void mark(String name, Outgoing outgoing) {
+    void mark(String name, SendQueue outgoing) {
         freezing.lock();
         try {
             outgoing.point(name, run("freeze"));

@@ -17,9 +17,9 @@ import java.util.Set;
 final class ProtectedDisk extends FilterDevice {
     private final Agent agent;
     private final Volume volume;
-    private final Outgoing outgoing;
+    private final SendQueue outgoing;
 
-    ProtectedDisk(Agent agent, Volume volume, Outgoing outgoing) {
+    ProtectedDisk(Agent agent, Volume volume, SendQueue outgoing) {
         super(volume.disk);
         this.agent = agent;
         this.volume = volume;
@@ -81,7 +81,7 @@ final class ProtectedDisk extends FilterDevice {
         try (Hold _ = volume.ranges.exclusive(offset, length)) {
             checkUsable();
             agent.logChange(volume, offset, length);
-            Moment moment = volume.moment;
+            RoundSnapshot moment = volume.moment;
             if (moment != null) {
                 moment.preserve(offset, length);
             }
@@ -100,7 +100,7 @@ final class ProtectedDisk extends FilterDevice {
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
         int length = source.remaining();
         try (Hold hold = volume.ranges.tryExclusive(offset, length)) {
-            Moment moment = volume.moment;
+            RoundSnapshot moment = volume.moment;
             return hold != null
                     && !volume.returning
                     && volume.logChangeNow(offset, length)
@@ -135,7 +135,7 @@ final class ProtectedDisk extends FilterDevice {
             throw e;
         } finally {
             if (!known) {
-                outgoing.failed(volume, offset, length, Session.EIO);
+                outgoing.failed(volume, offset, length, HubSession.EIO);
             }
         }
     }

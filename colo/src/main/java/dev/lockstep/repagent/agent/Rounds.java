@@ -14,7 +14,7 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// The rounds in which the hub reads what is stale. Each finds what was written too fast during the
-/// last one. Where that does not become less, the next round reads one [Moment] of all disks: so
+/// last one. Where that does not become less, the next round reads one [RoundSnapshot] of all disks: so
 /// the hub comes to a moment of the machine however fast guests write. Confined to who hears the
 /// hub.
 final class Rounds {
@@ -26,10 +26,10 @@ final class Rounds {
     private static final long NEVER = Long.MAX_VALUE;
 
     private final List<Volume> volumes;
-    private final Outgoing outgoing;
+    private final SendQueue outgoing;
     private final BufferStore store;
     private final InstantSource clock;
-    private final List<Moment> moments = new ArrayList<>();
+    private final List<RoundSnapshot> moments = new ArrayList<>();
     private long momentMillis;
 
     /// What there was to read in the last two rounds.
@@ -41,7 +41,7 @@ final class Rounds {
     private long leftBefore;
 
     /// @param store where moments keep old bytes
-    Rounds(List<Volume> volumes, Outgoing outgoing, BufferStore store, InstantSource clock) {
+    Rounds(List<Volume> volumes, SendQueue outgoing, BufferStore store, InstantSource clock) {
         this.volumes = volumes;
         this.outgoing = outgoing;
         this.store = store;
@@ -92,7 +92,7 @@ final class Rounds {
         ByteBudget budget = new ByteBudget(KEPT_BYTES_MAX, () -> {});
         try {
             for (Volume volume : volumes) {
-                moments.add(new Moment(volume, store, budget));
+                moments.add(new RoundSnapshot(volume, store, budget));
             }
         } catch (BlockException e) {
             LOG.warn("guests write faster than the hub reads, and {}", e.getMessage());
@@ -101,7 +101,7 @@ final class Rounds {
         }
         whileQuiet(() -> {
             momentMillis = clock.millis();
-            moments.forEach(Moment::begin);
+            moments.forEach(RoundSnapshot::begin);
         });
     }
 
@@ -115,7 +115,7 @@ final class Rounds {
     }
 
     private void endIfBroken() {
-        if (moments.stream().anyMatch(Moment::isBroken)) {
+        if (moments.stream().anyMatch(RoundSnapshot::isBroken)) {
             end();
         }
     }
@@ -123,13 +123,13 @@ final class Rounds {
     /// Ends the round, whatever is left of it.
     void end() {
         if (!moments.isEmpty()) {
-            whileQuiet(() -> moments.forEach(Moment::end));
+            whileQuiet(() -> moments.forEach(RoundSnapshot::end));
             closeMoments();
         }
     }
 
     private void closeMoments() {
-        for (Moment moment : moments) {
+        for (RoundSnapshot moment : moments) {
             try {
                 moment.close();
             } catch (BlockException e) {

@@ -61,7 +61,7 @@ final class Volume {
 
     /// The moment that the hub reads, if it does not read the disk as it is. It changes while
     /// nobody else holds any range.
-    volatile @Nullable Moment moment;
+    volatile @Nullable RoundSnapshot moment;
 
     /// The log could not be written, and says nothing any more until it is begun anew.
     private volatile boolean logFailed;
@@ -97,7 +97,7 @@ final class Volume {
 
     /// What the hub reads in this round.
     ClusterBitmap wanted() {
-        Moment now = moment;
+        RoundSnapshot now = moment;
         return now == null ? stale : now.left();
     }
 
@@ -114,7 +114,7 @@ final class Volume {
 
     /// What the hub has yet to read, in this round and later.
     long staleBytes() {
-        Moment now = moment;
+        RoundSnapshot now = moment;
         return (stale.count() + (now == null ? 0 : now.left().count())) * Protocol.CLUSTER_BYTES;
     }
 
@@ -125,7 +125,7 @@ final class Volume {
 
     /// Reads what the hub reads in this round.
     void read(long offset, ByteBuffer target) throws BlockException {
-        Moment now = moment;
+        RoundSnapshot now = moment;
         if (now == null) {
             disk.read(offset, target);
         } else {
@@ -137,7 +137,7 @@ final class Volume {
     /// some are no bad sectors but a disk that fails: those stay stale, and there is no moment.
     ///
     /// @return whether there were any
-    boolean giveUp(long offset, long length, Outgoing outgoing) {
+    boolean giveUp(long offset, long length, SendQueue outgoing) {
         long before = unreadable.count();
         for (long next = cluster(offset); next < clusterAfter(offset + length); next++) {
             long at = next;
@@ -155,7 +155,7 @@ final class Volume {
 
     /// Has the hub read what can be read again. Not while it reads a moment: what was given up of
     /// that is not kept when the guest writes there.
-    void retryUnreadable(Outgoing outgoing) {
+    void retryUnreadable(SendQueue outgoing) {
         for (long next = unreadable.nextSet(0); next < unreadable.size(); next = unreadable.nextSet(next + 1)) {
             long at = next;
             try (Hold _ = ranges.shared(at * Protocol.CLUSTER_BYTES, Protocol.CLUSTER_BYTES)) {
@@ -258,7 +258,7 @@ final class Volume {
     }
 
     /// Something else has written to the disk: all of it may differ.
-    void compareAll(Outgoing outgoing) {
+    void compareAll(SendQueue outgoing) {
         LOG.warn("'{}' was changed without its agent: all of it is compared", name);
         boolean _ = logChange(0, disk.size());
         outgoing.exclusively(this::suspectAll);
@@ -312,7 +312,7 @@ final class Volume {
     /// Clears the marks in the log of what both the disk and the hub have for good.
     ///
     /// @param all also where the guest wrote a moment ago
-    void tidyLog(Outgoing outgoing, boolean all) throws BlockException {
+    void tidyLog(SendQueue outgoing, boolean all) throws BlockException {
         LastState.confirm(logFile);
         ClusterBitmap resting = new ClusterBitmap(log.regions());
         for (long region = log.nextMarked(0); region < resting.size(); region = log.nextMarked(region + 1)) {

@@ -44,7 +44,7 @@ final class AgentLink {
     private final Instant momentsFrom;
     private final List<Volume> volumes;
     private final Set<Integer> present;
-    private final Rounds rounds;
+    private final SyncRounds rounds;
     private final BlockingQueue<Message> received = new LinkedBlockingQueue<>();
     private final Semaphore room = new Semaphore(WAITING_BYTES_MAX);
     private final CountDownLatch ended = new CountDownLatch(1);
@@ -72,7 +72,7 @@ final class AgentLink {
         this.replica = replica;
         this.volumes = volumes;
         this.present = present;
-        this.rounds = new Rounds(channel, replica.images());
+        this.rounds = new SyncRounds(channel, replica.images());
         progress.hurry(false);
         this.sequence = replica.journal().confirmed();
     }
@@ -183,7 +183,7 @@ final class AgentLink {
     ///
     /// @return false if the agent said goodbye
     private boolean applyNext() throws IOException, InterruptedException {
-        List<Change> changes = new ArrayList<>();
+        List<VolumeChange> changes = new ArrayList<>();
         int bytes = 0;
         Message next = received.take();
         while (isChange(next)) {
@@ -204,7 +204,7 @@ final class AgentLink {
         return message instanceof Message.ProtectedWrite || message instanceof Message.RemoteIoRes;
     }
 
-    private void add(List<Change> changes, Message message) throws IOException {
+    private void add(List<VolumeChange> changes, Message message) throws IOException {
         switch (message) {
             case Message.ProtectedWrite write -> {
                 long offset = write.offsetSectors() * Protocol.SECTOR_BYTES;
@@ -212,7 +212,7 @@ final class AgentLink {
                 check(write.volumeId(), offset, length);
                 follow(write.sequence());
                 if (write.status() == 0) {
-                    changes.add(new Change((int) write.volumeId(), offset, length, write.data()));
+                    changes.add(new VolumeChange((int) write.volumeId(), offset, length, write.data()));
                 }
             }
             case Message.RemoteIoRes read -> {
@@ -228,7 +228,7 @@ final class AgentLink {
                 follow(read.sequence());
                 if (read.ioStatus() == 0) {
                     long offset = range.offsetSectors() * Protocol.SECTOR_BYTES;
-                    changes.add(new Change((int) range.volumeId(), offset, length, read.data()));
+                    changes.add(new VolumeChange((int) range.volumeId(), offset, length, read.data()));
                 }
             }
             default -> throw new IllegalArgumentException(message + " changes nothing");
@@ -252,7 +252,7 @@ final class AgentLink {
         }
     }
 
-    private void apply(List<Change> changes) throws IOException {
+    private void apply(List<VolumeChange> changes) throws IOException {
         replica.apply(changes, sequence);
         progress.resumed();
     }
@@ -266,7 +266,7 @@ final class AgentLink {
                 }
                 if (point.exact() && rounds.isChecked() && Instant.now().isAfter(momentsFrom)) {
                     Instant time = Instant.ofEpochMilli(point.timeMillis());
-                    Moment moment = new Moment(sequence, time, point.quiesced(), point.name());
+                    RecoveryPoint moment = new RecoveryPoint(sequence, time, point.quiesced(), point.name());
                     replica.reach(moment);
                 }
                 progress.reached(point);

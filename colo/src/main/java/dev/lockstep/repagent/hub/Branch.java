@@ -128,21 +128,21 @@ final class Branch implements Closeable {
         for (int number = 0; number < disks.size(); number++) {
             Disk disk = disks.get(number);
             int volume = number;
-            long end = Math.ceilDiv(disk.overlay.size(), (long) Run.CLUSTER_BYTES);
-            Layers.walk(
+            long end = Math.ceilDiv(disk.overlay.size(), (long) SavedRun.CLUSTER_BYTES);
+            MergedSegments.walk(
                     journal.since(start.span().first()),
-                    Run.key(volume, 0),
-                    Run.key(volume, end),
+                    SavedRun.key(volume, 0),
+                    SavedRun.key(volume, end),
                     (from, to, segment, _) -> {
                         if (segment != null) {
-                            copy(replica, volume, Run.offset(from), Run.offset(to));
+                            copy(replica, volume, SavedRun.offset(from), SavedRun.offset(to));
                         }
                     });
             for (Extent held = disk.overlay.nextHeld(0); held != null; held = disk.overlay.nextHeld(held.end())) {
                 copy(replica, volume, held.offset(), held.end());
             }
         }
-        replica.reach(new Moment(journal.confirmed(), Instant.now(), false, ""));
+        replica.reach(new RecoveryPoint(journal.confirmed(), Instant.now(), false, ""));
     }
 
     private void copy(Replica replica, int volume, long from, long to) throws IOException {
@@ -152,7 +152,7 @@ final class Branch implements Closeable {
             int length = (int) Math.min(COPY_BYTES, end - at);
             ByteBuffer data = ByteBuffer.allocate(length);
             disk.read(at, data);
-            Change change = new Change(volume, at, length, data.flip());
+            VolumeChange change = new VolumeChange(volume, at, length, data.flip());
             replica.apply(List.of(change), replica.journal().confirmed());
         }
     }

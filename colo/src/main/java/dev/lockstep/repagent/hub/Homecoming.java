@@ -67,14 +67,14 @@ final class Homecoming {
                 ++lastRequest,
                 volume,
                 offset / Protocol.SECTOR_BYTES,
-                Hashes.CLUSTER_SECTORS,
-                Hashes.of(new Gate(disk)::read, offset, Math.min(count * CLUSTER_BYTES, disk.size() - offset))));
+                ClusterHashes.CLUSTER_SECTORS,
+                ClusterHashes.of(new Gate(disk)::read, offset, Math.min(count * CLUSTER_BYTES, disk.size() - offset))));
         if (!(answer() instanceof Message.HashRes(var _, var _, ByteBuffer differs))) {
             throw outOfTurn();
         }
         for (int index = 0; index < count; index++) {
             int from = index;
-            while (index < count && index - from < SENT && Hashes.differs(differs, index)) {
+            while (index < count && index - from < SENT && ClusterHashes.differs(differs, index)) {
                 index++;
             }
             if (index > from) {
@@ -148,8 +148,8 @@ final class Homecoming {
     void ask() throws IOException {
         Gate first = new Gate(disks.getFirst());
         long length = Math.min(CLUSTER_BYTES, first.size());
-        channel.write(
-                new Message.HashReq(++lastRequest, 0, 0, Hashes.CLUSTER_SECTORS, Hashes.of(first::read, 0, length)));
+        channel.write(new Message.HashReq(
+                ++lastRequest, 0, 0, ClusterHashes.CLUSTER_SECTORS, ClusterHashes.of(first::read, 0, length)));
         Message _ = answer();
     }
 

@@ -46,7 +46,7 @@ public final class Hub implements AutoCloseable {
 
     private final HubOptions options;
     private final Closing opened = new Closing();
-    private final Map<String, Machine> machines = new ConcurrentSkipListMap<>();
+    private final Map<String, ProtectedMachine> machines = new ConcurrentSkipListMap<>();
 
     /// Why machines could not be opened.
     private final Map<String, String> failed = new ConcurrentSkipListMap<>();
@@ -88,7 +88,7 @@ public final class Hub implements AutoCloseable {
             for (Path folder : folders.filter(MachineRecord::isIn).toList()) {
                 String name = String.valueOf(folder.getFileName());
                 try {
-                    Machine _ = machine(name);
+                    ProtectedMachine _ = machine(name);
                 } catch (IOException | RuntimeException | InternalError e) {
                     LOG.warn("{} cannot be opened: {}", name, e.getMessage());
                     failed.put(name, String.valueOf(e.getMessage()));
@@ -117,7 +117,7 @@ public final class Hub implements AutoCloseable {
         }
     }
 
-    private void close(Machine machine) {
+    private void close(ProtectedMachine machine) {
         try {
             machine.close();
         } catch (IOException e) {
@@ -128,7 +128,7 @@ public final class Hub implements AutoCloseable {
     /// A machine, which is made if nobody knows it yet.
     ///
     /// @throws IOException if that is no name for one, or its files are damaged
-    Machine machine(String name) throws IOException {
+    ProtectedMachine machine(String name) throws IOException {
         if (!Protocol.NAME.matcher(name).matches()) {
             throw new IOException(("'%s' is no name for a machine: use 1 to 64 of letters, digits, '.', '_' and"
                             + " '-', and begin with one of the first two")
@@ -136,11 +136,12 @@ public final class Hub implements AutoCloseable {
         }
         adding.lock();
         try {
-            Machine known = machines.get(name);
+            ProtectedMachine known = machines.get(name);
             if (known != null) {
                 return known;
             }
-            Machine fresh = Machine.open(name, HostFolder.open(options.folder().resolve(name)), new Clients());
+            ProtectedMachine fresh =
+                    ProtectedMachine.open(name, HostFolder.open(options.folder().resolve(name)), new Clients());
             machines.put(name, fresh);
             failed.remove(name);
             return fresh;
@@ -159,8 +160,8 @@ public final class Hub implements AutoCloseable {
     }
 
     /// A machine that is known.
-    Machine known(String name) throws IOException {
-        Machine machine = machines.get(name);
+    ProtectedMachine known(String name) throws IOException {
+        ProtectedMachine machine = machines.get(name);
         String failure = failed.get(name);
         if (machine == null && failure != null) {
             throw new IOException(failure);
@@ -175,7 +176,7 @@ public final class Hub implements AutoCloseable {
         return machine;
     }
 
-    Collection<Machine> machines() {
+    Collection<ProtectedMachine> machines() {
         return machines.values();
     }
 
@@ -218,7 +219,7 @@ public final class Hub implements AutoCloseable {
         try {
             while (!ending.await(TIDYING.toSeconds(), TimeUnit.SECONDS)) {
                 Set<String> used = usedExports();
-                for (Machine machine : machines.values()) {
+                for (ProtectedMachine machine : machines.values()) {
                     tidy(machine, used, thinning);
                 }
                 makeRoom();
@@ -228,7 +229,7 @@ public final class Hub implements AutoCloseable {
         }
     }
 
-    private static void tidy(Machine machine, Set<String> used, Thinning thinning) {
+    private static void tidy(ProtectedMachine machine, Set<String> used, Thinning thinning) {
         try {
             machine.tidy(used, thinning);
         } catch (IOException | RuntimeException | InternalError e) {
@@ -250,9 +251,9 @@ public final class Hub implements AutoCloseable {
         File disk = options.folder().toFile();
         long lackingOnDisk = disk.getTotalSpace() / RESERVED_PART - disk.getUsableSpace();
         long lacking = Math.max(bytesBeyondSpace(), lackingOnDisk);
-        List<Machine> all = new ArrayList<>(machines.values());
+        List<ProtectedMachine> all = new ArrayList<>(machines.values());
         while (!all.isEmpty() && lacking > 0) {
-            Machine oldest = Collections.min(
+            ProtectedMachine oldest = Collections.min(
                     all, Comparator.comparing(machine -> machine.journal().oldest()));
             try {
                 long freed = oldest.journal().dropOldest();
@@ -275,7 +276,7 @@ public final class Hub implements AutoCloseable {
         opened.close();
     }
 
-    private final class Clients implements Machine.Clients {
+    private final class Clients implements ProtectedMachine.Clients {
         @Override
         public void leave(Export export) throws InterruptedException {
             exports.closeConnections(export);

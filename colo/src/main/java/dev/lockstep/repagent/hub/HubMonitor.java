@@ -69,13 +69,13 @@ final class HubMonitor implements AutoCloseable {
         return server.execute(command, arguments);
     }
 
-    private Machine machine(Arguments given) throws IOException {
+    private ProtectedMachine machine(Arguments given) throws IOException {
         return hub.known(given.string(MACHINE));
     }
 
     private JsonNode status(Arguments given) throws IOException {
         ArrayNode all = Json.array();
-        for (Machine machine : given.has(MACHINE) ? List.of(machine(given)) : List.copyOf(hub.machines())) {
+        for (ProtectedMachine machine : given.has(MACHINE) ? List.of(machine(given)) : List.copyOf(hub.machines())) {
             all.add(Json.of(machine.status()));
         }
         if (!given.has(MACHINE)) {
@@ -90,7 +90,7 @@ final class HubMonitor implements AutoCloseable {
         return all;
     }
 
-    private static JsonNode point(Moment moment) {
+    private static JsonNode point(RecoveryPoint moment) {
         return Json.object()
                 .put("time", MachineStatus.time(moment.time()))
                 .put("name", moment.name())
@@ -108,7 +108,7 @@ final class HubMonitor implements AutoCloseable {
     /// Which moment it is, and where the disks are.
     private JsonNode disks(Branch branch) {
         var answer = Json.object();
-        Moment moment = branch.start().start();
+        RecoveryPoint moment = branch.start().start();
         if (moment != null) {
             answer.set("point", point(moment));
         }

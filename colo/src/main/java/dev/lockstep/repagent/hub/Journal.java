@@ -69,13 +69,13 @@ final class Journal implements Closeable {
     }
 
     /// The moments to which one can go back, oldest first.
-    List<Moment> moments() {
+    List<RecoveryPoint> moments() {
         return segments.stream().map(Segment::start).filter(Objects::nonNull).toList();
     }
 
     /// When the oldest moment was; far in the future if there is none.
     Instant oldest() {
-        List<Moment> all = moments();
+        List<RecoveryPoint> all = moments();
         return all.isEmpty() ? Instant.MAX : all.getFirst().time();
     }
 
@@ -92,8 +92,8 @@ final class Journal implements Closeable {
     /// Saves what a range of a volume holds, as far as it was not saved since the last moment.
     /// Before it is overwritten, [#sync] must have returned.
     void save(int volume, HostFile image, long offset, long length) throws IOException {
-        long end = Run.key(volume, Math.ceilDiv(offset + length, (long) Run.CLUSTER_BYTES));
-        for (long at = Run.key(volume, offset / Run.CLUSTER_BYTES); at < end; ) {
+        long end = SavedRun.key(volume, Math.ceilDiv(offset + length, (long) SavedRun.CLUSTER_BYTES));
+        for (long at = SavedRun.key(volume, offset / SavedRun.CLUSTER_BYTES); at < end; ) {
             long until = tail().savedUntil(at);
             if (until == at) {
                 until = Math.min(end, tail().nextSaved(at));
@@ -104,7 +104,7 @@ final class Journal implements Closeable {
     }
 
     private void saveMissing(HostFile image, long from, long to) throws IOException {
-        int most = OpenSegment.SAVED_BYTES_MAX / Run.CLUSTER_BYTES;
+        int most = OpenSegment.SAVED_BYTES_MAX / SavedRun.CLUSTER_BYTES;
         for (long at = from; at < to; ) {
             if (tail().runs() > RUNS_MAX) {
                 OpenSegment _ = begin(null);
@@ -116,9 +116,9 @@ final class Journal implements Closeable {
                 continue;
             }
             int count = (int) Math.min(to - at, most);
-            ByteBuffer old = ByteBuffer.allocate(count * Run.CLUSTER_BYTES);
-            if (!image.readNow(Run.offset(at), old)) {
-                image.read(Run.offset(at), old);
+            ByteBuffer old = ByteBuffer.allocate(count * SavedRun.CLUSTER_BYTES);
+            if (!image.readNow(SavedRun.offset(at), old)) {
+                image.read(SavedRun.offset(at), old);
             }
             tail().save(at, old.flip());
             at += count;
@@ -127,9 +127,9 @@ final class Journal implements Closeable {
 
     /// How many clusters from one on are known to be zeroes.
     private static long emptyClusters(HostFile image, long from, long to) throws IOException {
-        long length = Run.offset(to) - Run.offset(from);
-        Extent extent = image.extents(Run.offset(from), length).getFirst();
-        return extent.kind() == Kind.DATA ? 0 : Math.min(Integer.MAX_VALUE, extent.length() / Run.CLUSTER_BYTES);
+        long length = SavedRun.offset(to) - SavedRun.offset(from);
+        Extent extent = image.extents(SavedRun.offset(from), length).getFirst();
+        return extent.kind() == Kind.DATA ? 0 : Math.min(Integer.MAX_VALUE, extent.length() / SavedRun.CLUSTER_BYTES);
     }
 
     /// Makes durable what was saved and confirmed.
@@ -145,7 +145,7 @@ final class Journal implements Closeable {
     }
 
     /// The images show this moment now, and everything is confirmed.
-    void reach(Moment moment) throws IOException {
+    void reach(RecoveryPoint moment) throws IOException {
         OpenSegment open = tail;
         boolean same = open != null && open.start() != null && open.runs() == 0;
         if (!same || !moment.name().isEmpty()) {
@@ -155,7 +155,7 @@ final class Journal implements Closeable {
 
     /// Completes the tail and begins another. Where there is no room for that, the next call goes
     /// on with it.
-    private OpenSegment begin(@Nullable Moment moment) throws IOException {
+    private OpenSegment begin(@Nullable RecoveryPoint moment) throws IOException {
         complete();
         OpenSegment fresh = OpenSegment.create(folder, Span.of(lastNumber + 1), moment, confirmed);
         lastNumber++;

@@ -47,11 +47,11 @@ final class LastPlaces {
             List<Range> places, Set<Long> regions, Segment segment, List<Volume> volumes, Set<Integer> present) {
         try {
             long at = 0;
-            for (Run run = segment.next(at); run != null && places.size() < PLACES_MAX; run = segment.next(at)) {
+            for (SavedRun run = segment.next(at); run != null && places.size() < PLACES_MAX; run = segment.next(at)) {
                 long key = Math.max(at, run.key());
                 long region = key >>> REGION_SHIFT;
-                if (regions.add(region) && present.contains(Run.volume(key))) {
-                    places.add(cluster(Run.volume(key), Run.offset(key), volumes));
+                if (regions.add(region) && present.contains(SavedRun.volume(key))) {
+                    places.add(cluster(SavedRun.volume(key), SavedRun.offset(key), volumes));
                 }
                 at = (region + 1) << REGION_SHIFT;
             }

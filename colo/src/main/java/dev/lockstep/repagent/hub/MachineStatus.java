@@ -10,7 +10,7 @@ import org.jspecify.annotations.Nullable;
 
 /// A machine as `hub-status` tells of it.
 ///
-/// @param state [State#label]
+/// @param state [ProtectionState#label]
 /// @param sentence what that means
 /// @param advice what the operator can do about it
 /// @param error why it is paused, or what its agent cannot read, or null
@@ -51,14 +51,15 @@ record MachineStatus(
             Progress progress,
             @Nullable Long homeBytes) {
         Journal journal = disks.replica().journal();
-        List<Moment> moments = journal.moments();
+        List<RecoveryPoint> moments = journal.moments();
         Message.Point last = progress.last();
         Instant newest = moments.isEmpty() ? null : moments.getLast().time();
         if (last != null && last.exact()) {
             newest = Instant.ofEpochMilli(last.timeMillis());
         }
         Duration lag = newest == null ? null : Duration.between(newest, Instant.now());
-        State state = State.of(disks.record().recovered(), isHeard, isTested, lag != null, progress);
+        ProtectionState state =
+                ProtectionState.of(disks.record().recovered(), isHeard, isTested, lag != null, progress);
         return new MachineStatus(
                 name,
                 state.label(),
@@ -80,9 +81,9 @@ record MachineStatus(
     static MachineStatus failed(String name, String error) {
         return new MachineStatus(
                 name,
-                State.FAILED.label(),
-                State.FAILED.sentence(),
-                State.FAILED.advice(name),
+                ProtectionState.FAILED.label(),
+                ProtectionState.FAILED.sentence(),
+                ProtectionState.FAILED.advice(name),
                 error,
                 false,
                 null,

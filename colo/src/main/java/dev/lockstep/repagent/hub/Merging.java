@@ -25,7 +25,7 @@ final class Merging {
         boolean done = false;
         try (OpenSegment merged = OpenSegment.create(folder, span, first.start(), confirmed)) {
             Merging merging = new Merging(merged);
-            Layers.walk(some, 0, Long.MAX_VALUE, merging::take);
+            MergedSegments.walk(some, 0, Long.MAX_VALUE, merging::take);
             merging.flush();
             merged.confirm(confirmed);
             SealedSegment sealed = merged.seal();
@@ -47,7 +47,7 @@ final class Merging {
             merged.saveZeroes(from, (int) (to - from));
             return;
         }
-        if (from != key + together.position() / Run.CLUSTER_BYTES) {
+        if (from != key + together.position() / SavedRun.CLUSTER_BYTES) {
             flush();
         }
         long at = from;
@@ -58,10 +58,10 @@ final class Merging {
             if (together.position() == 0) {
                 key = at;
             }
-            int room = together.remaining() / Run.CLUSTER_BYTES;
+            int room = together.remaining() / SavedRun.CLUSTER_BYTES;
             int count = (int) Math.min(to - at, room);
-            int end = together.position() + count * Run.CLUSTER_BYTES;
-            segment.read(position + (at - from) * Run.CLUSTER_BYTES, together.limit(end));
+            int end = together.position() + count * SavedRun.CLUSTER_BYTES;
+            segment.read(position + (at - from) * SavedRun.CLUSTER_BYTES, together.limit(end));
             together.limit(together.capacity());
             at += count;
         }

@@ -6,7 +6,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.repagent.hub.Entry.Kind;
+import dev.lockstep.repagent.hub.JournalEntry.Kind;
 import java.io.Closeable;
 import java.io.IOException;
 import java.lang.foreign.Arena;
@@ -28,10 +28,10 @@ final class OpenSegment implements Segment, Closeable {
 
     private final Folder folder;
     private final Span span;
-    private final @Nullable Moment start;
+    private final @Nullable RecoveryPoint start;
     private final BlockDevice device;
     private final HostFile file;
-    private final ConcurrentSkipListMap<Long, Run> runs = new ConcurrentSkipListMap<>();
+    private final ConcurrentSkipListMap<Long, SavedRun> runs = new ConcurrentSkipListMap<>();
 
     /// What follows in the file.
     private final ByteBuffer buffer = ByteBuffer.allocate(2 * SAVED_BYTES_MAX).order(ByteOrder.LITTLE_ENDIAN);
@@ -44,7 +44,7 @@ final class OpenSegment implements Segment, Closeable {
     /// The map would count them one by one.
     private int runCount;
 
-    private OpenSegment(Folder folder, Span span, @Nullable Moment start, BlockDevice device) {
+    private OpenSegment(Folder folder, Span span, @Nullable RecoveryPoint start, BlockDevice device) {
         this.folder = folder;
         this.span = span;
         this.start = start;
@@ -56,14 +56,15 @@ final class OpenSegment implements Segment, Closeable {
     ///
     /// @param start the moment that the disks show, if they do
     /// @param confirmed everything up to this number is on the images
-    static OpenSegment create(Folder folder, Span span, @Nullable Moment start, long confirmed) throws IOException {
+    static OpenSegment create(Folder folder, Span span, @Nullable RecoveryPoint start, long confirmed)
+            throws IOException {
         BlockDevice device = folder.create(span.fileName());
         OpenSegment segment = new OpenSegment(folder, span, start, device);
         segment.confirmed = confirmed;
         segment.put(
                 start == null
-                        ? new Entry(Kind.BEGIN, confirmed, 0, 0)
-                        : new Entry(
+                        ? new JournalEntry(Kind.BEGIN, confirmed, 0, 0)
+                        : new JournalEntry(
                                 Kind.BEGIN,
                                 start.sequence(),
                                 start.time().toEpochMilli(),
@@ -89,9 +90,9 @@ final class OpenSegment implements Segment, Closeable {
     static @Nullable OpenSegment recover(Folder folder, Span span, boolean isNewest) throws IOException {
         try (Arena arena = Arena.ofConfined()) {
             MemorySegment file = folder.map(span.fileName(), arena);
-            Entry begin = Entry.at(file, 0);
+            JournalEntry begin = JournalEntry.at(file, 0);
             if (begin == null || begin.kind() != Kind.BEGIN) {
-                if (isNewest && !Entry.isConfirmedAfter(file, 0)) {
+                if (isNewest && !JournalEntry.isConfirmedAfter(file, 0)) {
                     return null;
                 }
                 throw span.damaged();
@@ -102,7 +103,7 @@ final class OpenSegment implements Segment, Closeable {
             segment.written = begin.bytes();
             boolean isSound = false;
             try {
-                isSound = segment.scan(file) || (isNewest && !Entry.isConfirmedAfter(file, segment.written));
+                isSound = segment.scan(file) || (isNewest && !JournalEntry.isConfirmedAfter(file, segment.written));
             } finally {
                 if (!isSound) {
                     segment.close();
@@ -118,7 +119,7 @@ final class OpenSegment implements Segment, Closeable {
     /// @return whether the index follows, so that nothing is missing
     private boolean scan(MemorySegment map) {
         long at = written;
-        Entry next = Entry.at(map, at);
+        JournalEntry next = JournalEntry.at(map, at);
         while (next != null && (next.kind() == Kind.SAVED || next.kind() == Kind.CONFIRMED)) {
             if (next.kind() == Kind.SAVED) {
                 add(next, at);
@@ -126,7 +127,7 @@ final class OpenSegment implements Segment, Closeable {
                 confirmed = next.number();
             }
             at += next.bytes();
-            next = Entry.at(map, at);
+            next = JournalEntry.at(map, at);
         }
         written = at;
         return next != null && next.kind() == Kind.INDEX;
@@ -136,23 +137,23 @@ final class OpenSegment implements Segment, Closeable {
     ///
     /// @param old whole clusters, at most [#SAVED_BYTES_MAX]
     void save(long key, ByteBuffer old) throws IOException {
-        int count = old.remaining() / Run.CLUSTER_BYTES;
+        int count = old.remaining() / SavedRun.CLUSTER_BYTES;
         if (Zeroes.fill(old)) {
             saveZeroes(key, count);
         } else {
-            put(new Entry(Kind.SAVED, key, 0, count, old));
+            put(new JournalEntry(Kind.SAVED, key, 0, count, old));
         }
     }
 
     /// Saves that clusters hold zeroes.
     void saveZeroes(long key, int count) throws IOException {
-        put(new Entry(Kind.SAVED, key, 0, count));
+        put(new JournalEntry(Kind.SAVED, key, 0, count));
     }
 
     /// Everything up to this number is on the images, and durable. So is that after the next sync.
     void confirm(long sequence) throws IOException {
         confirmed = sequence;
-        put(new Entry(Kind.CONFIRMED, sequence, written + buffer.position(), 0));
+        put(new JournalEntry(Kind.CONFIRMED, sequence, written + buffer.position(), 0));
     }
 
     long confirmed() {
@@ -176,17 +177,17 @@ final class OpenSegment implements Segment, Closeable {
         long index = written;
         ByteBuffer sorted = littleEndian(runs.size() * SealedSegment.RUN_BYTES);
         Places places = runs.size() > Places.RUNS_MAX ? Places.everywhere() : new Places();
-        for (Run run : runs.values()) {
+        for (SavedRun run : runs.values()) {
             sorted.putLong(run.key()).putLong(run.position()).putLong(run.count());
             places.add(run);
         }
-        write(index, new Entry(Kind.INDEX, 0, 0, runs.size(), sorted.flip()));
+        write(index, new JournalEntry(Kind.INDEX, 0, 0, runs.size(), sorted.flip()));
         file.sync();
         // The end tells that everything before it is there, so it comes later.
-        long length = index + 2 * Entry.HEADER_BYTES + sorted.limit();
+        long length = index + 2 * JournalEntry.HEADER_BYTES + sorted.limit();
         length = Math.ceilDiv(length, SECTOR_BYTES) * SECTOR_BYTES;
-        Entry last = new Entry(Kind.END, index, confirmed, runs.size());
-        write(length - Entry.HEADER_BYTES, last);
+        JournalEntry last = new JournalEntry(Kind.END, index, confirmed, runs.size());
+        write(length - JournalEntry.HEADER_BYTES, last);
         file.cut(length);
         if (span.isMerged()) {
             // What it was made of is deleted next.
@@ -207,7 +208,7 @@ final class OpenSegment implements Segment, Closeable {
     }
 
     @Override
-    public @Nullable Moment start() {
+    public @Nullable RecoveryPoint start() {
         return start;
     }
 
@@ -217,8 +218,8 @@ final class OpenSegment implements Segment, Closeable {
     }
 
     @Override
-    public @Nullable Run next(long key) {
-        Map.Entry<Long, Run> found = runs.floorEntry(key);
+    public @Nullable SavedRun next(long key) {
+        Map.Entry<Long, SavedRun> found = runs.floorEntry(key);
         if (found == null || found.getValue().end() <= key) {
             found = runs.higherEntry(key);
         }
@@ -231,7 +232,7 @@ final class OpenSegment implements Segment, Closeable {
     /// Where the clusters from a key on end that it has, or will have once it is synced; the key
     /// itself if it lacks the first.
     long savedUntil(long key) {
-        Map.Entry<Long, Run> found = runs.floorEntry(key);
+        Map.Entry<Long, SavedRun> found = runs.floorEntry(key);
         return found == null ? key : Math.max(key, found.getValue().end());
     }
 
@@ -249,7 +250,7 @@ final class OpenSegment implements Segment, Closeable {
         }
     }
 
-    private void put(Entry entry) throws IOException {
+    private void put(JournalEntry entry) throws IOException {
         if (buffer.remaining() < entry.bytes()) {
             drain();
         }
@@ -259,9 +260,9 @@ final class OpenSegment implements Segment, Closeable {
         entry.put(buffer);
     }
 
-    private void add(Entry saved, long at) {
-        long position = saved.data().hasRemaining() ? at + Entry.HEADER_BYTES : 0;
-        runs.put(saved.number(), new Run(saved.number(), saved.count(), position));
+    private void add(JournalEntry saved, long at) {
+        long position = saved.data().hasRemaining() ? at + JournalEntry.HEADER_BYTES : 0;
+        runs.put(saved.number(), new SavedRun(saved.number(), saved.count(), position));
         runCount++;
     }
 
@@ -275,7 +276,7 @@ final class OpenSegment implements Segment, Closeable {
         }
     }
 
-    private void write(long position, Entry entry) throws IOException {
+    private void write(long position, JournalEntry entry) throws IOException {
         ByteBuffer bytes = littleEndian(entry.bytes());
         entry.put(bytes);
         file.write(position, bytes.flip());

@@ -69,7 +69,7 @@ final class PastDisk implements BlockDevice {
     public void read(long offset, ByteBuffer target) throws BlockException {
         Range range = new Range(offset, target);
         again(segments -> {
-            Layers.walk(segments, range.from(volume), range.to(volume), (from, to, segment, position) -> {
+            MergedSegments.walk(segments, range.from(volume), range.to(volume), (from, to, segment, position) -> {
                 if (segment == null) {
                     readNewest(range, segments.getLast(), from, to);
                 } else {
@@ -82,12 +82,12 @@ final class PastDisk implements BlockDevice {
     }
 
     private void readNewest(Range range, Segment last, long from, long to) throws IOException {
-        image.read(Math.max(range.offset, Run.offset(from)), range.piece(from, to));
+        image.read(Math.max(range.offset, SavedRun.offset(from)), range.piece(from, to));
         List<Segment> since = journal.since(last.span().first());
         if (since.isEmpty()) {
             throw new NoSuchFileException(last.span().fileName());
         }
-        Layers.walk(since, from, to, (savedFrom, savedTo, segment, position) -> {
+        MergedSegments.walk(since, from, to, (savedFrom, savedTo, segment, position) -> {
             if (segment != null) {
                 range.fill(savedFrom, savedTo, segment, position);
             }
@@ -97,18 +97,18 @@ final class PastDisk implements BlockDevice {
     /// Bytes to be read, and the clusters that have them.
     private record Range(long offset, ByteBuffer target) {
         long from(int volume) {
-            return Run.key(volume, offset / Run.CLUSTER_BYTES);
+            return SavedRun.key(volume, offset / SavedRun.CLUSTER_BYTES);
         }
 
         long to(int volume) {
             long end = offset + target.remaining();
-            return Run.key(volume, Math.ceilDiv(end, (long) Run.CLUSTER_BYTES));
+            return SavedRun.key(volume, Math.ceilDiv(end, (long) SavedRun.CLUSTER_BYTES));
         }
 
         /// Where some of the clusters go.
         ByteBuffer piece(long from, long to) {
-            long start = Math.max(offset, Run.offset(from));
-            long end = Math.min(offset + target.remaining(), Run.offset(to));
+            long start = Math.max(offset, SavedRun.offset(from));
+            long end = Math.min(offset + target.remaining(), SavedRun.offset(to));
             return target.slice(target.position() + (int) (start - offset), (int) (end - start));
         }
 
@@ -117,18 +117,18 @@ final class PastDisk implements BlockDevice {
             if (position == 0) {
                 dev.lockstep.block.Zeroes.put(piece);
             } else {
-                segment.read(position + Math.max(0, offset - Run.offset(from)), piece);
+                segment.read(position + Math.max(0, offset - SavedRun.offset(from)), piece);
             }
         }
     }
 
     @Override
     public List<Extent> extents(long offset, long length) throws BlockException {
-        long from = Run.key(volume, offset / Run.CLUSTER_BYTES);
-        long to = Run.key(volume, Math.ceilDiv(offset + length, (long) Run.CLUSTER_BYTES));
+        long from = SavedRun.key(volume, offset / SavedRun.CLUSTER_BYTES);
+        long to = SavedRun.key(volume, Math.ceilDiv(offset + length, (long) SavedRun.CLUSTER_BYTES));
         return again(segments -> {
             List<Extent> found = new ArrayList<>();
-            Layers.walk(segments, from, to, (start, end, segment, position) -> {
+            MergedSegments.walk(segments, from, to, (start, end, segment, position) -> {
                 if (found.size() < EXTENTS_MAX) {
                     add(found, segment, position, clip(offset, length, start, end));
                 }
@@ -138,8 +138,8 @@ final class PastDisk implements BlockDevice {
     }
 
     private static Extent clip(long offset, long length, long from, long to) {
-        long start = Math.max(offset, Run.offset(from));
-        long end = Math.min(offset + length, Run.offset(to));
+        long start = Math.max(offset, SavedRun.offset(from));
+        long end = Math.min(offset + length, SavedRun.offset(to));
         return Extent.of(start, end - start, Extent.Kind.DATA);
     }
 

@@ -27,7 +27,7 @@ final class Places {
         return (int) ((region * 0x9e37_79b9_7f4a_7c15L) >>> (Long.SIZE - BITS_LOG2));
     }
 
-    void add(Run run) {
+    void add(SavedRun run) {
         long first = run.key() >>> REGION_SHIFT;
         long last = (run.end() - 1) >>> REGION_SHIFT;
         if ((last - first) >>> BITS_LOG2 != 0) {

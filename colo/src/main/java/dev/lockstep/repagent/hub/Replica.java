@@ -43,7 +43,7 @@ final class Replica {
     /// there is no room the oldest moments go.
     ///
     /// @param sequence that of the last change
-    void apply(List<Change> changes, long sequence) throws IOException {
+    void apply(List<VolumeChange> changes, long sequence) throws IOException {
         makingRoom(() -> save(changes));
         makingRoom(() -> write(changes));
         // From here on nothing is written again: of two changes of a sector the older one would be
@@ -52,7 +52,7 @@ final class Replica {
     }
 
     /// The disks show this moment now.
-    void reach(Moment moment) throws IOException {
+    void reach(RecoveryPoint moment) throws IOException {
         makingRoom(() -> journal.reach(moment));
     }
 
@@ -88,9 +88,9 @@ final class Replica {
         }
     }
 
-    private void save(List<Change> changes) throws IOException {
+    private void save(List<VolumeChange> changes) throws IOException {
         if (journal.hasMoments()) {
-            for (Change change : changes) {
+            for (VolumeChange change : changes) {
                 HostFile image = images.get(change.volume());
                 journal.save(change.volume(), image, change.offset(), change.length());
             }
@@ -98,9 +98,9 @@ final class Replica {
         }
     }
 
-    private void write(List<Change> changes) throws IOException {
+    private void write(List<VolumeChange> changes) throws IOException {
         Set<HostFile> written = new HashSet<>();
-        for (Change change : changes) {
+        for (VolumeChange change : changes) {
             HostFile image = images.get(change.volume());
             if (change.data().hasRemaining()) {
                 ByteBuffer data = change.data().duplicate();

@@ -2,7 +2,7 @@ package dev.lockstep.repagent.hub;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import dev.lockstep.repagent.hub.Entry.Kind;
+import dev.lockstep.repagent.hub.JournalEntry.Kind;
 import java.io.IOException;
 import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
@@ -24,8 +24,8 @@ final class SealedSegment implements Segment {
 
     private final Folder folder;
     private final Span span;
-    private final @Nullable Moment start;
-    private final Entry end;
+    private final @Nullable RecoveryPoint start;
+    private final JournalEntry end;
     private final long bytes;
     private final Places places;
     private final AtomicReference<@Nullable Mapped> map = new AtomicReference<>();
@@ -38,7 +38,8 @@ final class SealedSegment implements Segment {
     /// One whose file is complete.
     ///
     /// @param end its last entry
-    SealedSegment(Folder folder, Span span, @Nullable Moment start, Entry end, long bytes, Places places) {
+    SealedSegment(
+            Folder folder, Span span, @Nullable RecoveryPoint start, JournalEntry end, long bytes, Places places) {
         this.folder = folder;
         this.span = span;
         this.start = start;
@@ -53,11 +54,11 @@ final class SealedSegment implements Segment {
     static @Nullable SealedSegment open(Folder folder, Span span) throws IOException {
         try (Arena arena = Arena.ofConfined()) {
             MemorySegment file = folder.map(span.fileName(), arena);
-            Entry end = Entry.at(file, file.byteSize() - Entry.HEADER_BYTES);
+            JournalEntry end = JournalEntry.at(file, file.byteSize() - JournalEntry.HEADER_BYTES);
             if (end == null || end.kind() != Kind.END) {
                 return null;
             }
-            Entry begin = Entry.at(file, 0);
+            JournalEntry begin = JournalEntry.at(file, 0);
             if (begin == null || begin.kind() != Kind.BEGIN) {
                 throw span.damaged();
             }
@@ -65,10 +66,10 @@ final class SealedSegment implements Segment {
         }
     }
 
-    private static Places places(MemorySegment file, Entry end) {
-        Entry index = null;
+    private static Places places(MemorySegment file, JournalEntry end) {
+        JournalEntry index = null;
         try {
-            index = end.count() > Places.RUNS_MAX ? null : Entry.at(file, end.number());
+            index = end.count() > Places.RUNS_MAX ? null : JournalEntry.at(file, end.number());
         } catch (InternalError _) {
             // The JVM's for a sector that cannot be read: who needs it will say so.
         }
@@ -80,15 +81,15 @@ final class SealedSegment implements Segment {
         while (runs.hasRemaining()) {
             long key = runs.getLong();
             long position = runs.getLong();
-            places.add(new Run(key, (int) runs.getLong(), position));
+            places.add(new SavedRun(key, (int) runs.getLong(), position));
         }
         return places;
     }
 
-    static @Nullable Moment start(Entry begin) {
+    static @Nullable RecoveryPoint start(JournalEntry begin) {
         return begin.count() == 0
                 ? null
-                : new Moment(
+                : new RecoveryPoint(
                         begin.number(),
                         Instant.ofEpochMilli(begin.other()),
                         (begin.count() & 2) != 0,
@@ -101,7 +102,7 @@ final class SealedSegment implements Segment {
     }
 
     @Override
-    public @Nullable Moment start() {
+    public @Nullable RecoveryPoint start() {
         return start;
     }
 
@@ -141,7 +142,7 @@ final class SealedSegment implements Segment {
     }
 
     @Override
-    public @Nullable Run next(long key) throws IOException {
+    public @Nullable SavedRun next(long key) throws IOException {
         if (end.count() == 0) {
             return null;
         }
@@ -164,9 +165,9 @@ final class SealedSegment implements Segment {
         target.put(map().asSlice(position, target.remaining()).asByteBuffer());
     }
 
-    private Run run(MemorySegment file, int index) {
-        long at = end.number() + Entry.HEADER_BYTES + (long) index * RUN_BYTES;
-        return new Run(
+    private SavedRun run(MemorySegment file, int index) {
+        long at = end.number() + JournalEntry.HEADER_BYTES + (long) index * RUN_BYTES;
+        return new SavedRun(
                 file.get(NUMBER, at), (int) file.get(NUMBER, at + 2 * Long.BYTES), file.get(NUMBER, at + Long.BYTES));
     }
 

@@ -14,7 +14,7 @@ interface Segment {
 
     /// The moment at which it began, or null if the disks were not those of a moment.
     @Nullable
-    Moment start();
+    RecoveryPoint start();
 
     /// Whether there may be a run between two keys; false if there is none. It costs no I/O.
     default boolean mayHave(long from, long to) {
@@ -25,11 +25,11 @@ interface Segment {
     ///
     /// @throws java.nio.file.NoSuchFileException if it was merged with others or dropped
     @Nullable
-    Run next(long key) throws IOException;
+    SavedRun next(long key) throws IOException;
 
     /// Fills the buffer with saved bytes.
     ///
-    /// @param position [Run#position]
+    /// @param position [SavedRun#position]
     /// @throws java.nio.file.NoSuchFileException if it was merged with others or dropped
     void read(long position, ByteBuffer target) throws IOException;
 

@@ -51,7 +51,7 @@ record Thinning(Duration keep) {
                 .map(Segment::start)
                 .filter(start -> start != null)
                 .findFirst()
-                .map(Moment::time)
+                .map(RecoveryPoint::time)
                 .orElse(null);
     }
 
@@ -70,7 +70,7 @@ record Thinning(Duration keep) {
         if (!(next instanceof SealedSegment) || runs > RUNS_MAX) {
             return false;
         }
-        Moment start = next.start();
+        RecoveryPoint start = next.start();
         if (start == null) {
             return isPast(time(group.getFirst()), SECONDS_KEPT, now);
         }
@@ -93,7 +93,7 @@ record Thinning(Duration keep) {
     }
 
     private static Instant time(Segment segment) {
-        Moment start = segment.start();
+        RecoveryPoint start = segment.start();
         return start == null ? Instant.MAX : start.time();
     }
 }

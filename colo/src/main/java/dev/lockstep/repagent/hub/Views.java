@@ -52,7 +52,7 @@ final class Views {
     }
 
     /// The export of a name.
-    Export get(String name, Machine.Clients clients, Making making) throws IOException {
+    Export get(String name, ProtectedMachine.Clients clients, Making making) throws IOException {
         lock.lock();
         try {
             Instant now = clock.instant();

@@ -80,7 +80,7 @@ final class When {
         return time.getNano() == 0 ? time.plusNanos(999_999_999).toInstant() : time.toInstant();
     }
 
-    private static Moment start(Segment segment) {
+    private static RecoveryPoint start(Segment segment) {
         return java.util.Objects.requireNonNull(segment.start());
     }
 }

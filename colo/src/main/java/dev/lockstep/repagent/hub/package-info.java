@@ -9,10 +9,10 @@
 /// A moment is forgotten by merging its segment with the one before, where the oldest bytes win, or
 /// by deleting the first.
 ///
-/// - [dev.lockstep.repagent.hub.Entry] is the format of a segment's file,
+/// - [dev.lockstep.repagent.hub.JournalEntry] is the format of a segment's file,
 ///   [dev.lockstep.repagent.hub.OpenSegment] writes it, and
 ///   [dev.lockstep.repagent.hub.SealedSegment] reads it;
-/// - [dev.lockstep.repagent.hub.Journal] is the row, [dev.lockstep.repagent.hub.Layers] its sum;
+/// - [dev.lockstep.repagent.hub.Journal] is the row, [dev.lockstep.repagent.hub.MergedSegments] its sum;
 /// - [dev.lockstep.repagent.hub.Replica] keeps the order on disk;
 /// - [dev.lockstep.repagent.hub.PastDisk] is a disk of the past.
 @NullMarked

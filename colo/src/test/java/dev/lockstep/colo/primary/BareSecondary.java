@@ -63,7 +63,7 @@ final class BareSecondary implements AutoCloseable {
                 Machine.startSecondary(follow, settings, record.get(), false, nonce(), now()),
                 (stored, _) -> record.set(Optional.of(stored)),
                 null,
-                new Hands());
+                new Executor());
         server = NbdServer.start(new Target());
         target = server.listen(at.target().address());
         LinkProtocol.register(monitor, new Link());
@@ -149,7 +149,7 @@ final class BareSecondary implements AutoCloseable {
         }
     }
 
-    private final class Hands implements Actor.Hands {
+    private final class Executor implements Actor.Executor {
         @Override
         public void installed(Node node) {}
 

@@ -79,10 +79,10 @@ class SessionTest {
     @Test
     void nobody_sends_once_a_session_has_ended() throws InterruptedException {
         InstantSource clock = InstantSource.system();
-        Outgoing outgoing = new Outgoing(clock, Outgoing.LIMIT_BYTES);
+        SendQueue outgoing = new SendQueue(clock, SendQueue.LIMIT_BYTES);
         Rounds rounds = new Rounds(List.of(), outgoing, BufferStore.inMemory(), clock);
         SlowEnd hub = new SlowEnd();
-        Session session = new Session(new MessageChannel(hub), List.of(), outgoing, rounds, null);
+        HubSession session = new HubSession(new MessageChannel(hub), List.of(), outgoing, rounds, null);
         outgoing.open();
         outgoing.point("", false);
         assertThrows(IOException.class, session::run);
@@ -99,7 +99,7 @@ class SessionTest {
             sent.write(new Message.RemoteIoReq(1, 128, 0, 0, true, Message.NOTHING));
             sent.flush();
         }
-        AtomicReference<Session> session = new AtomicReference<>();
+        AtomicReference<HubSession> session = new AtomicReference<>();
         List<Boolean> silent = new ArrayList<>();
         FilterDevice disk = new FilterDevice(new Gate(new MemoryDevice(Protocol.CLUSTER_BYTES))) {
             @Override
@@ -109,10 +109,10 @@ class SessionTest {
             }
         };
         InstantSource clock = InstantSource.system();
-        Outgoing outgoing = new Outgoing(clock, Outgoing.LIMIT_BYTES);
+        SendQueue outgoing = new SendQueue(clock, SendQueue.LIMIT_BYTES);
         List<Volume> volumes = List.of(new Volume("V1", new Gate(disk), folder.resolve("log")));
         Rounds rounds = new Rounds(volumes, outgoing, BufferStore.inMemory(), clock);
-        session.set(new Session(new MessageChannel(hub.heard()), volumes, outgoing, rounds, null));
+        session.set(new HubSession(new MessageChannel(hub.heard()), volumes, outgoing, rounds, null));
         assertThrows(IOException.class, session.get()::run);
         assertEquals(List.of(false), silent);
         assertTrue(session.get().isSilentFor(Duration.ZERO));

@@ -31,7 +31,7 @@ class VolumeTest {
             }
         };
         Volume volume = new Volume("V1", new Gate(disk), folder.resolve("log"));
-        Outgoing outgoing = new Outgoing(InstantSource.system(), Outgoing.LIMIT_BYTES);
+        SendQueue outgoing = new SendQueue(InstantSource.system(), SendQueue.LIMIT_BYTES);
         outgoing.exclusively(volume::endReturn);
         writing.add(volume.ranges.exclusive(0, 512));
         volume.logChange(0, 512);

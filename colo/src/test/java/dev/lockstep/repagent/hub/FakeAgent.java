@@ -217,7 +217,7 @@ final class FakeAgent implements Closeable {
         int from = (int) asked.offsetSectors() * 512;
         int count = asked.hashes().remaining() / Protocol.HASH_BYTES;
         int length = Math.min(count * CLUSTER, disks[volume].length - from);
-        ByteBuffer ours = Hashes.of(
+        ByteBuffer ours = ClusterHashes.of(
                 (offset, target) -> target.put(disks[volume], (int) offset, target.remaining()), from, length);
         byte[] differs = new byte[Math.ceilDiv(count, 8)];
         for (int index = 0; index < count; index++) {

@@ -44,7 +44,7 @@ import org.junit.jupiter.params.provider.CsvSource;
 /// Views of the past, on real files.
 class PastDiskTest {
     private static final int CLUSTERS = 64;
-    private static final int SIZE = CLUSTERS * Run.CLUSTER_BYTES;
+    private static final int SIZE = CLUSTERS * SavedRun.CLUSTER_BYTES;
     private static final ZoneId ZONE = ZoneId.of("Europe/Berlin");
     private static final Instant NOON = Instant.parse("2026-12-20T11:00:00Z");
 
@@ -66,14 +66,14 @@ class PastDiskTest {
 
     /// Writes the same value to some clusters.
     private void write(int first, int count, int value) throws IOException {
-        byte[] data = new byte[count * Run.CLUSTER_BYTES];
+        byte[] data = new byte[count * SavedRun.CLUSTER_BYTES];
         java.util.Arrays.fill(data, (byte) value);
-        long offset = (long) first * Run.CLUSTER_BYTES;
-        replica.apply(List.of(new Change(0, offset, data.length, ByteBuffer.wrap(data))), ++sequence);
+        long offset = (long) first * SavedRun.CLUSTER_BYTES;
+        replica.apply(List.of(new VolumeChange(0, offset, data.length, ByteBuffer.wrap(data))), ++sequence);
     }
 
     private void reach(Instant time, String name) throws IOException {
-        replica.reach(new Moment(sequence, time, false, name));
+        replica.reach(new RecoveryPoint(sequence, time, false, name));
     }
 
     private byte[] read(PastDisk past) throws IOException {
@@ -143,7 +143,7 @@ class PastDiskTest {
         return replica.journal().segments().stream()
                 .map(Segment::start)
                 .filter(moment -> moment != null)
-                .map(Moment::time)
+                .map(RecoveryPoint::time)
                 .toList();
     }
 
@@ -180,7 +180,7 @@ class PastDiskTest {
 
     /// How many seconds the moment is after ten to noon.
     private long at(String text) throws IOException {
-        Moment moment = java.util.Objects.requireNonNull(find(text).start());
+        RecoveryPoint moment = java.util.Objects.requireNonNull(find(text).start());
         return Duration.between(NOON.minusSeconds(20), moment.time()).toSeconds();
     }
 
@@ -213,7 +213,7 @@ class PastDiskTest {
     }
 
     /// Somebody who uses exports, or not.
-    private record Client(AtomicBoolean isThere) implements Machine.Clients {
+    private record Client(AtomicBoolean isThere) implements ProtectedMachine.Clients {
         @Override
         public void leave(Export export) {}
 
@@ -322,7 +322,7 @@ class PastDiskTest {
             try (FileChannel cut = FileChannel.open(file, StandardOpenOption.WRITE)) {
                 cut.truncate(0);
             }
-            assertThrows(InternalError.class, () -> Entry.at(map, 4096));
+            assertThrows(InternalError.class, () -> JournalEntry.at(map, 4096));
         }
     }
 }

@@ -13,21 +13,21 @@ class PlacesTest {
 
     private final Random random = new Random(Seeds.next("PlacesTest"));
 
-    private Run run(int longest) {
-        long key = Run.key(random.nextInt(3), random.nextLong(CLUSTERS));
-        return new Run(key, 1 + random.nextInt(longest), 0);
+    private SavedRun run(int longest) {
+        long key = SavedRun.key(random.nextInt(3), random.nextLong(CLUSTERS));
+        return new SavedRun(key, 1 + random.nextInt(longest), 0);
     }
 
     @Test
     void every_run_is_found_by_whoever_reads_a_part_of_it() {
         for (int longest : new int[] {1, 300, 1 << 20}) {
             Places places = new Places();
-            List<Run> runs = new ArrayList<>();
+            List<SavedRun> runs = new ArrayList<>();
             for (int count = 0; count < 100; count++) {
                 runs.add(run(longest));
                 places.add(runs.getLast());
             }
-            for (Run run : runs) {
+            for (SavedRun run : runs) {
                 long inside = run.key() + random.nextInt(run.count());
                 assertTrue(places.mayHave(inside, inside + 1));
                 assertTrue(places.mayHave(inside - random.nextInt(2000), inside + 1));

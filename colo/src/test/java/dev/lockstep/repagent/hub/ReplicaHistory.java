@@ -24,7 +24,7 @@ import java.util.function.UnaryOperator;
 /// images are the newest state.
 final class ReplicaHistory {
     private static final int VOLUMES = 2;
-    private static final int SIZE = 9 * Run.CLUSTER_BYTES + 512;
+    private static final int SIZE = 9 * SavedRun.CLUSTER_BYTES + 512;
     private static final int SECTOR = 512;
 
     private final Random random;
@@ -35,7 +35,7 @@ final class ReplicaHistory {
     private final List<byte[][]> states = new ArrayList<>();
 
     /// All changes, by their number.
-    private final List<Change> changes = new ArrayList<>();
+    private final List<VolumeChange> changes = new ArrayList<>();
 
     /// Which number was confirmed at which instant.
     private final TreeMap<Long, Long> confirmed = new TreeMap<>();
@@ -49,7 +49,7 @@ final class ReplicaHistory {
         this.folder = new RecordedFolder(List.of(empty), journalFault);
         this.replica = open(folder);
         states.add(empty);
-        changes.add(new Change(0, 0, 0, Entry.NOTHING));
+        changes.add(new VolumeChange(0, 0, 0, JournalEntry.NOTHING));
         confirmed.put(0L, 0L);
         reached.put(0L, 0L);
     }
@@ -74,9 +74,9 @@ final class ReplicaHistory {
     }
 
     private void write() throws IOException {
-        List<Change> batch = new ArrayList<>();
+        List<VolumeChange> batch = new ArrayList<>();
         for (int count = 1 + random.nextInt(4); count > 0; count--) {
-            Change change = change();
+            VolumeChange change = change();
             byte[][] next = {states.getLast()[0].clone(), states.getLast()[1].clone()};
             byte[] data = new byte[(int) change.length()];
             if (change.data().hasRemaining()) {
@@ -95,18 +95,19 @@ final class ReplicaHistory {
         reached.put(folder.tick(), newestMoment(Long.MAX_VALUE));
     }
 
-    private Change change() {
+    private VolumeChange change() {
         int first = random.nextInt(SIZE / SECTOR);
         int count = 1 + random.nextInt(Math.min(20, SIZE / SECTOR - first));
         byte[] data = new byte[random.nextInt(5) == 0 ? 0 : count * SECTOR];
         random.nextBytes(data);
-        return new Change(random.nextInt(VOLUMES), (long) first * SECTOR, (long) count * SECTOR, ByteBuffer.wrap(data));
+        return new VolumeChange(
+                random.nextInt(VOLUMES), (long) first * SECTOR, (long) count * SECTOR, ByteBuffer.wrap(data));
     }
 
     private void reach() throws IOException {
         long sequence = states.size() - 1L;
         boolean quiesced = random.nextBoolean();
-        Moment moment = new Moment(sequence, Instant.ofEpochSecond(sequence), quiesced, named(sequence));
+        RecoveryPoint moment = new RecoveryPoint(sequence, Instant.ofEpochSecond(sequence), quiesced, named(sequence));
         long before = folder.tick();
         replica.reach(moment);
         reached.put(before, newestMoment(reached.lastEntry().getValue()));
@@ -140,7 +141,7 @@ final class ReplicaHistory {
         return replica.journal().segments().stream()
                 .map(Segment::start)
                 .filter(start -> start != null && start.sequence() <= most)
-                .mapToLong(Moment::sequence)
+                .mapToLong(RecoveryPoint::sequence)
                 .max()
                 .orElse(0);
     }
@@ -185,7 +186,7 @@ final class ReplicaHistory {
     /// Each moment is exactly the writes up to its number.
     private void check(Replica of) throws IOException {
         for (Segment segment : of.journal().segments()) {
-            Moment start = segment.start();
+            RecoveryPoint start = segment.start();
             if (start == null) {
                 continue;
             }

@@ -34,14 +34,14 @@ final class Dialogue {
     /// Whether requests follow from now on, and no options.
     private boolean ended;
     private Link link;
-    private Input input;
+    private ReplyInput input;
 
     /// Reads the greeting and answers it.
     ///
     /// @throws ProtocolException if the other side does not speak the protocol
     Dialogue(Link link) throws IOException {
         this.link = link;
-        this.input = new Input(link);
+        this.input = new ReplyInput(link);
         this.oldstyle = readMagics() == NbdProtocol.OLDSTYLE_MAGIC;
         this.greeting = oldstyle ? 0 : input.need(2).getShort() & 0xffff;
         if (oldstyle) {
@@ -88,7 +88,7 @@ final class Dialogue {
             throw new ProtocolException("it sent something in the clear after it agreed to TLS");
         }
         link = Link.encrypted(link, tls.newEngine(options.address()));
-        input = new Input(link);
+        input = new ReplyInput(link);
     }
 
     boolean isOldstyle() {
@@ -110,7 +110,7 @@ final class Dialogue {
     }
 
     /// What the server has sent and nobody has consumed yet, and all that follows.
-    Input input() {
+    ReplyInput input() {
         return input;
     }
 

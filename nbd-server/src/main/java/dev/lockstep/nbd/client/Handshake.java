@@ -173,7 +173,7 @@ final class Handshake {
                             + " leave '%s' out".formatted(export));
         }
         dialogue.end();
-        Input input = dialogue.input();
+        ReplyInput input = dialogue.input();
         ByteBuffer answer;
         try {
             answer = input.need(8 + (dialogue.isOldstyle() ? 4 : 2));

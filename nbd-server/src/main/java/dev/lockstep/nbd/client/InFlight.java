@@ -15,7 +15,7 @@ final class InFlight {
     private static final int SLOT_BITS = 16;
     private static final int SLOT_MASK = (1 << SLOT_BITS) - 1;
 
-    private final AtomicReferenceArray<@Nullable Request> slots;
+    private final AtomicReferenceArray<@Nullable ClientRequest> slots;
     private final Semaphore free;
     private final AtomicInteger sequence = new AtomicInteger();
 
@@ -25,13 +25,13 @@ final class InFlight {
     }
 
     /// Gives the request a slot and its cookie; waits while there is none.
-    void add(Request request) {
+    void add(ClientRequest request) {
         free.acquireUninterruptibly();
         place(request);
     }
 
     /// The same if there is a slot.
-    boolean tryAdd(Request request) {
+    boolean tryAdd(ClientRequest request) {
         boolean added = free.tryAcquire();
         if (added) {
             place(request);
@@ -39,7 +39,7 @@ final class InFlight {
         return added;
     }
 
-    private void place(Request request) {
+    private void place(ClientRequest request) {
         int number = sequence.getAndIncrement();
         int slot = Integer.remainderUnsigned(number, slots.length());
         while (true) {
@@ -52,16 +52,16 @@ final class InFlight {
     }
 
     /// Frees the slot.
-    void remove(Request request) {
+    void remove(ClientRequest request) {
         if (slots.compareAndSet((int) request.cookie & SLOT_MASK, request, null)) {
             free.release();
         }
     }
 
     @Nullable
-    Request find(long cookie) {
+    ClientRequest find(long cookie) {
         int slot = (int) cookie & SLOT_MASK;
-        Request request = slot < slots.length() ? slots.get(slot) : null;
+        ClientRequest request = slot < slots.length() ? slots.get(slot) : null;
         return request != null && request.cookie == cookie ? request : null;
     }
 
@@ -70,9 +70,9 @@ final class InFlight {
     }
 
     /// Whether a test is true of one of them; the others are not tested then.
-    boolean any(Predicate<Request> test) {
+    boolean any(Predicate<ClientRequest> test) {
         for (int slot = 0; slot < slots.length(); slot++) {
-            Request request = slots.get(slot);
+            ClientRequest request = slots.get(slot);
             if (request != null && test.test(request)) {
                 return true;
             }
@@ -80,9 +80,9 @@ final class InFlight {
         return false;
     }
 
-    void forEach(Consumer<Request> action) {
+    void forEach(Consumer<ClientRequest> action) {
         for (int slot = 0; slot < slots.length(); slot++) {
-            Request request = slots.get(slot);
+            ClientRequest request = slots.get(slot);
             if (request != null) {
                 action.accept(request);
             }

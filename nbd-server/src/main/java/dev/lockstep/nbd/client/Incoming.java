@@ -20,10 +20,10 @@ final class Incoming {
     private static final int EXTENTS_KEPT_MAX = 64 << 10;
 
     private final InFlight inFlight;
-    private final Input input;
+    private final ReplyInput input;
     private final RemoteExport export;
 
-    Incoming(InFlight inFlight, Input input, RemoteExport export) {
+    Incoming(InFlight inFlight, ReplyInput input, RemoteExport export) {
         this.inFlight = inFlight;
         this.input = input;
         this.export = export;
@@ -65,7 +65,7 @@ final class Incoming {
     private void simple() throws IOException {
         ByteBuffer header = input.need(NbdProtocol.SIMPLE_REPLY_BYTES - 4);
         int errno = header.getInt();
-        Request request = find(header.getLong());
+        ClientRequest request = find(header.getLong());
         if (errno != 0) {
             refuse(request, errno, null);
             return;
@@ -86,7 +86,7 @@ final class Incoming {
         ByteBuffer header = input.need(bytes - 4);
         int flags = header.getShort() & 0xffff;
         int type = header.getShort() & 0xffff;
-        Request request = find(header.getLong());
+        ClientRequest request = find(header.getLong());
         if (extended && header.getLong() != request.offset) {
             throw new ProtocolException("the reply to a %s names another offset".formatted(request));
         }
@@ -109,8 +109,8 @@ final class Incoming {
         }
     }
 
-    private Request find(long cookie) throws ProtocolException {
-        Request request = inFlight.find(cookie);
+    private ClientRequest find(long cookie) throws ProtocolException {
+        ClientRequest request = inFlight.find(cookie);
         if (request == null || !request.wasSent()) {
             throw new ProtocolException("a reply to the cookie 0x%x, which is not in flight".formatted(cookie));
         }
@@ -123,7 +123,7 @@ final class Incoming {
         }
     }
 
-    private void data(Request request, long length) throws IOException {
+    private void data(ClientRequest request, long length) throws IOException {
         if (length <= NbdProtocol.OFFSET_DATA_BYTES) {
             throw new ProtocolException("a data chunk of %d bytes".formatted(length));
         }
@@ -133,7 +133,7 @@ final class Incoming {
         fillTarget(request, start, (int) bytes);
     }
 
-    private void hole(Request request, long length) throws IOException {
+    private void hole(ClientRequest request, long length) throws IOException {
         if (length != NbdProtocol.OFFSET_HOLE_BYTES) {
             throw new ProtocolException("a hole chunk of %d bytes".formatted(length));
         }
@@ -150,12 +150,12 @@ final class Incoming {
                 target.put((byte) 0);
             }
         } finally {
-            request.release(Request.HELD_BY_READER);
+            request.release(ClientRequest.HELD_BY_READER);
         }
     }
 
     /// Notes that a chunk has arrived and returns where in the target it begins.
-    private static int cover(Request request, long offset, long bytes) throws ProtocolException {
+    private static int cover(ClientRequest request, long offset, long bytes) throws ProtocolException {
         if (request.command != NbdProtocol.CMD_READ) {
             throw new ProtocolException("data in the reply to a %s".formatted(request));
         }
@@ -168,16 +168,16 @@ final class Incoming {
         return (int) (offset - request.offset);
     }
 
-    private void fillTarget(Request request, int start, int bytes) throws IOException {
+    private void fillTarget(ClientRequest request, int start, int bytes) throws IOException {
         ByteBuffer target = hold(request, start, bytes);
         try {
             input.readInto(target);
         } finally {
-            request.release(Request.HELD_BY_READER);
+            request.release(ClientRequest.HELD_BY_READER);
         }
     }
 
-    private static ByteBuffer hold(Request request, int start, int bytes) throws IOException {
+    private static ByteBuffer hold(ClientRequest request, int start, int bytes) throws IOException {
         ByteBuffer payload = request.payload;
         if (payload == null || !request.holdForReader()) {
             throw new IOException("the request was given up");
@@ -185,7 +185,7 @@ final class Incoming {
         return payload.slice(payload.position() + start, bytes);
     }
 
-    private void status(Request request, long length, boolean wide) throws IOException {
+    private void status(ClientRequest request, long length, boolean wide) throws IOException {
         if (request.command != NbdProtocol.CMD_BLOCK_STATUS) {
             throw new ProtocolException("extents in the reply to a %s".formatted(request));
         }
@@ -208,7 +208,7 @@ final class Incoming {
     }
 
     /// Extents are clipped to the request and equal neighbours joined.
-    private List<StatusExtent> readExtents(Request request, int count, boolean wide) throws IOException {
+    private List<StatusExtent> readExtents(ClientRequest request, int count, boolean wide) throws IOException {
         List<StatusExtent> extents = new ArrayList<>();
         long at = request.offset;
         long end = request.offset + request.length;
@@ -235,7 +235,7 @@ final class Incoming {
         return extents;
     }
 
-    private void error(Request request, int type, long length) throws IOException {
+    private void error(ClientRequest request, int type, long length) throws IOException {
         if (length < 4 + 2 || length > ERROR_BYTES_MAX) {
             throw new ProtocolException("an error chunk of %d bytes".formatted(length));
         }
@@ -254,7 +254,7 @@ final class Incoming {
         }
     }
 
-    private static void finish(Request request) throws IOException {
+    private static void finish(ClientRequest request) throws IOException {
         if (request.errno != 0) {
             refuse(request, request.errno, request.errorMessage);
             return;
@@ -270,7 +270,7 @@ final class Incoming {
 
     /// @throws ServerShutdown if the error says so, which ends the connection and with it the
     ///     request
-    private static void refuse(Request request, int errno, @Nullable String message) throws ServerShutdown {
+    private static void refuse(ClientRequest request, int errno, @Nullable String message) throws ServerShutdown {
         if (errno == NbdProtocol.ESHUTDOWN) {
             throw new ServerShutdown();
         }

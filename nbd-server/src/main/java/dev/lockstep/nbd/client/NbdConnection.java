@@ -30,7 +30,7 @@ public final class NbdConnection implements AutoCloseable {
     private final RemoteExport export;
     private final InFlight inFlight;
     private final Outgoing outgoing;
-    private final Replies replies;
+    private final ReplyReader replies;
     private final AtomicReference<@Nullable BlockException> failure = new AtomicReference<>();
     private volatile int tick;
 
@@ -48,7 +48,7 @@ public final class NbdConnection implements AutoCloseable {
         this.inFlight = new InFlight(options.maxInFlight());
         this.outgoing = new Outgoing(this, link, export.headers());
         Incoming incoming = new Incoming(inFlight, dialogue.input(), export);
-        this.replies = new Replies(this, incoming, inFlight, options.waitersRead());
+        this.replies = new ReplyReader(this, incoming, inFlight, options.waitersRead());
     }
 
     /// What the system says of a connection whose other host is silent, and the JDK hands on as
@@ -155,12 +155,12 @@ public final class NbdConnection implements AutoCloseable {
     /// Sends bytes that are no request, between requests; settled when they are written. Only a
     /// lenient connection does that.
     public Pending sendRaw(ByteBuffer bytes) {
-        return startRequest(Request.RAW, 0, 0, bytes.remaining(), bytes);
+        return startRequest(ClientRequest.RAW, 0, 0, bytes.remaining(), bytes);
     }
 
     /// Succeeds if the connection works and sends nothing.
-    Request startNothing() {
-        return startRequest(Request.RAW, 0, 0, 0, ByteBuffer.allocate(0));
+    ClientRequest startNothing() {
+        return startRequest(ClientRequest.RAW, 0, 0, 0, ByteBuffer.allocate(0));
     }
 
     /// Asks what a metadata context says about a range; the answer may stop short of the end.
@@ -168,7 +168,7 @@ public final class NbdConnection implements AutoCloseable {
     /// @param context the name of one that was agreed on
     public List<StatusExtent> status(String context, long offset, long length) throws BlockException {
         checkContext(context);
-        Request request = startStatus(context, offset, length);
+        ClientRequest request = startStatus(context, offset, length);
         request.await();
         return request.said(context);
     }
@@ -181,7 +181,7 @@ public final class NbdConnection implements AutoCloseable {
     }
 
     /// Begins a [#status] of a context that was agreed on.
-    Request startStatus(String context, long offset, long length) {
+    ClientRequest startStatus(String context, long offset, long length) {
         Integer id = export.contextId(context);
         if (id == null || export.contexts().size() == 1 || !export.has(NbdProtocol.FLAG_BLOCK_STATUS_PAYLOAD)) {
             return startRequest(NbdProtocol.CMD_BLOCK_STATUS, 0, offset, length, null);
@@ -194,9 +194,9 @@ public final class NbdConnection implements AutoCloseable {
                 ByteBuffer.allocate(8 + 4).putLong(length).putInt(id).flip());
     }
 
-    Request startRequest(int command, int flags, long offset, long length, @Nullable ByteBuffer payload) {
+    ClientRequest startRequest(int command, int flags, long offset, long length, @Nullable ByteBuffer payload) {
         String refusal = strict ? export.refusal(command, flags, offset, length) : null;
-        Request request = newRequest(command, flags, offset, length, payload);
+        ClientRequest request = newRequest(command, flags, offset, length, payload);
         if (refusal != null) {
             request.fail(Kind.INVALID, refusal, null);
             return request;
@@ -207,7 +207,7 @@ public final class NbdConnection implements AutoCloseable {
     }
 
     /// Sends what has a slot, by which it is also failed if the connection ends.
-    private void send(Request request) {
+    private void send(ClientRequest request) {
         BlockException lost = failure.get();
         if (lost == null) {
             outgoing.send(request, inFlight.count() == 1);
@@ -216,9 +216,9 @@ public final class NbdConnection implements AutoCloseable {
         }
     }
 
-    private Request newRequest(int command, int flags, long offset, long length, @Nullable ByteBuffer payload) {
+    private ClientRequest newRequest(int command, int flags, long offset, long length, @Nullable ByteBuffer payload) {
         boolean announced = strict && command == NbdProtocol.CMD_WRITE && export.headers() == HeaderStyle.EXTENDED;
-        Request request = new Request(
+        ClientRequest request = new ClientRequest(
                 this,
                 tick,
                 command,
@@ -233,11 +233,11 @@ public final class NbdConnection implements AutoCloseable {
         return request;
     }
 
-    void retire(Request request) {
+    void retire(ClientRequest request) {
         inFlight.remove(request);
     }
 
-    Replies replies() {
+    ReplyReader replies() {
         return replies;
     }
 
@@ -271,7 +271,7 @@ public final class NbdConnection implements AutoCloseable {
         return true;
     }
 
-    private void failAsLost(Request request, BlockException cause) {
+    private void failAsLost(ClientRequest request, BlockException cause) {
         String why = String.valueOf(cause.getMessage());
         String prefix = description() + ": ";
         request.lose(Kind.GONE, why.startsWith(prefix) ? why.substring(prefix.length()) : why, cause);
@@ -307,7 +307,7 @@ public final class NbdConnection implements AutoCloseable {
 
     /// Tells the server, unless it leaves so much unanswered that there is no slot for it.
     private void sayGoodbye() {
-        Request goodbye = newRequest(NbdProtocol.CMD_DISC, 0, 0, 0, null);
+        ClientRequest goodbye = newRequest(NbdProtocol.CMD_DISC, 0, 0, 0, null);
         if (!inFlight.tryAdd(goodbye)) {
             return;
         }

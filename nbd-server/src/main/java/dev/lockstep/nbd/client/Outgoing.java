@@ -26,7 +26,7 @@ final class Outgoing {
     private final NbdConnection connection;
     private final GatheringByteChannel channel;
     private final boolean extended;
-    private final ConcurrentLinkedQueue<Request> queue = new ConcurrentLinkedQueue<>();
+    private final ConcurrentLinkedQueue<ClientRequest> queue = new ConcurrentLinkedQueue<>();
 
     /// Requests that were queued and not yet counted as taken. Who raises it from 0 is the writer,
     /// and stays so until it has brought it back to 0 or below: below, because a request is queued
@@ -44,7 +44,7 @@ final class Outgoing {
     /// Queues a request, and writes if nobody else does. `alone` says that no other request is
     /// likely to follow within a moment.
     @SuppressWarnings("ThreadPriorityCheck") // The yield is worth a batch; nothing relies on it.
-    void send(Request request, boolean alone) {
+    void send(ClientRequest request, boolean alone) {
         queue.add(request);
         if (backlog.getAndIncrement() != 0) {
             return;
@@ -79,7 +79,7 @@ final class Outgoing {
     /// @return whether more was queued meanwhile
     private boolean writeBatch() throws IOException {
         int taken = 0;
-        for (Request request = queue.poll(); request != null; request = queue.poll()) {
+        for (ClientRequest request = queue.poll(); request != null; request = queue.poll()) {
             taken++;
             append(request);
         }
@@ -87,19 +87,19 @@ final class Outgoing {
         return backlog.addAndGet(-taken) > 0;
     }
 
-    private void append(Request request) throws IOException {
+    private void append(ClientRequest request) throws IOException {
         if (!request.holdForWriter()) {
             return;
         }
         try {
-            if (request.command != Request.RAW) {
+            if (request.command != ClientRequest.RAW) {
                 appendHeader(request);
             }
             if (request.sendsPayload()) {
                 appendPayload(request.payload);
             }
         } finally {
-            request.release(Request.HELD_BY_WRITER);
+            request.release(ClientRequest.HELD_BY_WRITER);
         }
         if (!request.expectsReply()) {
             writeStaging(null);
@@ -107,7 +107,7 @@ final class Outgoing {
         }
     }
 
-    private void appendHeader(Request request) throws IOException {
+    private void appendHeader(ClientRequest request) throws IOException {
         if (staging.remaining() < NbdProtocol.EXTENDED_REQUEST_BYTES) {
             writeStaging(null);
         }

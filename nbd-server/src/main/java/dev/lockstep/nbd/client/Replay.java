@@ -33,11 +33,11 @@ final class Replay implements Pending {
 
     private final Connections connections;
     private final Attempt attempt;
-    private Request request;
+    private ClientRequest request;
 
     /// Sends the request on a connection.
     interface Attempt {
-        Request on(NbdConnection connection);
+        ClientRequest on(NbdConnection connection);
     }
 
     /// Sends it for the first time.
@@ -48,7 +48,7 @@ final class Replay implements Pending {
     }
 
     /// The last attempt; once awaited, the one that succeeded.
-    Request request() {
+    ClientRequest request() {
         return request;
     }
 

@@ -12,7 +12,7 @@
 ///
 /// **Who reads.** Waking a caller for each reply costs two switches of threads. Where the owner
 /// says that nobody interrupts its platform threads, one of those that await a reply reads instead,
-/// for itself and for the others, and the reader steps aside (`Replies`). A copy does so: each of
+/// for itself and for the others, and the reader steps aside (`ReplyReader`). A copy does so: each of
 /// its workers has a connection, reads ahead and writes behind.
 ///
 /// **Whose buffer is it.** A payload belongs to the request until it has settled *and* neither the

@@ -20,10 +20,10 @@ import java.util.function.Consumer;
 /// Fails the requests that its rules pick, and cuts them up as its limits ask for.
 final class BlkdebugDevice extends BlockFilter implements StepObserver, Breakpoints {
     private final Rules rules;
-    private final Limits limits;
+    private final RequestLimits limits;
     private final Suspensions suspensions = new Suspensions();
 
-    BlkdebugDevice(Gate image, Rules rules, Limits limits) {
+    BlkdebugDevice(Gate image, Rules rules, RequestLimits limits) {
         super(image, Math.max(1, limits.align()));
         this.rules = rules;
         this.limits = limits;
@@ -59,7 +59,7 @@ final class BlkdebugDevice extends BlockFilter implements StepObserver, Breakpoi
     public void read(long offset, ByteBuffer target) throws BlockException {
         int end = target.limit();
         for (long at = offset; target.hasRemaining(); ) {
-            int count = (int) Limits.piece(target.remaining(), limits.transferMax());
+            int count = (int) RequestLimits.piece(target.remaining(), limits.transferMax());
             check(IoType.READ, at, count);
             super.read(at, target.limit(target.position() + count));
             target.limit(end);
@@ -80,7 +80,7 @@ final class BlkdebugDevice extends BlockFilter implements StepObserver, Breakpoi
     private void writePieces(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
         int end = source.limit();
         for (long at = offset; source.hasRemaining(); ) {
-            int count = (int) Limits.piece(source.remaining(), limits.transferMax());
+            int count = (int) RequestLimits.piece(source.remaining(), limits.transferMax());
             check(IoType.WRITE, at, count);
             super.write(at, source.limit(source.position() + count), flags);
             source.limit(end);
@@ -113,7 +113,7 @@ final class BlkdebugDevice extends BlockFilter implements StepObserver, Breakpoi
         }
         writeZeroes(offset, first, flags);
         for (long at = first; at < last; ) {
-            long count = Limits.piece(last - at, limits.zeroMax());
+            long count = RequestLimits.piece(last - at, limits.zeroMax());
             check(IoType.WRITE_ZEROES, at, count);
             super.zero(at, count, flags);
             at += count;
@@ -136,7 +136,7 @@ final class BlkdebugDevice extends BlockFilter implements StepObserver, Breakpoi
             if (next == at) {
                 next = end - at > unit ? end / unit * unit : end;
             }
-            long count = Limits.piece(Math.min(next, end) - at, limits.discardMax());
+            long count = RequestLimits.piece(Math.min(next, end) - at, limits.discardMax());
             check(IoType.DISCARD, at, count);
             super.discard(at, count);
             at += count;

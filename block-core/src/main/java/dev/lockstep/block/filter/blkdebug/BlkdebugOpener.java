@@ -48,7 +48,7 @@ public final class BlkdebugOpener {
             file.finish();
         }
         addRules(options, rules);
-        Limits limits = limits(options);
+        RequestLimits limits = limits(options);
         return () -> new BlkdebugDevice(image.gate(), new Rules(rules), limits);
     }
 
@@ -99,7 +99,7 @@ public final class BlkdebugOpener {
                 : EnumSet.complementOf(EnumSet.of(IoType.BLOCK_STATUS));
     }
 
-    private static Limits limits(OptionReader options) throws BlockException {
+    private static RequestLimits limits(OptionReader options) throws BlockException {
         int align = bytes(options, "align", 1);
         if (Integer.bitCount(align) > 1 || align > ALIGN_MAX) {
             throw options.invalid(
@@ -108,7 +108,7 @@ public final class BlkdebugOpener {
         int unit = Math.max(1, align);
         int zeroUnit = bytes(options, "opt-write-zero", unit);
         int discardUnit = bytes(options, "opt-discard", unit);
-        return new Limits(
+        return new RequestLimits(
                 align,
                 bytes(options, "max-transfer", unit),
                 zeroUnit,

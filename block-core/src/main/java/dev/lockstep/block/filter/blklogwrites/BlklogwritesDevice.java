@@ -57,7 +57,7 @@ final class BlklogwritesDevice extends BlockFilter {
     }
 
     private static long logged(Set<WriteFlag> flags) {
-        return flags.contains(WriteFlag.FUA) ? Entry.FUA : 0;
+        return flags.contains(WriteFlag.FUA) ? LogEntry.FUA : 0;
     }
 
     @Override

@@ -32,7 +32,7 @@ final class WriteLog {
         Superblock found = Superblock.read(log);
         this.sectorBytes = found.sectorBytes();
         while (entries < found.entries()) {
-            nextSector += 1 + Entry.read(log, nextSector, this.sectorBytes).dataSectors();
+            nextSector += 1 + LogEntry.read(log, nextSector, this.sectorBytes).dataSectors();
             entries++;
         }
     }
@@ -71,7 +71,7 @@ final class WriteLog {
     void discard(long offset, long length) throws BlockException {
         lock.lock();
         try {
-            place(offset, length, Entry.DISCARD);
+            place(offset, length, LogEntry.DISCARD);
             ended(0);
         } finally {
             lock.unlock();
@@ -89,7 +89,7 @@ final class WriteLog {
         lock.lock();
         try {
             flush.run();
-            place(0, 0, Entry.FLUSH);
+            place(0, 0, LogEntry.FLUSH);
             ended(0);
             update();
         } finally {
@@ -111,7 +111,7 @@ final class WriteLog {
     ///
     /// @return where it is in the log
     private long place(long offset, long length, long flags) throws BlockException {
-        Entry entry = Entry.of(offset / sectorBytes, length / sectorBytes, flags);
+        LogEntry entry = LogEntry.of(offset / sectorBytes, length / sectorBytes, flags);
         long at = nextSector * sectorBytes;
         log.grow(at + (1 + entry.dataSectors()) * sectorBytes);
         log.write(at, entry.encode(sectorBytes), WriteFlag.NONE);

@@ -20,7 +20,7 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
     private final BufferOverlay before;
     private final Gate snapshot;
     private final OnCbwError onError;
-    private final Deadline deadline;
+    private final CopyTimeout deadline;
 
     /// The clusters that were changed through the filter.
     private final ClusterBitmap changed;
@@ -44,7 +44,7 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
         this.before = before;
         this.snapshot = Gate.readOnly(before);
         this.onError = onError;
-        this.deadline = new Deadline(timeout);
+        this.deadline = new CopyTimeout(timeout);
         changed = new ClusterBitmap(Math.ceilDiv(before.size(), (long) before.clusterBytes()));
         left = () -> before.size() - before.heldBytes();
     }

@@ -15,12 +15,12 @@ final class BitmapScan {
     /// An entry without an offset may say with this bit that all bits are set.
     private static final long ALL_ONES = 1;
 
-    private final ImageFile image;
+    private final CheckedFile image;
     private final Geometry geometry;
     private final Findings findings;
     private final References references;
 
-    BitmapScan(ImageFile image, Findings findings, References references) {
+    BitmapScan(CheckedFile image, Findings findings, References references) {
         this.image = image;
         geometry = image.geometry();
         this.findings = findings;

@@ -11,7 +11,7 @@ final class CopiedFlags implements L2Visitor {
     private final References references;
     private final boolean external;
 
-    CopiedFlags(ImageFile image, References references) {
+    CopiedFlags(CheckedFile image, References references) {
         geometry = image.geometry();
         external = image.header().has(Feature.EXTERNAL_DATA);
         this.references = references;

@@ -28,7 +28,7 @@ final class EntryScan implements L2Visitor {
     private long contiguous;
 
     /// @param mend whether entries that cannot be are mended or given up
-    EntryScan(ImageFile image, Findings findings, References references, boolean mend) {
+    EntryScan(CheckedFile image, Findings findings, References references, boolean mend) {
         header = image.header();
         geometry = image.geometry();
         this.findings = findings;

@@ -16,10 +16,10 @@ public final class Qcow2Checker {
     /// What a pass over the image may take of the heap.
     private static final long MEMORY_BYTES = Runtime.getRuntime().maxMemory() / 2;
 
-    private final ImageFile image;
+    private final CheckedFile image;
     private final long memoryBytes;
 
-    private Qcow2Checker(ImageFile image, long memoryBytes) {
+    private Qcow2Checker(CheckedFile image, long memoryBytes) {
         this.image = image;
         this.memoryBytes = memoryBytes;
     }
@@ -42,7 +42,7 @@ public final class Qcow2Checker {
     /// @throws BlockException if the image is damaged, or a refcount does not fit; nothing has
     ///     changed then
     public static void changeRefcountWidth(Gate file, int bits) throws BlockException {
-        ImageFile image = ImageFile.open(file);
+        CheckedFile image = CheckedFile.open(file);
         Qcow2Checker checker = new Qcow2Checker(image, MEMORY_BYTES);
         Scan scan = checker.scan(_ -> {});
         if (!scan.result().isSound()) {
@@ -71,7 +71,7 @@ public final class Qcow2Checker {
 
     static CheckResult check(Gate file, Repair repair, Consumer<String> findings, long memoryBytes)
             throws BlockException {
-        return new Qcow2Checker(ImageFile.open(file), memoryBytes).check(repair, findings);
+        return new Qcow2Checker(CheckedFile.open(file), memoryBytes).check(repair, findings);
     }
 
     private CheckResult check(Repair repair, Consumer<String> listener) throws BlockException {

@@ -8,11 +8,11 @@ import org.jspecify.annotations.Nullable;
 
 /// Changes refcounts where they are.
 final class RefcountEdit {
-    private final ImageFile image;
+    private final CheckedFile image;
     private final Geometry geometry;
     private final References references;
 
-    RefcountEdit(ImageFile image, References references) {
+    RefcountEdit(CheckedFile image, References references) {
         this.image = image;
         geometry = image.geometry();
         this.references = references;

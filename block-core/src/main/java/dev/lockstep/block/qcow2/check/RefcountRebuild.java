@@ -12,7 +12,7 @@ import java.util.List;
 /// Writes a new refcount structure beside the old one. It lies in one piece: the table, then the
 /// blocks that have a refcount which is not 0.
 final class RefcountRebuild {
-    private final ImageFile image;
+    private final CheckedFile image;
     private final Geometry geometry;
     private final References references;
 
@@ -22,12 +22,12 @@ final class RefcountRebuild {
     private long tableClusters = 1;
     private long start;
 
-    RefcountRebuild(ImageFile image, References references) {
+    RefcountRebuild(CheckedFile image, References references) {
         this(image, references, image.header().refcountOrder());
     }
 
     /// @param order a refcount has `1 << order` bits from now on, enough for each
-    RefcountRebuild(ImageFile image, References references, int order) {
+    RefcountRebuild(CheckedFile image, References references, int order) {
         this.image = image;
         Geometry before = image.geometry();
         geometry = new Geometry(before.clusterBits(), before.extended(), order);

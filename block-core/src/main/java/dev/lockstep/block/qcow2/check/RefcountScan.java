@@ -14,13 +14,13 @@ final class RefcountScan {
 
     private static final long RESERVED_MASK = 0x1ff;
 
-    private final ImageFile image;
+    private final CheckedFile image;
     private final Geometry geometry;
     private final Findings findings;
     private final References references;
     private boolean damaged;
 
-    RefcountScan(ImageFile image, Findings findings, References references) {
+    RefcountScan(CheckedFile image, Findings findings, References references) {
         this.image = image;
         geometry = image.geometry();
         this.findings = findings;

@@ -9,7 +9,7 @@ import java.util.TreeMap;
 
 /// How often each cluster of the file is referred to, and what its refcount is.
 final class References {
-    private final ImageFile image;
+    private final CheckedFile image;
     private final Findings findings;
     private final long clusters;
 
@@ -27,7 +27,7 @@ final class References {
 
     private boolean overlapping;
 
-    References(ImageFile image, Findings findings, MemoryBudget budget) {
+    References(CheckedFile image, Findings findings, MemoryBudget budget) {
         this.image = image;
         this.findings = findings;
         clusters = image.clusters();

@@ -10,7 +10,7 @@ import dev.lockstep.block.qcow2.layout.Header;
 
 /// One pass over an image.
 final class Scan {
-    private final ImageFile image;
+    private final CheckedFile image;
     private final Findings findings;
     private final References references;
     private final RefcountScan refcounts;
@@ -20,7 +20,7 @@ final class Scan {
     private boolean bitmapsSound = true;
     private long imageEnd;
 
-    private Scan(ImageFile image, Findings findings, MemoryBudget budget, boolean mend) {
+    private Scan(CheckedFile image, Findings findings, MemoryBudget budget, boolean mend) {
         this.image = image;
         this.findings = findings;
         this.mend = mend;
@@ -31,7 +31,7 @@ final class Scan {
     }
 
     /// Reads everything and changes nothing.
-    static Scan of(ImageFile image, Findings findings, MemoryBudget budget) throws BlockException {
+    static Scan of(CheckedFile image, Findings findings, MemoryBudget budget) throws BlockException {
         Scan scan = new Scan(image, findings, budget, false);
         scan.run();
         return scan;
@@ -40,7 +40,7 @@ final class Scan {
     /// The same for whoever is going to change refcounts or flags.
     ///
     /// @throws BlockException if a table cannot be read: all that it refers to would look unused
-    static Scan toRepair(ImageFile image, MemoryBudget budget) throws BlockException {
+    static Scan toRepair(CheckedFile image, MemoryBudget budget) throws BlockException {
         Scan scan = of(image, new Findings(_ -> {}), budget);
         if (scan.isIncomplete()) {
             throw new BlockException(
@@ -58,7 +58,7 @@ final class Scan {
     /// Mends entries that cannot be, or gives them up.
     ///
     /// @return how many clusters, or tables of them, are lost
-    static long mend(ImageFile image, MemoryBudget budget) throws BlockException {
+    static long mend(CheckedFile image, MemoryBudget budget) throws BlockException {
         Scan scan = new Scan(image, new Findings(_ -> {}), budget, true);
         scan.run();
         if (!scan.bitmapsSound) {
@@ -88,7 +88,7 @@ final class Scan {
     }
 
     /// Puts COPIED flags right.
-    static void mendCopiedFlags(ImageFile image, MemoryBudget budget) throws BlockException {
+    static void mendCopiedFlags(CheckedFile image, MemoryBudget budget) throws BlockException {
         Findings ignored = new Findings(_ -> {});
         Scan scan = toRepair(image, budget);
         TableWalk walk = new TableWalk(image, ignored, new References(image, ignored, budget), budget, false);

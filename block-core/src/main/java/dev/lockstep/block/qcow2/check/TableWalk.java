@@ -14,7 +14,7 @@ import java.nio.ByteBuffer;
 final class TableWalk {
     private static final int PIECE_BYTES = 1 << 20;
 
-    private final ImageFile image;
+    private final CheckedFile image;
     private final Geometry geometry;
     private final Findings findings;
     private final References references;
@@ -24,7 +24,7 @@ final class TableWalk {
     private boolean incomplete;
 
     /// @param mend whether L1 entries that cannot be are mended or dropped
-    TableWalk(ImageFile image, Findings findings, References references, MemoryBudget budget, boolean mend) {
+    TableWalk(CheckedFile image, Findings findings, References references, MemoryBudget budget, boolean mend) {
         this.image = image;
         geometry = image.geometry();
         this.findings = findings;

@@ -124,7 +124,7 @@ public record BitmapEntry(
     }
 
     private void write(ByteBuffer out) {
-        byte[] nameBytes = Names.encode(name);
+        byte[] nameBytes = RecordedNames.encode(name);
         out.putLong(tableOffset).putInt(tableEntries);
         out.putInt((inUse ? IN_USE : 0) | (auto ? AUTO : 0) | (extraDataCompatible ? EXTRA_DATA_COMPATIBLE : 0));
         out.put((byte) TYPE_DIRTY_TRACKING).put((byte) granularityBits);
@@ -134,11 +134,11 @@ public record BitmapEntry(
 
     /// How many bytes of the directory a bitmap takes that has nothing but a name.
     public static int bytes(String name) {
-        return HeaderFormat.padded(FIXED_BYTES + Names.encode(name).length);
+        return HeaderFormat.padded(FIXED_BYTES + RecordedNames.encode(name).length);
     }
 
     private int bytes() {
-        return HeaderFormat.padded(FIXED_BYTES + extraData.remaining() + Names.encode(name).length);
+        return HeaderFormat.padded(FIXED_BYTES + extraData.remaining() + RecordedNames.encode(name).length);
     }
 
     private static BlockException corrupt(String description, int index, String reason) {
@@ -170,7 +170,7 @@ public record BitmapEntry(
             require(type == TYPE_DIRTY_TRACKING, "type is %d".formatted(type & 0xff));
             checkTable(tableOffset, tableEntries, granularityBits);
             return new BitmapEntry(
-                    Names.decode(name),
+                    RecordedNames.decode(name),
                     tableOffset,
                     tableEntries,
                     (flags & IN_USE) != 0,

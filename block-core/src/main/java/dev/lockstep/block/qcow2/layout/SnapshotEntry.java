@@ -167,8 +167,8 @@ public record SnapshotEntry(
         }
         long icount = extraBytes >= EXTRA_KNOWN_BYTES ? extra.getLong(16) : NO_ICOUNT;
         return new SnapshotEntry(
-                Names.decode(id),
-                Names.decode(name),
+                RecordedNames.decode(id),
+                RecordedNames.decode(name),
                 l1Offset,
                 (int) l1Entries,
                 dateSeconds,
@@ -181,8 +181,8 @@ public record SnapshotEntry(
     }
 
     private void write(ByteBuffer out) {
-        byte[] idBytes = Names.encode(id);
-        byte[] nameBytes = Names.encode(name);
+        byte[] idBytes = RecordedNames.encode(id);
+        byte[] nameBytes = RecordedNames.encode(name);
         out.putLong(l1Offset).putInt(l1Entries);
         out.putShort((short) idBytes.length).putShort((short) nameBytes.length);
         out.putInt((int) dateSeconds).putInt((int) dateNanos).putLong(vmClockNanos);
@@ -206,7 +206,7 @@ public record SnapshotEntry(
     }
 
     private int bytes() {
-        return BYTES_MIN + extraBytes() + Names.encode(id).length + Names.encode(name).length;
+        return BYTES_MIN + extraBytes() + RecordedNames.encode(id).length + RecordedNames.encode(name).length;
     }
 
     private static BlockException corrupt(String description, int index, String reason) {

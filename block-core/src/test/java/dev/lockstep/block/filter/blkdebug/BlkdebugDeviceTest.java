@@ -17,7 +17,7 @@ class BlkdebugDeviceTest extends BlockDeviceContract {
     protected BlockDevice create(byte[] contents) throws Exception {
         MemoryDevice memory = new MemoryDevice(contents.length);
         fill(memory, contents);
-        Limits limits = new Limits(1024, 3 * 1024, 5 * 1024, 10 * 1024, 3 * 1024, 9 * 1024);
+        RequestLimits limits = new RequestLimits(1024, 3 * 1024, 5 * 1024, 10 * 1024, 3 * 1024, 9 * 1024);
         return new BlkdebugDevice(new Gate(memory), new Rules(List.of()), limits);
     }
 }

@@ -101,7 +101,7 @@ class BlklogwritesTest extends BlockDeviceContract {
         }
         List<Replay.Logged> records = Replay.of(log).records();
         assertEquals(
-                List.of(Entry.FUA, Entry.FUA, Entry.DISCARD, Entry.FLUSH),
+                List.of(LogEntry.FUA, LogEntry.FUA, LogEntry.DISCARD, LogEntry.FLUSH),
                 records.stream().map(Replay.Logged::flags).toList());
         assertEquals(
                 List.of(512L, 512L, 4096L, 1024L, 8192L, 512L, 0L, 0L),

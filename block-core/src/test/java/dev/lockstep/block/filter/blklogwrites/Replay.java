@@ -24,12 +24,12 @@ public record Replay(List<Logged> records) {
     public record Logged(long offset, long length, long flags, byte[] data, String mark, long end) {
         /// Whether everything before it is durable with it.
         public boolean isFlush() {
-            return (flags & Entry.FLUSH) != 0;
+            return (flags & LogEntry.FLUSH) != 0;
         }
 
         /// Whether it is durable by itself.
         public boolean isDurable() {
-            return (flags & Entry.FUA) != 0;
+            return (flags & LogEntry.FUA) != 0;
         }
 
         /// Does it to a disk, which becomes longer as it must.
@@ -50,7 +50,7 @@ public record Replay(List<Logged> records) {
             List<Logged> found = new ArrayList<>();
             long at = 1;
             while (found.size() < head.entries()) {
-                Entry entry = Entry.read(log, at, head.sectorBytes());
+                LogEntry entry = LogEntry.read(log, at, head.sectorBytes());
                 found.add(record(log, entry, at, head.sectorBytes()));
                 at += 1 + entry.dataSectors();
             }
@@ -58,7 +58,7 @@ public record Replay(List<Logged> records) {
         }
     }
 
-    private static Logged record(Gate log, Entry entry, long at, int unit) throws BlockException {
+    private static Logged record(Gate log, LogEntry entry, long at, int unit) throws BlockException {
         byte[] data = new byte[(int) entry.dataSectors() * unit];
         log.read((at + 1) * unit, ByteBuffer.wrap(data));
         byte[] mark = new byte[(int) entry.markBytes()];

@@ -13,8 +13,8 @@ class NamesTest {
     void names_in_utf8_are_what_they_say() {
         for (String name : new String[] {"", "plain", "ümläut", "\ud83d\udcbe disk", "\u0000"}) {
             byte[] bytes = name.getBytes(StandardCharsets.UTF_8);
-            assertEquals(name, Names.decode(bytes));
-            assertArrayEquals(bytes, Names.encode(name));
+            assertEquals(name, RecordedNames.decode(bytes));
+            assertArrayEquals(bytes, RecordedNames.encode(name));
         }
     }
 
@@ -28,7 +28,7 @@ class NamesTest {
                 byte[] text = "ä€\ud83d\udcbe".getBytes(StandardCharsets.UTF_8);
                 System.arraycopy(text, 0, bytes, 0, Math.min(bytes.length, text.length));
             }
-            assertArrayEquals(bytes, Names.encode(Names.decode(bytes)));
+            assertArrayEquals(bytes, RecordedNames.encode(RecordedNames.decode(bytes)));
         }
     }
 }

@@ -1,0 +1,66 @@
+package dev.lockstep.block.vhd;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+
+/// A disk's cylinders, heads and sectors, as a footer has them.
+record Chs(int cylinders, int heads, int sectors) {
+    /// That of all disks that are too long for another.
+    static final Chs MAX = new Chs(65535, 16, 255);
+
+    private static final int SECTOR_BYTES = 512;
+
+    /// 2040 GiB: a table's entries count sectors.
+    private static final long SECTORS_MAX = 0xff00_0000L;
+
+    long total() {
+        return (long) cylinders * heads * sectors;
+    }
+
+    /// The geometry of so many sectors, or of a few less. ("CHS Calculation")
+    private static Chs below(long total) {
+        if (total > 65535L * 16 * 63) {
+            return new Chs((int) (Math.min(total, MAX.total()) / 255 / 16), 16, 255);
+        }
+        int sectors = 17;
+        long tracks = total / sectors;
+        long heads = Math.max(4, (tracks + 1023) / 1024);
+        if (tracks >= heads * 1024 || heads > 16) {
+            sectors = 31;
+            heads = 16;
+            tracks = total / sectors;
+        }
+        if (tracks >= heads * 1024) {
+            sectors = 63;
+            heads = 16;
+            tracks = total / sectors;
+        }
+        return new Chs((int) (tracks / heads), (int) heads, sectors);
+    }
+
+    /// The smallest geometry that has room for a disk.
+    ///
+    /// @param exact whether its length must not change, so that no geometry tells it
+    static Chs above(long bytes, boolean exact) throws BlockException {
+        long total = Math.ceilDiv(bytes, SECTOR_BYTES);
+        if (total > SECTORS_MAX) {
+            throw new BlockException(
+                    Kind.INVALID, "no such VHD image: it has at most %d bytes".formatted(SECTORS_MAX * SECTOR_BYTES));
+        }
+        if (exact || total >= MAX.total()) {
+            return MAX;
+        }
+        Chs found = below(total);
+        for (long more = total + 1; found.total() < total; more++) {
+            found = below(more);
+        }
+        return found;
+    }
+
+    /// The length of a disk that has this geometry.
+    ///
+    /// @param bytes what it is if no geometry tells it
+    long length(long bytes) {
+        return equals(MAX) ? Math.ceilDiv(bytes, SECTOR_BYTES) * SECTOR_BYTES : total() * SECTOR_BYTES;
+    }
+}

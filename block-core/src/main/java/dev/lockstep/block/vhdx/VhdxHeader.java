@@ -1,0 +1,108 @@
+package dev.lockstep.block.vhdx;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.format.Fields;
+import dev.lockstep.block.format.HostFile;
+import java.nio.ByteBuffer;
+import java.nio.ByteOrder;
+import java.nio.charset.StandardCharsets;
+import java.util.UUID;
+import java.util.zip.CRC32C;
+
+/// The header that counts, and which of its two places it has.
+///
+/// @param place where it lies
+/// @param bytes as it is written
+record VhdxHeader(long place, ByteBuffer bytes) {
+    static final int BYTES = 4096;
+
+    /// The first mebibyte has the headers and the list of regions.
+    static final long END = 1 << 20;
+
+    private static final long FIRST = 64 << 10;
+    private static final long SECOND = 128 << 10;
+    private static final int SEQUENCE = 8;
+    private static final int FILE_CHANGED = 16;
+    private static final int DATA_CHANGED = 32;
+    private static final int LOG = 48;
+    private static final int LOG_LENGTH = 68;
+    private static final String SIGNATURE = "head";
+
+    static VhdxHeader read(HostFile file) throws BlockException {
+        Fields first = Fields.read(file, "VHDX", FIRST, BYTES, ByteOrder.LITTLE_ENDIAN);
+        Fields second = Fields.read(file, "VHDX", SECOND, BYTES, ByteOrder.LITTLE_ENDIAN);
+        boolean one = isWhole(first, SIGNATURE);
+        boolean two = isWhole(second, SIGNATURE);
+        first.require(one || two, "both headers are damaged");
+        boolean later = two && (!one || second.u64(SEQUENCE) > first.u64(SEQUENCE));
+        Fields current = later ? second : first;
+        current.require(current.bytes().getShort(66) == 1, "its version is not 1");
+        return new VhdxHeader(later ? SECOND : FIRST, current.bytes());
+    }
+
+    /// Whether a structure has its signature and its checksum, which is at its fifth byte.
+    static boolean isWhole(Fields fields, String signature) {
+        return fields.has(0, signature) && fields.bytes().getInt(4) == checksum(fields.bytes());
+    }
+
+    /// As if the checksum itself were 0.
+    static int checksum(ByteBuffer bytes) {
+        CRC32C sum = new CRC32C();
+        sum.update(bytes.slice(0, 4));
+        sum.update(new byte[4]);
+        sum.update(bytes.slice(8, bytes.limit() - 8));
+        return (int) sum.getValue();
+    }
+
+    /// That of a new image.
+    static VhdxHeader of(long logStart, long logBytes) {
+        ByteBuffer bytes = ByteBuffer.allocate(BYTES).order(ByteOrder.LITTLE_ENDIAN);
+        bytes.put(SIGNATURE.getBytes(StandardCharsets.US_ASCII)).putShort(66, (short) 1);
+        bytes.putInt(LOG_LENGTH, (int) logBytes).putLong(LOG_LENGTH + 4, logStart);
+        return new VhdxHeader(SECOND, bytes.rewind());
+    }
+
+    /// Where the log lies.
+    long logStart() {
+        return bytes.getLong(LOG_LENGTH + 4);
+    }
+
+    long logBytes() {
+        return Integer.toUnsignedLong(bytes.getInt(LOG_LENGTH));
+    }
+
+    /// What the entries of the log have that are to be replayed, or that of none.
+    UUID log() {
+        return new UUID(bytes.getLong(LOG), bytes.getLong(LOG + 8));
+    }
+
+    boolean hasLog() {
+        return !log().equals(new UUID(0, 0));
+    }
+
+    /// Writes it anew to both places, one after the other, with an empty log.
+    ///
+    /// @param changed whether the disk is about to change
+    VhdxHeader renew(HostFile file, boolean changed) throws BlockException {
+        VhdxHeader next = this;
+        for (int round = 0; round < 2; round++) {
+            ByteBuffer copy = ByteBuffer.allocate(BYTES).order(ByteOrder.LITTLE_ENDIAN);
+            copy.put(next.bytes.duplicate().rewind()).rewind();
+            copy.putLong(SEQUENCE, copy.getLong(SEQUENCE) + 1);
+            copy.putLong(LOG, 0).putLong(LOG + 8, 0);
+            if (changed && round == 0) {
+                put(copy, FILE_CHANGED, UUID.randomUUID());
+                put(copy, DATA_CHANGED, UUID.randomUUID());
+            }
+            copy.putInt(4, checksum(copy));
+            next = new VhdxHeader(next.place == FIRST ? SECOND : FIRST, copy);
+            file.write(next.place, copy.duplicate());
+            file.sync();
+        }
+        return next;
+    }
+
+    private static void put(ByteBuffer bytes, int at, UUID id) {
+        bytes.putLong(at, id.getMostSignificantBits()).putLong(at + 8, id.getLeastSignificantBits());
+    }
+}

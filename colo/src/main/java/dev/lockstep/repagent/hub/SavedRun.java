@@ -1,0 +1,38 @@
+package dev.lockstep.repagent.hub;
+
+/// Clusters next to each other whose old bytes are in a segment of the journal.
+///
+/// @param key where it begins, see [#key]
+/// @param count how many clusters
+/// @param position where the bytes of the first are in the segment's file; 0: all are zeroes
+record SavedRun(long key, int count, long position) {
+    /// The unit of what is saved.
+    static final int CLUSTER_BYTES = 4096;
+
+    private static final int VOLUME_SHIFT = 48;
+
+    /// Orders the clusters of all volumes of a machine.
+    static long key(int volume, long cluster) {
+        return (long) volume << VOLUME_SHIFT | cluster;
+    }
+
+    /// The volume in which a cluster lies.
+    static int volume(long key) {
+        return (int) (key >>> VOLUME_SHIFT);
+    }
+
+    /// Where a cluster begins on its volume.
+    static long offset(long key) {
+        return (key & (1L << VOLUME_SHIFT) - 1) * CLUSTER_BYTES;
+    }
+
+    /// The key after the last one.
+    long end() {
+        return key + count;
+    }
+
+    /// Where the bytes of one of its clusters are.
+    long position(long at) {
+        return position == 0 ? 0 : position + (at - key) * CLUSTER_BYTES;
+    }
+}
