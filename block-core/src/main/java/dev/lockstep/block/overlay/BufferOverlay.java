@@ -267,7 +267,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
     public Place locate(long offset, long length) {
         boolean here = held.get(cluster(offset));
         long run = endOfRun(offset, offset + length, here) - offset;
-        return new Place(run, here ? offset : -1, store.device());
+        return new Place(run, here ? offset : -1, "data-file");
     }
 
     @Override

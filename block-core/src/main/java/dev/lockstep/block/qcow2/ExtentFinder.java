@@ -86,7 +86,7 @@ final class ExtentFinder {
             case Mapping.Unallocated _ -> reserved(offset);
             case Mapping.Compressed _ -> -1;
         };
-        return new Place(found.length(), position, image.data().gate().device());
+        return new Place(found.length(), position, image.dataElsewhere() ? "data-file" : "file");
     }
 
     /// Where a subcluster would lie that is not allocated while its cluster is, or -1.

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.img;
 
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Located;
@@ -101,7 +102,9 @@ final class ImageMap {
     }
 
     private Entry inFile(Place place, int depth, Node layer, boolean zero) {
-        Node file = BackingLayers.node(image, place.child());
+        Gate edge = layer.children().get(place.child());
+        BlockDevice device = place.device() == null && edge != null ? edge.device() : place.device();
+        Node file = device == null ? null : BackingLayers.node(image, device);
         String name = place.position() < 0 ? "" : name(file == null ? layer : file);
         return new Entry(place.length(), depth, true, zero, true, place.position(), name);
     }
