@@ -55,6 +55,13 @@ final class Lockstep implements AutoCloseable {
         return start(environment, command(arguments));
     }
 
+    /// The same of another build.
+    static Lockstep start(Path launcher, String... arguments) {
+        List<String> command = command(arguments);
+        command.set(0, launcher.toString());
+        return start(Map.of(), command);
+    }
+
     /// The same in a network of its own.
     static Lockstep start(Namespace network, String... arguments) {
         return start(Map.of(), List.of(network.lockstep(arguments)));

@@ -33,9 +33,14 @@ final class Writers implements AutoCloseable {
 
     /// A guest that goes on with a history, and writes only to the first bytes of its disk.
     Writers(String uri, Random random, History history, long bytes) {
+        this(RemoteOptions.of(NbdUri.parse(uri)), random, history, bytes);
+    }
+
+    /// The same with its own way to connect.
+    Writers(RemoteOptions options, Random random, History history, long bytes) {
         this.history = history;
         try {
-            disk = RemoteDevice.open(RemoteOptions.of(NbdUri.parse(uri)));
+            disk = RemoteDevice.open(options);
             sectors = Math.min(bytes, disk.size()) / History.SECTOR;
         } catch (BlockException e) {
             throw new AssertionError(e);

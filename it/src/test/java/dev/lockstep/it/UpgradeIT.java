@@ -1,0 +1,85 @@
+package dev.lockstep.it;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.client.RemoteOptions;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.Random;
+import org.junit.jupiter.api.condition.EnabledIfSystemProperty;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// A pair of the last release becomes one of this program, a side at a time, under a guest that
+/// writes and sees no failure.
+@EnabledIfSystemProperty(
+        named = "lockstep.rounds",
+        matches = ".+",
+        disabledReason = "part of the soak: it builds the release")
+class UpgradeIT {
+    private static final long SEED = Long.getLong("lockstep.seed", System.nanoTime());
+    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final int SIZE = 16 << 20;
+
+    @TempDir
+    private Path folder;
+
+    private final History history = new History();
+
+    @ParameterizedTest
+    @ValueSource(booleans = {true, false})
+    void no_write_fails_or_is_lost(boolean secondaryFirst) throws Exception {
+        System.out.printf("-Dlockstep.seed=%d%n", SEED);
+        ProcessBuilder rig =
+                new ProcessBuilder(Debian13.RIGS.resolve("released").toString());
+        Path released = Path.of(
+                Peer.run(rig, Duration.ofMinutes(8)).expectSuccess().output().strip());
+        String[] buffers = {"--buffers", folder.resolve("buffers").toString(), "--durable"};
+        try (Pair pair = new Pair(folder, SIZE);
+                Lockstep secondary = Lockstep.start(released, pair.secondaryCommand(buffers));
+                Lockstep primary = Lockstep.start(released, pair.primaryCommand("--sync", "full"));
+                Writers guest = new Writers(
+                        RemoteOptions.of(NbdUri.parse(primary.uri())).withReconnectDelay(SOON),
+                        new Random(SEED),
+                        history,
+                        SIZE)) {
+            awaitPair(pair);
+            for (Lockstep old : secondaryFirst ? List.of(secondary, primary) : List.of(primary, secondary)) {
+                assertEquals(0, old.terminate(), old::toString);
+                if (old.equals(primary)) {
+                    pair.startPrimary();
+                } else {
+                    awaitWrites();
+                    pair.startSecondary(buffers);
+                    pair.resync("--wait").expectSuccess();
+                }
+                awaitPair(pair);
+            }
+            guest.stop();
+            assertEquals(List.of(), guest.failures());
+            pair.checkpoint();
+            for (Path disk : List.of(pair.primaryDisk, pair.secondaryDisk)) {
+                List<String> findings = History.judge(
+                        ByteBuffer.wrap(Files.readAllBytes(disk)), history, new History(), History.Cut.AT_THE_END);
+                assertEquals(List.of(), findings.stream().limit(10).toList(), disk::toString);
+            }
+        }
+    }
+
+    private void awaitPair(Pair pair) {
+        Pair.awaitState(pair.primaryMonitor(), "running");
+        awaitWrites();
+        pair.checkpoint();
+    }
+
+    private void awaitWrites() {
+        int writes = history.size() + 200;
+        await().atMost(SOON).until(() -> history.size() >= writes);
+    }
+}
