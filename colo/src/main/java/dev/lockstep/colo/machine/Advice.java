@@ -32,7 +32,8 @@ public final class Advice {
                     yield IF_GONE;
                 }
                 if (node.holdsWrites()) {
-                    yield HELD.formatted(node.settings().waitsForPeer() ? "" : " or the arbiter");
+                    yield "it goes on when its peer" + (node.settings().waitsForPeer() ? "" : " or the arbiter")
+                            + " is back; " + HELD;
                 }
                 yield node.knowsDisk() ? "" : UNKNOWN_DISK + "; `lockstep colo resync` does that";
             }
@@ -92,7 +93,7 @@ public final class Advice {
             "this disk is copied by order only, as nothing proves that it is the one its record is"
                     + " about: it was replaced or restored, or is a device without a serial number";
 
-    private static final String HELD = "it goes on when its peer%s is back; if the peer is off for good, `lockstep"
+    private static final String HELD = "if the peer is off for good, `lockstep"
             + " ctl --monitor MONITOR x-colo-lost-heartbeat` has it go on alone";
 
     private static final String IF_GONE =
