@@ -409,6 +409,7 @@ final class Moves {
         }
         boolean kept = !settings.volatileBuffers()
                 && stored.isPresent()
+                && stored.get().standing() != Standing.PROMOTED
                 && stored.get().epoch() == host.buffersEpoch;
         if (!kept) {
             host.emptyBuffers();

@@ -118,7 +118,10 @@ final class Rules {
     /// This host's history is its own from now on, whether by a failover or by a forced start.
     private static void leads(Host host, DurableRecord record) {
         Standing before = host.stored.map(DurableRecord::standing).orElse(Standing.FOLLOWING);
-        boolean gaveUp = before == Standing.FAILING_OVER && record.standing() != Standing.PROMOTED;
+        // A side that waits for its peer stores a forced start as it stores a failover.
+        boolean alone = record.standing() == Standing.ALONE
+                || (record.standing() == Standing.PROMOTED && host.up().job() instanceof Job.Degrading);
+        boolean gaveUp = before == Standing.FAILING_OVER && (alone || record.standing() != Standing.PROMOTED);
         if (before.role() == Role.PRIMARY && host.is(Role.PRIMARY) && !gaveUp) {
             return;
         }
@@ -130,7 +133,7 @@ final class Rules {
         }
         host.inSession = false;
         host.soleWrites |= record.standing() != Standing.PAIRED && host.stored.isPresent();
-        if (record.standing() == Standing.ALONE || record.standing() == Standing.PAIRED) {
+        if (alone || record.standing() == Standing.PAIRED) {
             host.emptyBuffers();
             host.expectDisk();
         }
