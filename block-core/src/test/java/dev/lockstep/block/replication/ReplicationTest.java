@@ -290,9 +290,11 @@ class ReplicationTest {
 
     @Test
     void nobody_writes_to_the_disk_beside_the_filter_that_saves_it() throws Exception {
-        Gate _ = start();
-        BlockException refused = assertThrows(BlockException.class, () -> connect("disk"));
-        assertTrue(refused.getMessage().contains("Permission conflict"), refused.getMessage());
+        Gate guest = start();
+        byte[] checkpoint = DiskModel.read(guest, 0, SIZE);
+        connect("disk").write(0, ByteBuffer.allocate(4096), WriteFlag.NONE);
+        assertArrayEquals(new byte[4096], DiskModel.read(primary, 0, 4096));
+        assertArrayEquals(checkpoint, DiskModel.read(guest, 0, SIZE));
     }
 
     @Test
