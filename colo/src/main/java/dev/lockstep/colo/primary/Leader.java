@@ -46,6 +46,10 @@ public final class Leader implements PairListener, AutoCloseable {
             "only sides started with `lockstep colo node` change places by themselves; stop this one"
                     + " and then fail over to the other";
 
+    /// Why its disks do not grow in use.
+    public static final String GROWN_BY_OPERATORS =
+            "only sides started with `lockstep colo node` grow in use; stop both and use `lockstep img resize` on each";
+
     /// Every request but a copy's is far shorter.
     private static final Duration CONNECT_PATIENCE = Duration.ofSeconds(5);
 

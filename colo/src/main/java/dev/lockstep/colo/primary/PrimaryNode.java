@@ -265,7 +265,7 @@ public final class PrimaryNode implements Side {
 
     @Override
     public long grow(String disk, long bytes) throws QmpException {
-        throw new QmpException(Leader.SETTLED_BY_OPERATORS);
+        throw new QmpException(Leader.GROWN_BY_OPERATORS);
     }
 
     @Override

@@ -354,7 +354,7 @@ public final class SecondaryNode implements Side {
     @Override
     public long grow(String disk, long bytes) throws IOException, InterruptedException {
         if (change == null) {
-            throw new QmpException(Leader.SETTLED_BY_OPERATORS);
+            throw new QmpException(Leader.GROWN_BY_OPERATORS);
         }
         return change.grow(status(), nodes.part(disk), bytes);
     }
