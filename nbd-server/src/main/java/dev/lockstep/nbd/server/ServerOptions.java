@@ -29,9 +29,8 @@ public record ServerOptions(
     public static final int CONNECTIONS_DEFAULT = 10_000;
 
     /// For a process that does nothing but serve. A client with one request in flight thinks for
-    /// some 25 us between two: twice that finds the next one without sleeping, which doubled its
-    /// rate for a tenth more processor time a request. The loops of a pair share their cores and do
-    /// not poll.
+    /// some 25 us between two: twice that finds the next one without sleeping. The loops of a pair
+    /// share their cores and do not poll.
     public static final Duration SPIN_ALONE = Duration.ofNanos(50_000);
 
     /// One loop, since a loop outruns what one client can ask.
