@@ -49,17 +49,19 @@ class UpgradeIT {
                         new Random(SEED),
                         history,
                         SIZE)) {
-            awaitPair(pair);
+            awaitPair(pair, guest);
             for (Lockstep old : secondaryFirst ? List.of(secondary, primary) : List.of(primary, secondary)) {
-                assertEquals(0, old.terminate(), old::toString);
                 if (old.equals(primary)) {
-                    pair.startPrimary();
+                    // As docs/install.md says: that release fails its guest's requests while it stops.
+                    old.kill9();
+                    pair.startPrimary("--sync", "full");
                 } else {
-                    awaitWrites();
+                    assertEquals(0, old.terminate(), old::toString);
+                    awaitWrites(guest);
                     pair.startSecondary(buffers);
                     pair.resync("--wait").expectSuccess();
                 }
-                awaitPair(pair);
+                awaitPair(pair, guest);
             }
             guest.stop();
             assertEquals(List.of(), guest.failures());
@@ -72,14 +74,16 @@ class UpgradeIT {
         }
     }
 
-    private void awaitPair(Pair pair) {
+    private void awaitPair(Pair pair, Writers guest) {
         Pair.awaitState(pair.primaryMonitor(), "running");
-        awaitWrites();
+        awaitWrites(guest);
         pair.checkpoint();
     }
 
-    private void awaitWrites() {
+    private void awaitWrites(Writers guest) {
         int writes = history.size() + 200;
-        await().atMost(SOON).until(() -> history.size() >= writes);
+        await().atMost(SOON)
+                .until(() -> history.size() >= writes || !guest.failures().isEmpty());
+        assertEquals(List.of(), guest.failures());
     }
 }
