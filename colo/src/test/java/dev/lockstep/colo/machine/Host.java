@@ -273,6 +273,11 @@ final class Host {
         Arrays.fill(lacking, false);
         for (int block = 0; block < BLOCKS && power; block++) {
             if (((coin >> block) & 1) == 0) {
+                // A leader's guest loses what it has not flushed, also while other blocks are still committed.
+                boolean leads = stored.isPresent() && stored.get().role() == Role.PRIMARY;
+                if (leads && active[block] == NOTHING && hidden[block] == NOTHING && expected[block] == disk[block]) {
+                    expected[block] = synced[block];
+                }
                 disk[block] = synced[block];
                 mustHave[block] = Math.min(mustHave[block], disk[block]);
             }
