@@ -40,6 +40,8 @@
     <archunit.version>1.5.1</archunit.version>
     <!-- The flags every JVM of ours runs with: no warning about native access or Unsafe ever reaches a user. -->
     <lockstep.jvm.flags>--enable-native-access=ALL-UNNAMED --sun-misc-unsafe-memory-access=allow</lockstep.jvm.flags>
+    <!-- Most JVMs of the build and the tests are over before the second compiler pays off, which takes a third of two cores. The soak has both. -->
+    <lockstep.jit>-XX:TieredStopAtLevel=1</lockstep.jit>
     <!-- Two test classes run beside each other, since most keep one core busy or wait. With three on two cores a heartbeat once came
          a second late. What measures the machine is @Isolated. -->
     <lockstep.junit>
@@ -232,7 +234,10 @@
           <artifactId>maven-failsafe-plugin</artifactId>
           <version>3.5.4</version>
           <configuration>
-            <argLine>${lockstep.jvm.flags}</argLine>
+            <argLine>${lockstep.jvm.flags} ${lockstep.jit}</argLine>
+            <environmentVariables>
+              <LOCKSTEP_JAVA_OPTS>${lockstep.jit} -XX:-AOTReplayTraining</LOCKSTEP_JAVA_OPTS>
+            </environmentVariables>
             <trimStackTrace>false</trimStackTrace>
             <properties>
               <configurationParameters>${lockstep.junit}</configurationParameters>
@@ -244,7 +249,7 @@
           <artifactId>maven-surefire-plugin</artifactId>
           <version>3.5.4</version>
           <configuration>
-            <argLine>${lockstep.jvm.flags}</argLine>
+            <argLine>${lockstep.jvm.flags} ${lockstep.jit}</argLine>
             <trimStackTrace>false</trimStackTrace>
             <properties>
               <configurationParameters>${lockstep.junit}</configurationParameters>
@@ -267,6 +272,8 @@
               <arg>${compiler.checks}</arg>
               <!-- path: a module of tests alone has no classes folder --><arg>-Xlint:all,-path</arg>
               <arg>-Werror</arg>
+              <arg>-J${lockstep.jit}</arg>
+              <arg>-J-XX:+UseSerialGC</arg>
               <arg>-J--add-exports=jdk.compiler/com.sun.tools.javac.api=ALL-UNNAMED</arg>
               <arg>-J--add-exports=jdk.compiler/com.sun.tools.javac.file=ALL-UNNAMED</arg>
               <arg>-J--add-exports=jdk.compiler/com.sun.tools.javac.main=ALL-UNNAMED</arg>
