@@ -1,7 +1,26 @@
 package dev.lockstep.cli;
 
+import dev.lockstep.cli.colo.ColoCommand;
+import dev.lockstep.cli.common.CalledAs;
+import dev.lockstep.cli.common.Converters;
+import dev.lockstep.cli.common.Failure;
+import dev.lockstep.cli.common.Log;
+import dev.lockstep.cli.common.OptionFile;
+import dev.lockstep.cli.common.ServerPlace;
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cli.copy.CopyCommand;
+import dev.lockstep.cli.ctl.CtlCommand;
+import dev.lockstep.cli.ctl.TopCommand;
+import dev.lockstep.cli.daemon.DaemonCommand;
+import dev.lockstep.cli.demo.DemoCommand;
+import dev.lockstep.cli.hub.AgentCommand;
+import dev.lockstep.cli.hub.HubCommand;
 import dev.lockstep.cli.img.ImgCommand;
+import dev.lockstep.cli.info.InfoCommand;
 import dev.lockstep.cli.io.IoCommand;
+import dev.lockstep.cli.nbd.NbdCommand;
+import dev.lockstep.cli.server.EarlyEnd;
+import dev.lockstep.cli.server.StandardStreams;
 import java.util.List;
 import java.util.concurrent.Callable;
 import picocli.AutoComplete;

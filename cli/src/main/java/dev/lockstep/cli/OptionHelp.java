@@ -1,5 +1,6 @@
 package dev.lockstep.cli;
 
+import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.control.Monitors;
 import dev.lockstep.image.ObjectType;
 import org.jspecify.annotations.Nullable;

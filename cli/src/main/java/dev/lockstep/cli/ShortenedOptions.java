@@ -1,5 +1,6 @@
 package dev.lockstep.cli;
 
+import dev.lockstep.cli.common.UsageError;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;

@@ -8,6 +8,8 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.cli.common.Converters;
+import dev.lockstep.cli.common.OptionFile;
 import dev.lockstep.cli.img.ImgCommand;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.PairTls;

@@ -1,0 +1,121 @@
+package dev.lockstep.cli.common;
+
+import dev.lockstep.block.open.Numbers;
+import dev.lockstep.cli.server.MetricsOption;
+import dev.lockstep.colo.Disks.Disk;
+import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.OnFullBuffers;
+import dev.lockstep.colo.machine.OnPeerLoss;
+import dev.lockstep.colo.machine.SyncMode;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.Degradation;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.server.ServerFault;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.EnumSet;
+import java.util.LinkedHashMap;
+import java.util.Locale;
+import java.util.Map;
+import java.util.Set;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import java.util.stream.Collectors;
+import picocli.CommandLine;
+import picocli.CommandLine.TypeConversionException;
+
+/// How the texts of a command line become values.
+public final class Converters {
+    private static final Pattern SECONDS = Pattern.compile("([0-9]{1,9}(\\.[0-9]{1,9})?)s?");
+
+    private static final Pattern NAMED_FILE = Pattern.compile("([A-Za-z][A-Za-z0-9._-]{0,30})=(.*)");
+
+    /// A number of bytes.
+    public record Bytes(long count) {
+        /// picocli asks for it at each start, and one that is written out needs no code made for
+        /// it.
+        @Override
+        public String toString() {
+            return Long.toString(count);
+        }
+    }
+
+    private Converters() {}
+
+    public static void register(CommandLine commandLine) {
+        commandLine.registerConverter(Address.class, text -> refusing(text, Address::parse));
+        commandLine.registerConverter(Address.Tcp.class, text -> refusing(text, MetricsOption::place));
+        commandLine.registerConverter(Degradation.class, text -> refusing(text, Degradation::parse));
+        commandLine.registerConverter(ServerFault.class, text -> refusing(text, ServerFault::parse));
+        commandLine.registerConverter(NbdUri.class, text -> refusing(text, NbdUri::parse));
+        commandLine.registerConverter(ServerPlace.class, text -> refusing(text, ServerPlace::parse));
+        commandLine.registerConverter(Path.class, text -> refusing(text, Converters::path));
+        commandLine.registerConverter(Disk.class, text -> refusing(text, Converters::disk));
+        commandLine.registerConverter(Bytes.class, text -> refusing(text, Converters::bytes));
+        commandLine.registerConverter(int.class, text -> refusing(text, Converters::whole));
+        commandLine.registerConverter(Integer.class, text -> refusing(text, Converters::whole));
+        commandLine.registerConverter(Duration.class, text -> refusing(text, Converters::seconds));
+        registerChoice(commandLine, SyncMode.class, EnumSet.of(SyncMode.FULL, SyncMode.NONE));
+        registerChoice(commandLine, OnPeerLoss.class, EnumSet.allOf(OnPeerLoss.class));
+        registerChoice(commandLine, FailoverTo.class, EnumSet.allOf(FailoverTo.class));
+        registerChoice(commandLine, OnFullBuffers.class, EnumSet.allOf(OnFullBuffers.class));
+    }
+
+    /// Constants are written in lower case, as the help has them.
+    private static <E extends Enum<E>> void registerChoice(CommandLine commandLine, Class<E> type, Set<E> choices) {
+        Map<String, E> byName = choices.stream()
+                .collect(Collectors.toMap(
+                        choice -> choice.name().toLowerCase(Locale.ROOT),
+                        choice -> choice,
+                        (first, _) -> first,
+                        LinkedHashMap::new));
+        commandLine.registerConverter(type, text -> {
+            E choice = byName.get(text.toLowerCase(Locale.ROOT));
+            if (choice == null) {
+                throw new TypeConversionException(
+                        "say %s, not '%s'".formatted(String.join(" or ", byName.keySet()), text));
+            }
+            return choice;
+        });
+    }
+
+    static Bytes bytes(String text) {
+        return new Bytes(Numbers.bytes(text));
+    }
+
+    private static int whole(String text) {
+        return (int) Numbers.whole(text, Integer.MIN_VALUE, Integer.MAX_VALUE);
+    }
+
+    public static Duration seconds(String text) {
+        Matcher number = SECONDS.matcher(text);
+        if (!number.matches()) {
+            throw new IllegalArgumentException("'%s' is no number of seconds: write 30 or 0.5".formatted(text));
+        }
+        return Duration.parse("PT%sS".formatted(number.group(1)));
+    }
+
+    private static Path path(String text) {
+        if (text.isEmpty()) {
+            throw new IllegalArgumentException("an empty path names no file");
+        }
+        return Path.of(text);
+    }
+
+    /// A file that is called so is meant by it, whatever it looks like.
+    private static Disk disk(String text) {
+        Matcher named = NAMED_FILE.matcher(text);
+        return named.matches() && !Files.exists(path(text))
+                ? new Disk(named.group(1), named.group(2), null)
+                : new Disk("", text, null);
+    }
+
+    private static <T> T refusing(String text, CommandLine.ITypeConverter<T> parse) throws Exception {
+        try {
+            return parse.convert(text);
+        } catch (IllegalArgumentException e) {
+            throw new TypeConversionException(String.valueOf(e.getMessage()));
+        }
+    }
+}

@@ -1,0 +1,137 @@
+package dev.lockstep.cli.common;
+
+import dev.lockstep.block.file.FileErrors;
+import java.io.IOException;
+import java.io.PrintStream;
+import java.nio.file.FileSystemException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Locale;
+import java.util.stream.Collectors;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine;
+import picocli.CommandLine.Model.OptionSpec;
+import picocli.CommandLine.ParameterException;
+import picocli.CommandLine.ParseResult;
+import picocli.CommandLine.UnmatchedArgumentException;
+
+/// Tells a failure: one sentence on standard error, exit status 1.
+public final class Failure {
+    public static final int EXIT_STATUS = 1;
+
+    private Failure() {}
+
+    /// The command line could not be understood.
+    public static int ofParsing(ParameterException e, String[] arguments) {
+        CommandLine command = e.getCommandLine();
+        return tell(command, sentence(e) + seeHelp(command));
+    }
+
+    /// What was not understood.
+    static String sentence(ParameterException e) {
+        String message = firstLine(e.getMessage());
+        if (e instanceof UnmatchedArgumentException unmatched) {
+            return unmatched(e.getCommandLine(), unmatched);
+        }
+        return e.getArgSpec() instanceof OptionSpec option && e.getValue() != null
+                ? wrongValue(option, e.getValue(), message)
+                : message;
+    }
+
+    /// A command was understood and failed.
+    public static int ofRunning(Exception e, CommandLine command, ParseResult parsed) {
+        return of(e, command);
+    }
+
+    /// The same, whether it came to running or not.
+    public static int of(Exception e, CommandLine command) {
+        String message = firstLine(e.getMessage());
+        return switch (e) {
+            case UsageError _ -> tell(command, message + seeHelp(command));
+            case IOException failure -> tell(command, sentence(failure));
+            case InterruptedException _ -> tell(command, "interrupted");
+            default -> {
+                if (Log.isDebug()) {
+                    Log.stackTrace(e);
+                }
+                yield tell(
+                        command,
+                        "a bug in Lockstep, please report it (LOCKSTEP_LOG=debug shows more): "
+                                + e.getClass().getSimpleName()
+                                + (e.getMessage() == null ? "" : ": " + message));
+            }
+        };
+    }
+
+    /// What went wrong, in one line. Of some of the JDK's exceptions the message is a path alone.
+    public static String sentence(IOException e) {
+        return e instanceof FileSystemException file && file.getReason() == null
+                ? "%s: %s".formatted(file.getFile(), FileErrors.reason(file))
+                : firstLine(e.getMessage() == null ? e.toString() : e.getMessage());
+    }
+
+    /// Not all of the output could be written, which is no failure if its reader has seen enough,
+    /// as `head`.
+    public static int ofOutput() {
+        if (isPipe(Path.of("/proc/self/fd/1"))) {
+            return 0;
+        }
+        System.err.println("lockstep: not all of the output could be written");
+        return EXIT_STATUS;
+    }
+
+    private static boolean isPipe(Path output) {
+        try {
+            return Files.readSymbolicLink(output).toString().startsWith("pipe:");
+        } catch (IOException _) {
+            return false;
+        }
+    }
+
+    private static int tell(CommandLine command, String sentence) {
+        PrintStream errors = System.err;
+        errors.println(command.getCommandSpec().qualifiedName() + ": " + sentence);
+        return EXIT_STATUS;
+    }
+
+    private static String seeHelp(CommandLine command) {
+        return "; see %s --help".formatted(command.getCommandSpec().qualifiedName());
+    }
+
+    private static String unmatched(CommandLine command, UnmatchedArgumentException e) {
+        String first = e.getUnmatched().getFirst();
+        boolean option = first.startsWith("-");
+        List<String> candidates = e.getSuggestions().stream().limit(1).toList();
+        String hint = candidates.isEmpty() ? "" : ", did you mean '%s'?".formatted(candidates.getFirst());
+        String what = option ? "option" : command.getSubcommands().isEmpty() ? "argument" : "command";
+        return "unknown %s '%s'%s".formatted(what, first, hint);
+    }
+
+    /// picocli speaks of types and constants; people know numbers and words. Converters of our own
+    /// have said it well.
+    private static String wrongValue(OptionSpec option, String value, String otherwise) {
+        Class<?> type = option.auxiliaryTypes()[0];
+        if (type == int.class || type == Integer.class) {
+            return "%s takes a number, not '%s'".formatted(option.longestName(), value);
+        }
+        if (!type.isEnum() || !otherwise.contains("expected one of")) {
+            return otherwise;
+        }
+        String words = Arrays.stream(type.getEnumConstants())
+                .map(word -> word.toString().toLowerCase(Locale.ROOT))
+                .collect(Collectors.joining(", "));
+        return "%s takes one of %s, not '%s'".formatted(option.longestName(), words, value);
+    }
+
+    private static String firstLine(@Nullable String message) {
+        return Arrays.stream(String.valueOf(message).split("\\R"))
+                .map(String::strip)
+                .filter(line -> !line.isEmpty())
+                .limit(1)
+                .map(line -> line.replaceFirst("^Error: ", ""))
+                .map(line -> line.endsWith(".") ? line.substring(0, line.length() - 1) : line)
+                .collect(Collectors.joining());
+    }
+}

@@ -1,0 +1,156 @@
+package dev.lockstep.cli.ctl;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.open.Options;
+import dev.lockstep.cli.common.AnswerTable;
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.control.TextArguments;
+import dev.lockstep.image.JsonOptions;
+import dev.lockstep.qmp.CommandType;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.Parameter;
+import dev.lockstep.qmp.QmpClient;
+import java.io.IOException;
+import java.io.InputStream;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.concurrent.Callable;
+import java.util.stream.Collectors;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Command;
+import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Option;
+import picocli.CommandLine.Parameters;
+
+/// `lockstep ctl`.
+@Command(
+        name = "ctl",
+        description = {
+            "Run a command of a monitor: that of lockstep daemon, of a side of a pair, or of QEMU.",
+            "",
+            "Arguments are KEY=VALUE, with dots where one is in another, or one JSON object. Without"
+                    + " COMMAND it lists the commands that there are, with a command and --help-args"
+                    + " its arguments.",
+            "",
+            "'job watch [JOB]' tells how far a job is, its rate and the time left, until it has ended"
+                    + " or waits for a command."
+        },
+        footer = {
+            "",
+            "Examples:",
+            "  export LOCKSTEP_MONITOR=unix:qmp.sock",
+            "  lockstep ctl blockdev-add driver=file node-name=disk filename=disk.raw",
+            "  lockstep ctl query-named-block-nodes",
+            "  lockstep ctl block_resize --help-args",
+            "  lockstep ctl job watch"
+        })
+public final class CtlCommand implements Callable<Integer> {
+    private static final Duration ANSWER_TIMEOUT = Duration.ofMinutes(5);
+
+    @Mixin
+    private AnyMonitor monitor = new AnyMonitor();
+
+    @Option(names = "--json", description = "Print the answer as JSON, for programs.")
+    private boolean json;
+
+    @Option(names = "--help-args", description = "Tell what the command takes, and do nothing.")
+    private boolean explain;
+
+    @Option(
+            names = "--completion",
+            description = "Print a script that has bash complete commands and arguments:"
+                    + " eval \"$(lockstep ctl --completion)\".")
+    private boolean completion;
+
+    @Parameters(index = "0", arity = "0..1", paramLabel = "COMMAND", description = "Which one.")
+    private @Nullable String command;
+
+    @Parameters(index = "1..*", paramLabel = "KEY=VALUE", description = "Its arguments, or one JSON object.")
+    private List<String> arguments = new ArrayList<>();
+
+    @Override
+    public Integer call() throws IOException, InterruptedException {
+        if (completion) {
+            printCompletion();
+            return 0;
+        }
+        JobWatch watch = new JobWatch();
+        try (QmpClient client = monitor.connect(watch)) {
+            if ("job".equals(command)) {
+                watch.run(client, watched());
+                return 0;
+            }
+            Map<String, CommandType> commands =
+                    CommandType.ofSchema(client.execute("query-qmp-schema", Json.object(), ANSWER_TIMEOUT));
+            if (command == null) {
+                commands.values().forEach(each -> System.out.println(usage(each)));
+                return 0;
+            }
+            CommandType type = commands.get(command);
+            if (type == null) {
+                throw new UsageError("there is no command '%s' at %s: 'lockstep ctl' without one lists them"
+                        .formatted(command, monitor.address()));
+            }
+            if (explain) {
+                System.out.println(usage(type));
+                return 0;
+            }
+            JsonNode answer = client.execute(command, arguments(type), ANSWER_TIMEOUT);
+            String text = json ? Json.text(answer) : AnswerTable.of(answer);
+            if (!text.isEmpty()) {
+                System.out.println(text);
+            }
+            return 0;
+        }
+    }
+
+    /// The job of `job watch [JOB]`.
+    private @Nullable String watched() {
+        if (arguments.isEmpty() || arguments.size() > 2 || !arguments.getFirst().equals("watch")) {
+            throw new UsageError("write 'lockstep ctl job watch', and which job if there are several");
+        }
+        return arguments.size() == 1 ? null : arguments.get(1);
+    }
+
+    private static void printCompletion() throws IOException {
+        try (InputStream script = CtlCommand.class.getResourceAsStream("ctl-completion.bash")) {
+            long _ = Objects.requireNonNull(script).transferTo(System.out);
+        }
+    }
+
+    private ObjectNode arguments(CommandType type) {
+        try {
+            if (arguments.size() == 1 && arguments.getFirst().startsWith("{")) {
+                return (ObjectNode) JsonOptions.json(JsonOptions.parse(arguments.getFirst()));
+            }
+            Options typed = Options.EMPTY;
+            for (String argument : arguments) {
+                int equals = argument.indexOf('=');
+                if (equals < 1) {
+                    throw new IllegalArgumentException("'%s' is no argument: write KEY=VALUE".formatted(argument));
+                }
+                typed = typed.with(argument.substring(0, equals), argument.substring(equals + 1));
+            }
+            return TextArguments.of(type.arguments(), typed);
+        } catch (IllegalArgumentException e) {
+            throw new UsageError(String.valueOf(e.getMessage()));
+        }
+    }
+
+    /// `block-export-del id=str [mode=safe|hard]`.
+    private static String usage(CommandType type) {
+        String arguments =
+                type.arguments().members().stream().map(CtlCommand::usage).collect(Collectors.joining(" "));
+        String more = type.arguments().open() ? " ..." : "";
+        return "%s %s%s".formatted(type.name(), arguments, more).stripTrailing();
+    }
+
+    private static String usage(Parameter parameter) {
+        String text = parameter.name() + "=" + parameter.type().words();
+        return parameter.optional() ? "[%s]".formatted(text) : text;
+    }
+}

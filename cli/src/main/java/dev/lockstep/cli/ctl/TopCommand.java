@@ -1,0 +1,125 @@
+package dev.lockstep.cli.ctl;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.cli.common.AnswerTable;
+import dev.lockstep.cli.img.Sizes;
+import dev.lockstep.qmp.ErrorClass;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpClient;
+import dev.lockstep.qmp.QmpException;
+import java.io.Console;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.Callable;
+import java.util.concurrent.TimeUnit;
+import picocli.CommandLine.Command;
+import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Option;
+
+/// `lockstep top`.
+@Command(
+        name = "top",
+        description = {
+            "Show each second what a server's clients do, its jobs, and the state of its pair.",
+            "",
+            "Rates and times are those of the last second; a time is what a request took on average."
+                    + " Ctrl-C ends it."
+        },
+        footer = {"", "Example:", "  lockstep top --monitor unix:qmp.sock"})
+public final class TopCommand implements Callable<Integer> {
+    private static final Duration ANSWER_TIMEOUT = Duration.ofMinutes(1);
+    private static final String HOME_AND_CLEAR = "\033[H\033[J";
+    private static final double NANOS_A_MILLI = 1e6;
+
+    @Mixin
+    private AnyMonitor monitor = new AnyMonitor();
+
+    @Option(
+            names = {"-n", "--count"},
+            paramLabel = "N",
+            description = "End after so many times. Default: never.")
+    private int count = Integer.MAX_VALUE;
+
+    private final Map<String, JsonNode> before = new HashMap<>();
+
+    @Override
+    public Integer call() throws IOException, InterruptedException {
+        boolean isTerminal =
+                Optional.ofNullable(System.console()).map(Console::isTerminal).orElse(false);
+        try (QmpClient client = monitor.connect(new QmpClient.Listener() {})) {
+            long last = System.nanoTime();
+            JsonNode _ = exports(client, 1);
+            for (int round = 0; round < count; round++) {
+                TimeUnit.SECONDS.sleep(1);
+                long now = System.nanoTime();
+                List<String> parts = new ArrayList<>();
+                parts.add(AnswerTable.of(exports(client, (now - last) / 1e9)));
+                parts.add(AnswerTable.of(ask(client, "query-jobs")));
+                for (JsonNode pair : ask(client, "colo-status")) {
+                    parts.add(pair(pair));
+                }
+                parts.removeIf(String::isEmpty);
+                System.out.println((isTerminal ? HOME_AND_CLEAR : "") + String.join("\n\n", parts));
+                last = now;
+            }
+        }
+        return 0;
+    }
+
+    /// What a query answers as a list; empty where the server has no such thing.
+    private static ArrayNode ask(QmpClient client, String query) throws IOException, InterruptedException {
+        try {
+            JsonNode answer = client.execute(query, Json.object(), ANSWER_TIMEOUT);
+            return answer instanceof ArrayNode list ? list : Json.array().add(answer);
+        } catch (QmpException e) {
+            if (e.errorClass() == ErrorClass.COMMAND_NOT_FOUND) {
+                return Json.array();
+            }
+            throw e;
+        }
+    }
+
+    private ArrayNode exports(QmpClient client, double seconds) throws IOException, InterruptedException {
+        ArrayNode rows = Json.array();
+        for (JsonNode export : ask(client, "query-blockstats")) {
+            String name = export.path("device").asText();
+            JsonNode now = export.path("stats");
+            JsonNode then = before.getOrDefault(name, now);
+            ObjectNode row = rows.addObject().put("export", name);
+            fill(row, "read", "rd", then, now, seconds);
+            fill(row, "write", "wr", then, now, seconds);
+            before.put(name, now);
+        }
+        return rows;
+    }
+
+    private static void fill(ObjectNode row, String label, String prefix, JsonNode then, JsonNode now, double seconds) {
+        long requests = more(prefix + "_operations", then, now);
+        long bytes = (long) (more(prefix + "_bytes", then, now) / seconds);
+        double millis = more(prefix + "_total_time_ns", then, now) / NANOS_A_MILLI / Math.max(1, requests);
+        row.put(label + "s/s", Math.round(requests / seconds))
+                .put(label, Sizes.human(bytes) + "/s")
+                .put(label + " took", "%.3f ms".formatted(millis));
+    }
+
+    private static long more(String member, JsonNode then, JsonNode now) {
+        return now.path(member).asLong() - then.path(member).asLong();
+    }
+
+    private static String pair(JsonNode pair) {
+        JsonNode advice = pair.path("advice");
+        return "%s: %s, %s%s"
+                .formatted(
+                        pair.path("name").asText(),
+                        pair.path("role").asText(),
+                        pair.path("state").asText(),
+                        advice.isTextual() ? "; " + advice.asText() : "");
+    }
+}

@@ -1,0 +1,236 @@
+package dev.lockstep.cli.daemon;
+
+import dev.lockstep.block.open.Options;
+import dev.lockstep.cli.server.Detached;
+import dev.lockstep.cli.server.EarlyEnd;
+import dev.lockstep.cli.server.MetricsOption;
+import dev.lockstep.cli.server.PidFile;
+import dev.lockstep.cli.server.ServerProcess;
+import dev.lockstep.colo.Release;
+import dev.lockstep.control.Daemon;
+import dev.lockstep.control.Monitors;
+import dev.lockstep.image.JsonOptions;
+import dev.lockstep.image.KeyValues;
+import dev.lockstep.qmp.QmpServer;
+import dev.lockstep.repagent.agent.Agent;
+import java.io.Closeable;
+import java.io.IOException;
+import java.nio.file.Path;
+import java.time.InstantSource;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.Callable;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Command;
+import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Model.CommandSpec;
+import picocli.CommandLine.Option;
+import picocli.CommandLine.Spec;
+
+/// `lockstep daemon`.
+@Command(
+        name = "daemon",
+        description = {
+            "Serve disks that can change while they are in use, with qemu-storage-daemon's options.",
+            "",
+            "What the options define is made in the order in which they are given; each takes"
+                    + " key=value,... or a JSON object. It runs until it is told 'quit' on a"
+                    + " monitor, or SIGTERM, SIGINT or SIGHUP; then it answers what is in flight,"
+                    + " flushes, and ends with status 0."
+        },
+        footer = {
+            "",
+            "Example:",
+            "  lockstep daemon --chardev socket,path=qmp.sock,server=on,wait=off,id=c \\",
+            "      --monitor chardev=c \\",
+            "      --blockdev driver=file,node-name=disk,filename=disk.raw \\",
+            "      --nbd-server addr.type=unix,addr.path=nbd.sock \\",
+            "      --export type=nbd,id=e,node-name=disk,writable=on"
+        })
+public final class DaemonCommand implements Callable<Integer> {
+    /// What one option asks for.
+    ///
+    /// @param firstKey what a first value without a key is
+    private record Step(String option, String text, String firstKey, Doing doing) {
+        void run(Running running) throws IOException, InterruptedException {
+            try {
+                doing.run(running, text.startsWith("{") ? JsonOptions.parse(text) : KeyValues.parse(text, firstKey));
+            } catch (IOException | IllegalArgumentException e) {
+                throw new IOException("%s %s: %s".formatted(option, text, e.getMessage()), e);
+            }
+        }
+    }
+
+    /// Does what an option asks for.
+    @FunctionalInterface
+    private interface Doing {
+        void run(Running running, Options options) throws IOException, InterruptedException;
+    }
+
+    private record Running(QmpServer monitor, Daemon daemon, Monitors monitors) implements Closeable {
+        /// The monitor ends last, so that its clients hear of the exports' end.
+        @Override
+        public void close() throws IOException {
+            try (monitor) {
+                daemon.close();
+            }
+        }
+    }
+
+    private final List<Step> steps = new ArrayList<>();
+
+    @Option(
+            names = "--pidfile",
+            paramLabel = "FILE",
+            description = "Write the process id there once everything listens.")
+    private @Nullable Path pidFile;
+
+    @Option(names = "--daemonize", description = "End once everything listens, and go on in the background.")
+    private boolean daemonize;
+
+    @Option(
+            names = "--insecure",
+            description = "Let a monitor listen where other hosts reach it, without any credentials.")
+    private boolean insecure;
+
+    @Option(
+            names = {"-T", "--trace"},
+            paramLabel = "PATTERN",
+            description = "Taken for the sake of scripts; -v is what shows more.")
+    @SuppressWarnings("UnusedVariable")
+    private List<String> trace = new ArrayList<>();
+
+    @Mixin
+    private MetricsOption metrics = new MetricsOption();
+
+    @Spec
+    @SuppressWarnings("NullAway.Init")
+    private CommandSpec spec;
+
+    @Option(
+            names = "--blockdev",
+            paramLabel = "NODE",
+            description = "Open a node: driver=NAME,node-name=NAME and what the driver takes.")
+    void addNode(@Nullable String text) {
+        step("--blockdev", "driver", text, execute("blockdev-add"));
+    }
+
+    @Option(
+            names = "--device",
+            paramLabel = "DEVICE",
+            description =
+                    "Hold a node as a guest's disk does, under a name that stays with it: DRIVER,id=ID,drive=NODE.")
+    void addDevice(@Nullable String text) {
+        step("--device", "driver", text, execute("device_add"));
+    }
+
+    @Option(
+            names = "--object",
+            paramLabel = "OBJECT",
+            description =
+                    "Define a secret, credentials, an authorization, a throttle group or an agent:" + " TYPE,id=ID,...")
+    void addObject(@Nullable String text) {
+        step("--object", "qom-type", text, execute("object-add"));
+    }
+
+    @Option(
+            names = "--export",
+            paramLabel = "EXPORT",
+            description = "Export a node: type=nbd,id=ID,node-name=NODE[,name=NAME][,writable=on]. It"
+                    + " needs --nbd-server before it.")
+    void addExport(@Nullable String text) {
+        step("--export", "type", text, execute("block-export-add"));
+    }
+
+    @Option(
+            names = "--nbd-server",
+            paramLabel = "SERVER",
+            description = "Listen for NBD clients: addr.type=unix,addr.path=PATH or"
+                    + " addr.type=inet,addr.host=HOST,addr.port=PORT, with"
+                    + " tls-creds=ID,tls-authz=ID,max-connections=N.")
+    void addServer(@Nullable String text) {
+        step("--nbd-server", "", text, (running, options) -> running.daemon().serve(options));
+    }
+
+    @Option(
+            names = "--chardev",
+            paramLabel = "CHARDEV",
+            description = "Say where a monitor can be: socket,id=ID,path=PATH,server=on,wait=off, or with"
+                    + " host=HOST,port=PORT, or stdio,id=ID.")
+    void addChardev(@Nullable String text) {
+        step(
+                "--chardev",
+                "backend",
+                text,
+                (running, options) -> running.monitors().addChardev(options));
+    }
+
+    @Option(names = "--monitor", paramLabel = "MONITOR", description = "Speak QMP there: chardev=ID.")
+    void addMonitor(@Nullable String text) {
+        step(
+                "--monitor",
+                "chardev",
+                text,
+                (running, options) -> running.monitors().addMonitor(options));
+    }
+
+    /// The parser calls an option's method with null before it begins.
+    private void step(String option, String firstKey, @Nullable String text, Doing doing) {
+        if (text != null) {
+            steps.add(new Step(option, text, firstKey, doing));
+        }
+    }
+
+    private static Doing execute(String command) {
+        return (running, options) -> running.daemon().execute(command, options);
+    }
+
+    @Override
+    public Integer call() throws IOException, InterruptedException {
+        if (daemonize && !Detached.isServer()) {
+            EarlyEnd.over();
+            return Detached.launch();
+        }
+        if (daemonize) {
+            Detached.begin();
+        }
+        return ServerProcess.run(spec.qualifiedName(), this::start);
+    }
+
+    private ServerProcess.Server start() throws IOException, InterruptedException {
+        QmpServer monitor = new QmpServer(Release.qmpVersion(), InstantSource.system());
+        Daemon daemon = new Daemon(monitor, Agent::start);
+        Running running = new Running(monitor, daemon, new Monitors(monitor, daemon, new StandardChannel(), insecure));
+        boolean done = false;
+        try {
+            monitor.hold();
+            for (Step step : steps) {
+                step.run(running);
+            }
+            monitor.release();
+            metrics.serve(monitor::execute);
+            PidFile pid = pidFile == null ? null : PidFile.write(pidFile);
+            done = true;
+            return new ServerProcess.Server(
+                    daemonize ? "in the background" : "", () -> awaitEnd(daemon), () -> close(running, pid));
+        } finally {
+            if (!done) {
+                running.close();
+            }
+        }
+    }
+
+    private void awaitEnd(Daemon daemon) throws InterruptedException {
+        if (daemonize) {
+            Detached.ready(spec.commandLine().getParseResult().hasMatchedOption("--verbose"));
+        }
+        daemon.awaitQuit();
+    }
+
+    private static void close(Running running, @Nullable PidFile pid) throws IOException {
+        try (pid;
+                running) {
+            // Closed from the last to the first.
+        }
+    }
+}

@@ -1,0 +1,232 @@
+package dev.lockstep.cli.hub;
+
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.open.Inherited;
+import dev.lockstep.cli.common.PairTlsOptions;
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cli.server.MetricsOption;
+import dev.lockstep.cli.server.Reachable;
+import dev.lockstep.cli.server.ServerProcess;
+import dev.lockstep.colo.Closing;
+import dev.lockstep.colo.PairTls;
+import dev.lockstep.colo.Release;
+import dev.lockstep.image.Drivers;
+import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.JsonOptions;
+import dev.lockstep.image.OpenImage;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.Export;
+import dev.lockstep.nbd.Exports;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.server.NbdServer;
+import dev.lockstep.nbd.server.ServerOptions;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpServer;
+import dev.lockstep.repagent.agent.Agent;
+import dev.lockstep.repagent.agent.AgentOptions;
+import dev.lockstep.repagent.agent.LastState;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.InstantSource;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CountDownLatch;
+import java.util.stream.Collectors;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Command;
+import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Model.CommandSpec;
+import picocli.CommandLine.Option;
+import picocli.CommandLine.Spec;
+
+/// `lockstep agent`.
+@Command(
+        name = "agent",
+        description = {
+            "Serve the disks of a machine, and have a hub keep every moment of them.",
+            "",
+            "The guest waits for its own disks alone. While the hub is away, or slower than the"
+                    + " guest, what it lacks is remembered, and sent later.",
+            "",
+            "Once it listens it prints one line on standard output, 'ready: URI', with one URI for"
+                    + " each disk. SIGTERM and SIGINT answer what is in flight, give the hub 5"
+                    + " seconds to get the rest, and end it with status 0."
+        },
+        footer = {
+            "",
+            "Example:",
+            "  lockstep agent --name vm1 --hub hub1:10810 --tls-certificates /etc/lockstep \\",
+            "      --disk V1:raw=a.raw --disk V2:qcow2=b.qcow2 --export unix:/run/vm1.sock"
+        })
+public final class AgentCommand implements Callable<Integer> {
+    @Option(names = "--name", required = true, paramLabel = "MACHINE", description = "What the hub calls the machine.")
+    private String name = "";
+
+    @Option(
+            names = "--hub",
+            required = true,
+            paramLabel = "ADDRESS",
+            description = "Where the hub listens: HOST:PORT, mostly port 10810, or unix:PATH.")
+    @SuppressWarnings("NullAway.Init")
+    private Address hub;
+
+    @Option(
+            names = "--disk",
+            required = true,
+            paramLabel = "VOLUME[:FMT]=FILE",
+            description = "A disk of the machine, what the hub and the guest call it, and its format. FILE"
+                    + " is all that 'lockstep nbd' takes. Once for each disk.")
+    private List<String> disks = new ArrayList<>();
+
+    @Option(
+            names = {"-f", "--format"},
+            paramLabel = "FMT",
+            description = "The format of all disks that name none. Default: what each looks like; say raw"
+                    + " where one is raw, or its guest cannot make its first sector look otherwise.")
+    private @Nullable String format;
+
+    @Option(
+            names = "--export",
+            required = true,
+            paramLabel = "ADDRESS",
+            description = "Where the guest attaches: unix:PATH or HOST:PORT; port 0 takes a free one.")
+    @SuppressWarnings("NullAway.Init")
+    private Address export;
+
+    @Option(
+            names = "--state",
+            paramLabel = "DIR",
+            description = "Where the agent remembers what the hub may lack, a small file for each disk."
+                    + " Default: beside the disk, with .repagent appended.")
+    private @Nullable Path state;
+
+    @Option(
+            names = "--freeze-hook",
+            paramLabel = "FILE",
+            description = "A program for 'lockstep hub mark --quiesce': run as 'FILE freeze' it has the guest"
+                    + " write everything it knows, and then nothing until 'FILE thaw'.")
+    private @Nullable Path freezeHook;
+
+    @Option(
+            names = "--monitor",
+            paramLabel = "ADDRESS",
+            description = "Listen for commands there: 'lockstep ctl --monitor ADDRESS query-agent' tells"
+                    + " how far the hub is.")
+    private @Nullable Address monitor;
+
+    @Option(
+            names = "--insecure",
+            description = "Allow other hosts without TLS, at --hub and --export. Nothing encrypts or"
+                    + " authenticates what goes over the network then.")
+    private boolean insecure;
+
+    @Mixin
+    private MetricsOption metrics = new MetricsOption();
+
+    @Mixin
+    private PairTlsOptions tlsOptions = new PairTlsOptions();
+
+    @Spec
+    @SuppressWarnings("NullAway.Init")
+    private CommandSpec spec;
+
+    private final CountDownLatch quit = new CountDownLatch(1);
+
+    @Override
+    public Integer call() throws IOException, InterruptedException {
+        PairTls tls = tlsOptions.tls();
+        for (Address address : monitor == null ? List.of(export) : List.of(export, monitor)) {
+            if (!insecure && !tls.isOn() && !address.isLoopback()) {
+                throw new UsageError("%s can be reached from other hosts, and nothing protects it: give a loopback"
+                                .formatted(address)
+                        + " address or credentials for TLS, or say --insecure");
+            }
+        }
+        try {
+            AgentOptions options = AgentOptions.of(name, hub, tls.client(hub), freezeHook, insecure);
+            tls.check();
+            return ServerProcess.run(spec.qualifiedName(), () -> start(options, tls));
+        } catch (IllegalArgumentException e) {
+            throw new UsageError(String.valueOf(e.getMessage()));
+        }
+    }
+
+    private ServerProcess.Server start(AgentOptions options, PairTls tls) throws IOException {
+        Closing opened = new Closing();
+        boolean done = false;
+        try {
+            Agent agent = opened.add(Agent.of(options, InstantSource.system()));
+            List<Export> exports = new ArrayList<>();
+            for (String disk : disks) {
+                int end = disk.indexOf('=');
+                if (end < 0) {
+                    throw new UsageError("--disk %s: write VOLUME=FILE or VOLUME:FORMAT=FILE".formatted(disk));
+                }
+                exports.add(protect(agent, disk.substring(0, end), disk.substring(end + 1), opened));
+            }
+            agent.begin();
+            QmpServer commands = opened.add(monitor(agent));
+            metrics.serve(commands::execute);
+            if (monitor != null) {
+                Address _ = commands.listen(monitor, tls.server(monitor));
+            }
+            NbdServer server = opened.add(NbdServer.start(
+                    Exports.of(exports.toArray(Export[]::new)),
+                    tls.serverOptions(export).withSpin(ServerOptions.SPIN_ALONE)));
+            Address bound = Reachable.from(server.listen(export));
+            done = true;
+            return new ServerProcess.Server(
+                    exports.stream()
+                            .map(each -> new NbdUri(bound, each.name(), tls.uri(export)).format())
+                            .collect(Collectors.joining(" ")),
+                    quit::await,
+                    opened::close);
+        } finally {
+            if (!done) {
+                opened.close();
+            }
+        }
+    }
+
+    /// @param named the volume's name, and perhaps its format after a colon
+    private Export protect(Agent agent, String named, String file, Closing opened) throws IOException {
+        int colon = named.indexOf(':');
+        String volume = colon < 0 ? named : named.substring(0, colon);
+        LastState last = opened.add(new LastState(Path.of(file)));
+        OpenImage image = opened.add(OpenImage.open(
+                new ImageSpec(file, colon < 0 ? format : named.substring(colon + 1), false),
+                Inherited.NOTHING.withUnmap(true),
+                Drivers.all()));
+        image.warnOfGuesses();
+        Path log = log(volume, image.image().filename());
+        BlockDevice disk = opened.add(agent.protect(volume, image.connect(false), log, last.isOutdated(log)));
+        last.follow(log);
+        return new Export(volume, "", new Gate(disk));
+    }
+
+    private Path log(String volume, String file) throws IOException {
+        if (state != null) {
+            Files.createDirectories(state);
+            return state.resolve("%s-%s.repagent".formatted(name, volume));
+        }
+        if (!Files.isRegularFile(Path.of(file))) {
+            throw new UsageError(
+                    "the disk '%s' is no file of this host, so --state has to say where the agent".formatted(volume)
+                            + " remembers what the hub may lack");
+        }
+        return Path.of(file + ".repagent");
+    }
+
+    private QmpServer monitor(Agent agent) {
+        QmpServer server = new QmpServer(Release.qmpVersion(), InstantSource.system());
+        server.register("query-agent", List.of(), (_, _) -> JsonOptions.json(agent.status()));
+        server.register("quit", List.of(), (_, _) -> {
+            quit.countDown();
+            return Json.object();
+        });
+        return server;
+    }
+}

@@ -1,0 +1,65 @@
+package dev.lockstep.cli.hub;
+
+import static dev.lockstep.cli.img.Sizes.human;
+
+import com.fasterxml.jackson.databind.JsonNode;
+
+/// A machine's status as people read it.
+final class HubReport {
+    private HubReport() {}
+
+    static String of(JsonNode status) {
+        StringBuilder text = new StringBuilder();
+        text.append("%s: %s: it %s%n"
+                .formatted(
+                        status.path("name").asText(),
+                        status.path("state").asText(),
+                        status.path("sentence").asText()));
+        boolean isReturning = status.path("state").asText().equals("returning");
+        boolean isRecovered = status.path("state").asText().equals("recovered");
+        if (status.path("lagSeconds").isNumber() && !isReturning) {
+            if (!isRecovered) {
+                line(
+                        text,
+                        "behind",
+                        "%d s, %s waiting, %s to be read again"
+                                .formatted(
+                                        status.path("lagSeconds").asLong(),
+                                        human(status.path("waitingBytes").asLong()),
+                                        human(status.path("staleBytes").asLong())));
+            }
+            line(
+                    text,
+                    "moments",
+                    "%d from %s to %s, in %s"
+                            .formatted(
+                                    status.path("moments").asInt(),
+                                    status.path("oldest").asText(),
+                                    status.path("newest").asText(),
+                                    human(status.path("journalBytes").asLong())));
+        } else if (status.path("staleBytes").asLong() > 0) {
+            line(
+                    text,
+                    isReturning ? "left" : "to come",
+                    human(status.path("staleBytes").asLong()));
+        }
+        for (JsonNode volume : status.path("volumes")) {
+            line(
+                    text,
+                    "volume",
+                    "%s, %s"
+                            .formatted(
+                                    volume.path("name").asText(),
+                                    human(volume.path("bytes").asLong())));
+        }
+        if (status.path("error").isTextual()) {
+            line(text, "error", status.path("error").asText());
+        }
+        line(text, "to do", status.path("advice").asText());
+        return text.toString();
+    }
+
+    private static void line(StringBuilder text, String what, String value) {
+        text.append("  %-9s%s%n".formatted(what, value));
+    }
+}

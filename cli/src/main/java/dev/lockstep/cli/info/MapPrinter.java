@@ -1,0 +1,144 @@
+package dev.lockstep.cli.info;
+
+import dev.lockstep.nbd.client.StatusExtent;
+import java.io.IOException;
+import java.io.OutputStreamWriter;
+import java.io.PrintStream;
+import java.io.PrintWriter;
+import java.math.BigDecimal;
+import java.math.RoundingMode;
+import java.nio.charset.StandardCharsets;
+import java.util.Map;
+import java.util.TreeMap;
+import org.jspecify.annotations.Nullable;
+
+/// Prints the extents of a metadata context in nbdinfo's layouts, each as soon as it is known to be
+/// whole; or only how many bytes there are of each type. So a map takes no room, however long it
+/// is.
+final class MapPrinter {
+    /// More types than any context has; the sums of so many take a few MiB.
+    private static final int TYPES_MAX = 64 << 10;
+
+    private static final double PERCENT = 100;
+
+    private final String context;
+    private final PrintWriter out;
+    private final boolean json;
+    private final @Nullable Map<Long, Long> sums;
+
+    private boolean first = true;
+
+    /// What the next extent may still be joined to.
+    private @Nullable StatusExtent last;
+
+    /// @param totals whether only sums are printed
+    MapPrinter(PrintStream to, String context, boolean json, boolean totals) {
+        this.context = context;
+        this.out = new PrintWriter(new OutputStreamWriter(to, StandardCharsets.UTF_8));
+        this.json = json;
+        this.sums = totals ? new TreeMap<>() : null;
+    }
+
+    void begin() {
+        if (json) {
+            out.print("[");
+        }
+    }
+
+    /// Takes the next extent.
+    void add(StatusExtent extent) throws IOException {
+        StatusExtent before = last;
+        if (sums != null) {
+            sums.merge(extent.flags(), extent.length(), Long::sum);
+            if (sums.size() > TYPES_MAX) {
+                throw new IOException("the map has more than %d types".formatted(TYPES_MAX));
+            }
+        } else if (before != null && before.flags() == extent.flags()) {
+            long length = before.length() + extent.length();
+            last = new StatusExtent(before.offset(), length, before.flags());
+        } else {
+            printLast();
+            last = extent;
+        }
+    }
+
+    /// Prints what is left, or the sums.
+    void end() throws IOException {
+        printLast();
+        if (sums != null) {
+            long whole = sums.values().stream().mapToLong(Long::longValue).sum();
+            for (Map.Entry<Long, Long> sum : sums.entrySet()) {
+                print(sum.getKey(), sum.getValue(), PERCENT * sum.getValue() / whole);
+            }
+        }
+        if (json) {
+            out.print("\n]\n");
+        }
+        flush();
+    }
+
+    /// Lets readers have what was printed.
+    ///
+    /// @throws IOException if nobody reads it any more
+    void flush() throws IOException {
+        if (out.checkError()) {
+            throw new IOException("nobody reads the map any more");
+        }
+    }
+
+    private void printLast() {
+        StatusExtent extent = last;
+        if (extent == null) {
+            return;
+        }
+        long type = extent.flags();
+        if (json) {
+            object("\"offset\": %s, \"length\": %s".formatted(extent.offset(), extent.length()), type);
+        } else {
+            line("%10d  %10d  %3d  %s".formatted(extent.offset(), extent.length(), type, words(type)));
+        }
+    }
+
+    private void print(long type, long bytes, double percent) {
+        if (json) {
+            object("\"size\": %s, \"percent\": %s".formatted(bytes, percent), type);
+        } else {
+            // Halves go to the even digit, as in C; Java's own formats take them up.
+            BigDecimal rounded = new BigDecimal(percent).setScale(1, RoundingMode.HALF_EVEN);
+            line("%10d %5s%% %3d %s".formatted(bytes, rounded, type, words(type)));
+        }
+    }
+
+    private void line(String line) {
+        out.print(line.stripTrailing() + "\n");
+    }
+
+    /// One object a line, which scripts read without a parser.
+    private void object(String members, long type) {
+        String words = words(type);
+        String description = words.isEmpty() ? "" : ", \"description\": \"%s\"".formatted(words);
+        out.print(first ? "\n" : ",\n");
+        out.print("{ %s, \"type\": %s%s}".formatted(members, type, description));
+        first = false;
+    }
+
+    /// What a type means, for the contexts that are widely known; else nothing.
+    private String words(long flags) {
+        if (context.equals("base:allocation")) {
+            return switch ((int) flags) {
+                case 0 -> "data";
+                case 1 -> "hole";
+                case 2 -> "zero";
+                case 3 -> "hole,zero";
+                default -> "";
+            };
+        }
+        if (context.startsWith("qemu:dirty-bitmap:")) {
+            return flags == 0 ? "clean" : flags == 1 ? "dirty" : "";
+        }
+        if (context.equals("qemu:allocation-depth")) {
+            return flags == 0 ? "absent" : flags == 1 ? "local" : "backing depth " + flags;
+        }
+        return "";
+    }
+}

@@ -1,0 +1,5 @@
+/// `lockstep info`: what a server exports, with nbdinfo's options and output.
+@NullMarked
+package dev.lockstep.cli.info;
+
+import org.jspecify.annotations.NullMarked;

@@ -1,0 +1,101 @@
+package dev.lockstep.cli.nbd;
+
+import dev.lockstep.cli.common.CalledAs;
+import java.io.Closeable;
+import java.io.IOException;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.NoSuchFileException;
+import java.nio.file.Path;
+import java.util.List;
+
+/// A device of the kernel's own NBD client, `/dev/nbdX`, that is attached to our server. The
+/// program `nbd-client` hands it a connection and takes it away again: it knows both of the
+/// kernel's interfaces.
+///
+/// A device that was attached over the newer one outlives its server, and fails whatever is read
+/// from it then. So the server detaches it before it ends.
+final class KernelDevice implements Closeable {
+    private static final String ATTACHER = "nbd-client";
+
+    private final Path path;
+    private final String attacher;
+
+    private KernelDevice(Path path) throws IOException {
+        this.path = path;
+        this.attacher = attacher(path);
+    }
+
+    /// Where the server of a device listens unless -k says otherwise.
+    static Path socket(Path device) {
+        return Path.of("/run/lock").resolve("%s-%s".formatted(CalledAs.PROCESS.name(), device.getFileName()));
+    }
+
+    /// Refuses a device that is not there, or is attached already.
+    static void checkFree(Path device) throws IOException {
+        check(device);
+        if (!attacher(device).isEmpty()) {
+            throw new IOException(
+                    "%s is in use: take another, or detach it first (lockstep nbd -d %s)".formatted(device, device));
+        }
+    }
+
+    /// Connects a device to an export.
+    static KernelDevice attach(Path device, Path socket, String export) throws IOException {
+        run(
+                List.of(ATTACHER, "-unix", socket.toString(), device.toString(), "-name", export),
+                "cannot attach " + device);
+        return new KernelDevice(device);
+    }
+
+    /// Disconnects a device, whoever attached it.
+    static void detach(Path device) throws IOException {
+        check(device);
+        run(List.of(ATTACHER, "-d", device.toString()), "cannot detach " + device);
+    }
+
+    /// Disconnects this one, unless somebody has: it may be another's by now.
+    @Override
+    public void close() throws IOException {
+        if (!attacher.isEmpty() && attacher.equals(attacher(path))) {
+            detach(path);
+        }
+    }
+
+    private static void check(Path device) throws IOException {
+        if (!Files.exists(device)) {
+            throw new IOException(
+                    "there is no %s: the kernel's NBD driver is not loaded (modprobe nbd), or this kernel has none"
+                            .formatted(device));
+        }
+    }
+
+    /// The process that attached a device, which the kernel remembers until it is detached; empty
+    /// if it is free.
+    private static String attacher(Path device) throws IOException {
+        Path name = device.toRealPath().getFileName();
+        try {
+            return Files.readString(Path.of("/sys/block/" + name + "/pid"));
+        } catch (NoSuchFileException _) {
+            return "";
+        }
+    }
+
+    private static void run(List<String> command, String failure) throws IOException {
+        Process process;
+        try {
+            process = new ProcessBuilder(command).redirectErrorStream(true).start();
+        } catch (IOException e) {
+            throw new IOException(
+                    "%s: the program %s is missing (Debian: apt-get install %s)".formatted(failure, ATTACHER, ATTACHER),
+                    e);
+        }
+        process.getOutputStream().close();
+        String said = new String(process.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
+        if (process.onExit().join().exitValue() != 0) {
+            // What went well until then comes first.
+            String reason = said.substring(Math.max(0, said.indexOf("Error: ")));
+            throw new IOException("%s: %s".formatted(failure, reason.strip().replaceAll("\n+", "; ")));
+        }
+    }
+}

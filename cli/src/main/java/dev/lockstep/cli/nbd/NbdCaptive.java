@@ -1,0 +1,98 @@
+package dev.lockstep.cli.nbd;
+
+import dev.lockstep.block.posix.Libc;
+import dev.lockstep.block.posix.Signals;
+import dev.lockstep.cli.server.PrivateSocket;
+import dev.lockstep.cli.server.ServerProcess;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
+import java.io.Closeable;
+import java.io.IOException;
+import java.nio.file.Path;
+import java.util.Map;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Option;
+
+/// The options of `lockstep nbd` that tie the server to somebody else, as nbdkit has them.
+final class NbdCaptive implements ServerProcess.Ending, Closeable {
+    private static final int PR_SET_PDEATHSIG = 1;
+
+    @Option(
+            names = "--run",
+            paramLabel = "COMMAND",
+            description = "Have a shell run COMMAND, and end with its status when it has ended. It finds the"
+                    + " server in $uri (or $nbd), $unixsocket, $port and $exportname. Without"
+                    + " an address that is a Unix socket of its own.")
+    private @Nullable String command;
+
+    @Option(
+            names = "--exit-with-parent",
+            description = "End when the process that has started the server ends, however it does.")
+    private boolean withParent;
+
+    private @Nullable PrivateSocket socket;
+    private @Nullable Process running;
+    private int status;
+
+    boolean hasCommand() {
+        return command != null;
+    }
+
+    boolean hasParent() {
+        return withParent;
+    }
+
+    /// Where the server listens for the command alone.
+    Path socket() throws IOException {
+        socket = PrivateSocket.create();
+        return socket.path();
+    }
+
+    /// Has the kernel tell this process of the end of its parent. The thread that calls it stays as
+    /// long as the process.
+    void followParent() {
+        if (withParent) {
+            int _ = Libc.call("prctl", PR_SET_PDEATHSIG, Signals.TERM);
+        }
+    }
+
+    /// Starts the command, if there is one.
+    void start(NbdUri server) throws IOException {
+        if (command == null) {
+            return;
+        }
+        ProcessBuilder builder = new ProcessBuilder("sh", "-c", command).inheritIO();
+        String uri = server.format();
+        builder.environment().putAll(Map.of("uri", uri, "nbd", uri, "exportname", server.export()));
+        builder.environment()
+                .putAll(
+                        switch (server.address()) {
+                            case Address.Unix(var path) -> Map.of("unixsocket", path.toString(), "port", "");
+                            case Address.Tcp(var _, int port) ->
+                                Map.of("unixsocket", "", "port", Integer.toString(port));
+                        });
+        running = builder.start();
+    }
+
+    @Override
+    public void await() throws InterruptedException {
+        if (running != null) {
+            status = running.waitFor();
+        }
+    }
+
+    @Override
+    public int status() {
+        return status;
+    }
+
+    /// Ends the command, if it still runs.
+    @Override
+    public void close() throws IOException {
+        try (PrivateSocket _ = socket) {
+            if (running != null) {
+                running.destroy();
+            }
+        }
+    }
+}

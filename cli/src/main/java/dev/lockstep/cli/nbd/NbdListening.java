@@ -1,0 +1,214 @@
+package dev.lockstep.cli.nbd;
+
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cli.server.EndSignals;
+import dev.lockstep.cli.server.Reachable;
+import dev.lockstep.cli.server.StandardStreams;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdProtocol;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.UriTls;
+import dev.lockstep.nbd.server.InheritedSockets;
+import dev.lockstep.nbd.server.NbdServer;
+import dev.lockstep.nbd.server.ServerOptions;
+import java.io.Closeable;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.CountDownLatch;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Option;
+
+/// The options of `lockstep nbd` that say where clients come from and how many, and listening.
+final class NbdListening {
+    private static final int PORT_DEFAULT = 10809;
+    private static final Duration FOREVER = Duration.ofDays(36_500);
+
+    @Option(
+            names = {"-k", "--socket"},
+            paramLabel = "SOCKET",
+            description = "Listen on this unix socket instead of on TCP.")
+    private @Nullable Path socket;
+
+    @Option(
+            names = {"-b", "--bind"},
+            paramLabel = "ADDR",
+            description = "Listen on this host's address. Default: " + Reachable.ANY_IPV4 + ".")
+    private @Nullable String host;
+
+    @Option(
+            names = {"-p", "--port"},
+            paramLabel = "PORT",
+            description = "Listen on this TCP port; 0 takes a free one. Default: 10809.")
+    private @Nullable Integer port;
+
+    @Option(
+            names = "--listen",
+            paramLabel = "ADDRESS",
+            description = "Listen here as well: unix:PATH, HOST:PORT or [IPV6]:PORT; may be repeated, and"
+                    + " without -k, -b and -p stands for them.")
+    private List<Address> more = new ArrayList<>();
+
+    @Option(
+            names = "--stdio",
+            description = "Serve one client on standard input and output, a socket or pipes, and end with"
+                    + " it: for clients that start their server.")
+    private boolean stdio;
+
+    @Option(
+            names = {"-e", "--shared"},
+            paramLabel = "NUM",
+            description = "Let so many clients in at a time, 0 for any number; more wait. Default: 1, and"
+                    + " with --run any number.")
+    private @Nullable Integer shared;
+
+    @Option(
+            names = {"-t", "--persistent"},
+            description = "Go on when the last client has left.")
+    private boolean persistent;
+
+    @Option(
+            names = "--handshake-limit",
+            paramLabel = "SECONDS",
+            description = "Drop a client that has not chosen an export by then, 0 for never. Default: 10.")
+    private int handshakeSeconds = (int) NbdProtocol.HANDSHAKE_DEADLINE.toSeconds();
+
+    /// Listening sockets that were handed to this process, by number.
+    private final List<Integer> activated = InheritedSockets.activated(System.getenv());
+
+    /// What a client connects to, as QEMU's tools take `-k`, `-b` and `-p` with `-L`.
+    Address client(String anyHost) {
+        return socket != null ? new Address.Unix(socket) : tcp(anyHost);
+    }
+
+    /// Refuses what cannot be, before anything is opened.
+    void check() {
+        if (shared != null && shared < 0) {
+            throw new UsageError("-e %d is less than no client".formatted(shared));
+        }
+        if (handshakeSeconds < 0) {
+            throw new UsageError("--handshake-limit %d is in the past".formatted(handshakeSeconds));
+        }
+        boolean named = isNamed();
+        if (stdio && (named || isActivated())) {
+            throw new UsageError("--stdio serves standard input: leave every address out");
+        }
+        if (isActivated() && named) {
+            throw new UsageError("the sockets to listen on were handed in (LISTEN_FDS): leave every address out");
+        }
+        List<Address> _ = addresses();
+    }
+
+    /// Whether the command line has an address.
+    boolean isNamed() {
+        return socket != null || host != null || port != null || !more.isEmpty();
+    }
+
+    /// Whether listening sockets were handed in.
+    boolean isActivated() {
+        return !activated.isEmpty();
+    }
+
+    /// Whether it serves standard input.
+    boolean isStdio() {
+        return stdio;
+    }
+
+    /// Listens on a Unix socket: on this one unless `-k` has named another.
+    void useSocket(Path otherwise) {
+        if (socket == null) {
+            socket = otherwise;
+        }
+    }
+
+    /// The Unix socket that is listened on.
+    ///
+    /// @throws IllegalStateException if there is none
+    Path unixSocket() {
+        return Optional.ofNullable(socket).orElseThrow(IllegalStateException::new);
+    }
+
+    /// Puts the socket that `-k` has named aside, if SIGQUIT ends the server, and back when this is
+    /// closed, after the server: qemu-nbd leaves it behind then, and who ends it so removes it.
+    @Nullable
+    Closeable keepSocketFile() {
+        Path file = socket;
+        if (file == null || !EndSignals.isQuit()) {
+            return null;
+        }
+        Path second = file.resolveSibling(file.getFileName() + ".quit");
+        try {
+            Files.move(file, second);
+            return () -> Files.move(second, file);
+        } catch (IOException _) {
+            // Somebody has removed it already.
+            return null;
+        }
+    }
+
+    /// The server's options, as far as they are about clients.
+    ///
+    /// @param clients how many are let in if nobody has said it; 0 for any number
+    ServerOptions options(int clients) {
+        int limit = shared == null ? clients : shared;
+        return ServerOptions.DEFAULT
+                .withSpin(ServerOptions.SPIN_ALONE)
+                .withMaxConnections(limit == 0 ? ServerOptions.CONNECTIONS_DEFAULT : limit)
+                .withHandshakeDeadline(handshakeSeconds == 0 ? FOREVER : Duration.ofSeconds(handshakeSeconds));
+    }
+
+    /// Listens, and returns the URIs of an export; none if whoever started this process has the
+    /// sockets already.
+    List<NbdUri> listen(NbdServer server, String export, boolean tls) throws IOException {
+        for (int fd : activated) {
+            Address _ = server.adopt(fd);
+        }
+        List<Address> bound = new ArrayList<>();
+        if (!isActivated() && !stdio) {
+            for (Address address : addresses()) {
+                bound.add(server.listen(address));
+            }
+        }
+        UriTls how = tls ? UriTls.DEFAULT : null;
+        return bound.stream()
+                .map(address -> new NbdUri(Reachable.from(address), export, how))
+                .toList();
+    }
+
+    /// Returns when the server has nothing more to do.
+    void awaitEnd(NbdServer server) throws IOException, InterruptedException {
+        if (stdio) {
+            StandardStreams.serve(server);
+            return;
+        }
+        if (persistent) {
+            new CountDownLatch(1).await();
+        }
+        server.awaitLastClient();
+    }
+
+    /// As with qemu-nbd, a unix socket is chosen over a port.
+    private List<Address> addresses() {
+        try {
+            List<Address> all = new ArrayList<>();
+            if (socket != null) {
+                all.add(new Address.Unix(socket));
+            } else if (host != null || port != null || more.isEmpty()) {
+                all.add(tcp(Reachable.ANY_IPV4));
+            }
+            all.addAll(more);
+            return all;
+        } catch (IllegalArgumentException e) {
+            throw new UsageError(String.valueOf(e.getMessage()));
+        }
+    }
+
+    private Address tcp(String anyHost) {
+        String name = host == null || host.isEmpty() ? anyHost : host;
+        return new Address.Tcp(name, port == null ? PORT_DEFAULT : port);
+    }
+}

@@ -1,0 +1,117 @@
+package dev.lockstep.cli.nbd;
+
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Graph;
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cli.server.MetricsOption;
+import dev.lockstep.cli.server.ServerProcess;
+import dev.lockstep.colo.Release;
+import dev.lockstep.control.Daemon;
+import dev.lockstep.image.OpenImage;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.Export;
+import dev.lockstep.qmp.QmpServer;
+import java.io.Closeable;
+import java.io.IOException;
+import java.time.InstantSource;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Option;
+
+/// The monitor of a plain server: that of `lockstep daemon`, whose graph then has the disk.
+final class NbdMonitor implements Closeable {
+    /// What the monitor's commands call the export.
+    private static final String EXPORT = "disk";
+
+    @Option(
+            names = "--monitor",
+            paramLabel = "ADDRESS",
+            description = "Listen for commands there (unix:PATH or a port of this host, 127.0.0.1:PORT):"
+                    + " those of 'lockstep daemon', to which the disk is the device 'disk'. See 'lockstep ctl'.")
+    private @Nullable Address address;
+
+    @Mixin
+    private MetricsOption metrics = new MetricsOption();
+
+    private @Nullable Running running;
+
+    /// @param server ends last, so that its clients hear how all ended
+    private record Running(QmpServer server, Daemon daemon) {}
+
+    /// Refuses what cannot be, before anything is opened.
+    void check() {
+        if (address != null && !address.isLoopback()) {
+            throw new UsageError(
+                    "--monitor %s could be reached from other hosts, and nothing protects it: give a".formatted(address)
+                            + " Unix socket or a loopback address");
+        }
+    }
+
+    /// The graph that the disk belongs into.
+    Graph graph() {
+        if (address == null && !metrics.isGiven()) {
+            return new Graph();
+        }
+        QmpServer server = new QmpServer(Release.qmpVersion(), InstantSource.system());
+        Running started = new Running(server, new Daemon(server));
+        running = started;
+        return started.daemon().graph();
+    }
+
+    /// Takes the disk over: commands may put others above it.
+    void adopt(OpenImage image) {
+        if (running != null) {
+            image.options().forEach(running.daemon()::describe);
+            image.leaveToGraph();
+        }
+    }
+
+    /// Listens, once there is an export to talk about.
+    void listen(Gate root, Export export) throws IOException {
+        if (running != null) {
+            running.daemon().list(EXPORT, root, export);
+            metrics.serve(running.server()::execute);
+        }
+        if (running != null && address != null) {
+            Address _ = running.server().listen(address);
+        }
+    }
+
+    /// Waits until a server has nothing more to do, or somebody says `quit`.
+    void awaitEnd(ServerProcess.Ending ending) throws IOException, InterruptedException {
+        Running monitored = running;
+        if (monitored == null) {
+            ending.await();
+            return;
+        }
+        Thread waiting = Thread.currentThread();
+        Thread quitting = Thread.ofVirtual().start(() -> {
+            try {
+                monitored.daemon().awaitQuit();
+                waiting.interrupt();
+            } catch (InterruptedException _) {
+                // The server has ended by itself.
+            }
+        });
+        try {
+            ending.await();
+        } catch (InterruptedException e) {
+            if (!monitored.daemon().isEnding()) {
+                throw e;
+            }
+        } finally {
+            quitting.interrupt();
+        }
+    }
+
+    /// Ends what commands have begun, and closes the disk. No client is left.
+    @Override
+    public void close() throws IOException {
+        if (running != null) {
+            try (QmpServer _ = running.server()) {
+                running.daemon().unlist(EXPORT);
+                running.daemon().close();
+            }
+        }
+    }
+}

@@ -1,0 +1,64 @@
+package dev.lockstep.cli.server;
+
+import dev.lockstep.metrics.MetricsServer;
+import dev.lockstep.metrics.Queries;
+import dev.lockstep.nbd.Address;
+import java.io.IOException;
+import java.net.InetSocketAddress;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Option;
+
+/// `--metrics` of every server. What it starts ends with the process.
+public final class MetricsOption {
+    private static final String NAME = "--metrics";
+
+    @Option(
+            names = NAME,
+            paramLabel = "[HOST:]PORT",
+            description = "Tell Prometheus at http://HOST:PORT/metrics what this server does, and"
+                    + " others at /healthz whether its disk can be used. Default: for this host alone.")
+    private Address.@Nullable Tcp place;
+
+    /// Reads the option's value.
+    public static Address.Tcp place(String text) {
+        if (Address.parse(text.contains(":") ? text : "127.0.0.1:" + text) instanceof Address.Tcp place) {
+            return place;
+        }
+        throw new IllegalArgumentException("HTTP needs a TCP port: write HOST:PORT");
+    }
+
+    public boolean isGiven() {
+        return place != null;
+    }
+
+    /// The same for a server that runs already, and is closed if it cannot tell.
+    public void serve(Queries monitor, ServerProcess.Closing server) throws IOException {
+        boolean done = false;
+        try {
+            serve(monitor);
+            done = true;
+        } finally {
+            if (!done) {
+                server.close();
+            }
+        }
+    }
+
+    /// Begins to tell, if that was asked for.
+    public void serve(Queries monitor) throws IOException {
+        if (place == null) {
+            return;
+        }
+        try {
+            @SuppressWarnings("resource")
+            MetricsServer server = new MetricsServer((InetSocketAddress) place.socketAddress(), monitor);
+            if (place.takesFreePort()) {
+                System.err.printf(
+                        "%s %s is http://%s:%d/metrics%n",
+                        NAME, place, place.host(), server.address().getPort());
+            }
+        } catch (IOException e) {
+            throw new IOException("cannot listen on %s %s: %s".formatted(NAME, place, e.getMessage()), e);
+        }
+    }
+}

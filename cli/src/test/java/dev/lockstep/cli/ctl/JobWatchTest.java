@@ -1,0 +1,50 @@
+package dev.lockstep.cli.ctl;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpClient;
+import dev.lockstep.qmp.QmpServer;
+import java.io.IOException;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.time.InstantSource;
+import java.util.List;
+import java.util.concurrent.atomic.AtomicBoolean;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+
+class JobWatchTest {
+    @TempDir
+    private Path folder;
+
+    /// The job ends, and is forgotten, between two looks at it.
+    @ParameterizedTest
+    @ValueSource(strings = {"running", "waiting", "aborting"})
+    void a_job_that_fails_is_never_taken_for_one_that_has_ended_well(String status) throws Exception {
+        AtomicBoolean asked = new AtomicBoolean();
+        JobWatch watch = new JobWatch();
+        try (QmpServer server = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system())) {
+            server.register("query-jobs", List.of(), (_, _) -> {
+                ArrayNode jobs = Json.array();
+                if (asked.getAndSet(true)) {
+                    server.event(
+                            "BLOCK_JOB_COMPLETED",
+                            Json.object().put("device", "j").put("error", "disk full"));
+                } else {
+                    jobs.add(Json.object().put("id", "j").put("status", status));
+                }
+                return jobs;
+            });
+            Address address = server.listen(new Address.Unix(folder.resolve("qmp.sock")));
+            try (QmpClient client = QmpClient.connect(address, Duration.ofMinutes(1), watch)) {
+                IOException failed = assertThrows(IOException.class, () -> watch.run(client, "j"));
+                assertEquals("job 'j' has failed: disk full", failed.getMessage());
+            }
+        }
+    }
+}
