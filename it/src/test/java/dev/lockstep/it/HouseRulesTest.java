@@ -46,6 +46,17 @@ class HouseRulesTest {
     }
 
     @Test
+    void a_request_knows_nothing_of_listening_and_handshakes() {
+        noClasses()
+                .that()
+                .resideInAPackage("dev.lockstep.nbd.server.transmission")
+                .should()
+                .dependOnClassesThat()
+                .haveNameMatching("dev.lockstep.nbd.server.(?!ServerFault|InjectedFault)[A-Z].*")
+                .check(PRODUCT);
+    }
+
+    @Test
     void the_rules_of_a_pair_do_no_input_or_output() {
         noClasses()
                 .that()

@@ -1,6 +1,10 @@
 package dev.lockstep.nbd.server;
 
 import dev.lockstep.nbd.Export;
+import dev.lockstep.nbd.Negotiation;
+import dev.lockstep.nbd.server.transmission.Client;
+import dev.lockstep.nbd.server.transmission.Receiver;
+import dev.lockstep.nbd.server.transmission.TransmissionHandler;
 import io.netty.channel.Channel;
 import io.netty.channel.ChannelFuture;
 import io.netty.channel.socket.DuplexChannel;
@@ -15,14 +19,8 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// One client from its acceptance until its socket is closed and its last request is done.
-final class Connection {
+final class Connection implements Client {
     private static final Logger LOG = LoggerFactory.getLogger(Connection.class);
-
-    /// The event that asks a connection to finish its requests in flight and close.
-    enum Finish {
-        /// The only one.
-        INSTANCE
-    }
 
     private final NbdServer server;
     private final Channel channel;
@@ -42,12 +40,9 @@ final class Connection {
         return receiver;
     }
 
-    Allowance newAllowance() {
-        return new Allowance(server.heldBytes());
-    }
-
-    Faults faults() {
-        return server.faults();
+    /// What takes the handshake's place.
+    TransmissionHandler transmission(Negotiation.Transmission agreed) {
+        return new TransmissionHandler(this, channel, agreed, server.heldBytes(), server.faults());
     }
 
     @Nullable
@@ -61,16 +56,17 @@ final class Connection {
         server.negotiated(this);
     }
 
-    /// Has the socket read again, or not for now. A write that failed has closed it before anybody
-    /// is told: then there is nothing to read, and Netty would complain. On the event loop.
-    void read(boolean on) {
+    /// A write that failed has closed the socket before anybody is told: then there is nothing to
+    /// read, and Netty would complain.
+    @Override
+    public void read(boolean on) {
         if (channel.isOpen()) {
             channel.config().setAutoRead(on);
         }
     }
 
-    /// Hangs up because of what the peer did.
-    void drop(String reason) {
+    @Override
+    public void drop(String reason) {
         LOG.debug("{}: dropped: {}", this, reason);
         server.complain(this + ": " + reason);
         channel.close();
@@ -87,8 +83,8 @@ final class Connection {
         LOG.info("{}: {}", this, reason);
     }
 
-    /// Hangs up because of a failure; a peer that just went away is not worth a word.
-    void drop(Throwable cause) {
+    @Override
+    public void drop(Throwable cause) {
         if (cause instanceof IOException
                 || cause instanceof UncheckedIOException
                 || cause.getCause() instanceof SSLException) {
@@ -104,9 +100,8 @@ final class Connection {
         channel.eventLoop().execute(() -> channel.pipeline().fireUserEventTriggered(Finish.INSTANCE));
     }
 
-    /// Tells the peer that nothing more comes, and leaves it to the peer to hang up. What it still
-    /// sends arrives as it is, encrypted or not. On the event loop.
-    void endOutput() {
+    @Override
+    public void endOutput() {
         DuplexChannel socket = (DuplexChannel) channel;
         SslHandler tls = channel.pipeline().get(SslHandler.class);
         if (tls == null) {
@@ -142,8 +137,8 @@ final class Connection {
         return answer.isSuccess() && answer.getNow();
     }
 
-    /// The socket is closed and no request is in flight. On the event loop.
-    void ended() {
+    @Override
+    public void ended() {
         if (end.getCount() > 0) {
             end.countDown();
             server.ended(this);

@@ -10,6 +10,8 @@ import dev.lockstep.nbd.Negotiation.Step;
 import dev.lockstep.nbd.Negotiation.Transmission;
 import dev.lockstep.nbd.OptionCodec;
 import dev.lockstep.nbd.OptionReplyCodec;
+import dev.lockstep.nbd.server.transmission.Client;
+import dev.lockstep.nbd.server.transmission.TransmissionHandler;
 import dev.lockstep.nbd.tls.ServerTls;
 import dev.lockstep.nbd.tls.TlsFailure;
 import dev.lockstep.nbd.tls.TlsIdentity;
@@ -91,7 +93,7 @@ final class HandshakeHandler extends ByteToMessageDecoder {
     public void userEventTriggered(ChannelHandlerContext context, Object event) throws Exception {
         if (event == ChannelInputShutdownEvent.INSTANCE) {
             context.close();
-        } else if (event == Connection.Finish.INSTANCE) {
+        } else if (event == Client.Finish.INSTANCE) {
             take(context, new Negotiation.ServerCloses());
             context.executor().schedule(() -> context.close(), LEAVE_MILLIS, TimeUnit.MILLISECONDS);
         } else if (event instanceof SslHandshakeCompletionEvent completion) {
@@ -176,7 +178,7 @@ final class HandshakeHandler extends ByteToMessageDecoder {
         send(context, step.replies());
         if (state instanceof Transmission transmission) {
             connection.uses(transmission.export());
-            TransmissionHandler next = new TransmissionHandler(connection, channel, transmission);
+            TransmissionHandler next = connection.transmission(transmission);
             if (channel.pipeline().get(SslHandler.class) == null) {
                 connection.receiver().use(next);
             } else {

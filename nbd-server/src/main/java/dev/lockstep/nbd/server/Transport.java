@@ -2,6 +2,7 @@ package dev.lockstep.nbd.server;
 
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.KeepAlive;
+import dev.lockstep.nbd.server.transmission.LoopPacing;
 import io.netty.bootstrap.ServerBootstrap;
 import io.netty.buffer.PooledByteBufAllocator;
 import io.netty.channel.Channel;

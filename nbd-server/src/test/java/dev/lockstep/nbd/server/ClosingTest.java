@@ -16,6 +16,7 @@ import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Option;
 import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.server.transmission.Allowance;
 import dev.lockstep.nbd.tls.ServerTls;
 import dev.lockstep.nbd.tls.TlsCredentials.Endpoint;
 import java.io.IOException;

@@ -20,6 +20,8 @@ import dev.lockstep.nbd.OptionCodec;
 import dev.lockstep.nbd.OptionReply;
 import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.nbd.client.RemoteServer;
+import dev.lockstep.nbd.server.transmission.Allowance;
+import dev.lockstep.nbd.server.transmission.LoopBuffers;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;

@@ -15,6 +15,8 @@ import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Option;
 import dev.lockstep.nbd.OptionReply;
 import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.server.transmission.Allowance;
+import dev.lockstep.nbd.server.transmission.LoopBuffers;
 import java.io.EOFException;
 import java.io.IOException;
 import java.nio.ByteBuffer;

@@ -8,6 +8,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Option;
+import dev.lockstep.nbd.server.transmission.Allowance;
+import dev.lockstep.nbd.server.transmission.LoopBuffers;
 import dev.lockstep.nbd.tls.TlsChannel;
 import dev.lockstep.nbd.tls.TlsCredentials.Endpoint;
 import java.io.IOException;

@@ -16,6 +16,8 @@ import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Option;
 import dev.lockstep.nbd.OptionCodec;
 import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.server.transmission.Allowance;
+import dev.lockstep.nbd.server.transmission.ZeroRuns;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;

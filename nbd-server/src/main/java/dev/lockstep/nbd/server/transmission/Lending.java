@@ -1,10 +1,10 @@
-package dev.lockstep.nbd.server;
+package dev.lockstep.nbd.server.transmission;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.PagePipe;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.NbdProtocol;
-import dev.lockstep.nbd.server.LoopBuffers.Shared;
+import dev.lockstep.nbd.server.transmission.LoopBuffers.Shared;
 import io.netty.buffer.ByteBuf;
 import java.nio.ByteBuffer;
 

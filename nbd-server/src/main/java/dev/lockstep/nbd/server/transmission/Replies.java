@@ -1,4 +1,4 @@
-package dev.lockstep.nbd.server;
+package dev.lockstep.nbd.server.transmission;
 
 import static dev.lockstep.nbd.NbdProtocol.EXTENDED_REPLY_BYTES;
 import static dev.lockstep.nbd.NbdProtocol.EXTENDED_REPLY_MAGIC;

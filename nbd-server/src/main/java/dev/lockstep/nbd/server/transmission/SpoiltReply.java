@@ -1,5 +1,6 @@
-package dev.lockstep.nbd.server;
+package dev.lockstep.nbd.server.transmission;
 
+import dev.lockstep.nbd.server.ServerFault;
 import dev.lockstep.nbd.server.ServerFault.Effect;
 import io.netty.buffer.ByteBuf;
 import io.netty.channel.ChannelHandlerContext;

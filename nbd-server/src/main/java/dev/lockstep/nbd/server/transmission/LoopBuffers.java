@@ -1,4 +1,4 @@
-package dev.lockstep.nbd.server;
+package dev.lockstep.nbd.server.transmission;
 
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.PagePipe;
@@ -11,7 +11,7 @@ import org.jspecify.annotations.Nullable;
 
 /// What all connections of one event loop share: the buffers, because only one of them is at work
 /// at a time, and the turns they take. Confined to the loop's thread.
-final class LoopBuffers {
+public final class LoopBuffers {
     /// What one read takes from a socket: 32 writes of 4 KiB, or two of 64 KiB, with their headers.
     /// Half of it holds the most that is kept while a write lacks bytes: less than the smallest
     /// piece of one, and a page (see [InlineIo]).
@@ -27,7 +27,7 @@ final class LoopBuffers {
 
     /// What replies may take before they leave: 32 reads of 4 KiB, or two of 64 KiB, and a page for
     /// their headers.
-    static final int REPLY_BYTES = (128 << 10) + 4096;
+    public static final int REPLY_BYTES = (128 << 10) + 4096;
 
     static final int PAGE_BYTES = 4 << 10;
 

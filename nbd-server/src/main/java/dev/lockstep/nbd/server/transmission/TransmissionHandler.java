@@ -1,10 +1,11 @@
-package dev.lockstep.nbd.server;
+package dev.lockstep.nbd.server.transmission;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.NbdErrors;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Negotiation.Transmission;
+import dev.lockstep.nbd.server.ServerFault;
 import io.netty.buffer.ByteBuf;
 import io.netty.buffer.Unpooled;
 import io.netty.channel.Channel;
@@ -13,13 +14,14 @@ import io.netty.channel.ChannelInboundHandlerAdapter;
 import io.netty.channel.socket.ChannelInputShutdownEvent;
 import io.netty.handler.ssl.SslCloseCompletionEvent;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicLong;
 import org.jspecify.annotations.Nullable;
 
 /// The transmission phase of one connection: decodes requests, answers at once what can be done
 /// without waiting, hands the rest to virtual threads, and keeps within the allowance.
 ///
 /// Everything here runs on the connection's event loop, but for [#completed].
-final class TransmissionHandler extends ChannelInboundHandlerAdapter
+public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         implements Receiver.Source, Outbox.Releases, Request.Owner, Turns.Player {
     /// Reads of the socket in one tick, which matters only while a large payload arrives.
     private static final int READS_PER_TICK = 8;
@@ -40,7 +42,7 @@ final class TransmissionHandler extends ChannelInboundHandlerAdapter
         CLOSED
     }
 
-    private final Connection connection;
+    private final Client connection;
     private final Channel channel;
     private final Gate gate;
     private final int blockBytes;
@@ -89,7 +91,9 @@ final class TransmissionHandler extends ChannelInboundHandlerAdapter
     private boolean expectLargePayload;
     private int reads;
 
-    TransmissionHandler(Connection connection, Channel channel, Transmission agreed) {
+    /// @param serverBytes what the requests of all connections of the server hold together
+    public TransmissionHandler(
+            Client connection, Channel channel, Transmission agreed, AtomicLong serverBytes, Faults faults) {
         this.connection = connection;
         this.channel = channel;
         this.gate = agreed.export().root();
@@ -103,8 +107,8 @@ final class TransmissionHandler extends ChannelInboundHandlerAdapter
         this.rules = new RequestRules(agreed);
         this.decoder = new RequestDecoder(rules, outbox);
         this.header = decoder.header;
-        this.allowance = connection.newAllowance();
-        this.faults = connection.faults();
+        this.allowance = new Allowance(serverBytes);
+        this.faults = faults;
     }
 
     @Override
@@ -155,7 +159,7 @@ final class TransmissionHandler extends ChannelInboundHandlerAdapter
             if (!waiting) {
                 finish();
             }
-        } else if (event == Connection.Finish.INSTANCE) {
+        } else if (event == Client.Finish.INSTANCE) {
             finish();
             connection.read(true);
         } else {
@@ -420,7 +424,7 @@ final class TransmissionHandler extends ChannelInboundHandlerAdapter
             case ServerFault.Drop _ -> {
                 request.discard();
                 allowance.release(request.cost);
-                connection.close();
+                channel.close();
             }
             case ServerFault.Cut _, ServerFault.Corrupt _ ->
                 SpoiltReply.send(channel.pipeline().context(this), outbox, request, effect);

@@ -1,4 +1,4 @@
-package dev.lockstep.nbd.server;
+package dev.lockstep.nbd.server.transmission;
 
 import static dev.lockstep.nbd.NbdProtocol.CMD_BLOCK_STATUS;
 import static dev.lockstep.nbd.NbdProtocol.CMD_CACHE;

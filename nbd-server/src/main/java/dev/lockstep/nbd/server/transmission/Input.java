@@ -1,4 +1,4 @@
-package dev.lockstep.nbd.server;
+package dev.lockstep.nbd.server.transmission;
 
 import io.netty.buffer.ByteBuf;
 import io.netty.channel.Channel;

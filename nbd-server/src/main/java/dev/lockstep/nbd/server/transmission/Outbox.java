@@ -1,9 +1,9 @@
-package dev.lockstep.nbd.server;
+package dev.lockstep.nbd.server.transmission;
 
 import dev.lockstep.block.PagePipe;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.RequestStatistics;
-import dev.lockstep.nbd.server.LoopBuffers.Shared;
+import dev.lockstep.nbd.server.transmission.LoopBuffers.Shared;
 import io.netty.buffer.ByteBuf;
 import io.netty.buffer.Unpooled;
 import io.netty.channel.Channel;

@@ -1,4 +1,4 @@
-package dev.lockstep.nbd.server;
+package dev.lockstep.nbd.server.transmission;
 
 import static dev.lockstep.nbd.NbdProtocol.CMD_BLOCK_STATUS;
 import static dev.lockstep.nbd.NbdProtocol.CMD_CACHE;
@@ -21,6 +21,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.ContextSelection.Selected;
 import dev.lockstep.nbd.NbdErrors;
 import dev.lockstep.nbd.NbdProtocol;
+import dev.lockstep.nbd.server.ServerFault;
 import io.netty.buffer.ByteBuf;
 import java.util.EnumSet;
 import java.util.List;
@@ -40,7 +41,7 @@ final class Request implements Runnable {
 
     /// Where in a reply's buffer the bytes read are: on a page of their own, after the one that
     /// their header ends.
-    static final int READ_AT = Transport.PAGE_BYTES;
+    static final int READ_AT = LoopBuffers.PAGE_BYTES;
 
     /// What is zeroed or discarded at a time, however much one request asks for: between two steps
     /// the gate can be shut, and a client that has gone is noticed.

@@ -1,4 +1,4 @@
-package dev.lockstep.nbd.server;
+package dev.lockstep.nbd.server.transmission;
 
 import dev.lockstep.nbd.NbdProtocol;
 import io.netty.buffer.ByteBuf;
@@ -12,10 +12,10 @@ import java.nio.ByteBuffer;
 /// Looking at the bytes is cheaper than asking the device for its extents beforehand: where there
 /// are data, the first few bytes of a piece tell, while a file system may walk through all of its
 /// map (tmpfs does). It finds zeroes that were written, too.
-final class ZeroRuns {
+public final class ZeroRuns {
     /// A hole is a multiple of this in a read, but for the end: large enough that its header is
     /// nothing beside the bytes saved, and that a reply has few chunks.
-    static final int PIECE_BYTES = 64 << 10;
+    public static final int PIECE_BYTES = 64 << 10;
 
     private static final ByteBuffer ZEROES =
             ByteBuffer.allocateDirect(PIECE_BYTES).asReadOnlyBuffer();

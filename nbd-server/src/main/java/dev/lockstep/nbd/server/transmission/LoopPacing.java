@@ -1,4 +1,4 @@
-package dev.lockstep.nbd.server;
+package dev.lockstep.nbd.server.transmission;
 
 import io.netty.channel.SelectStrategy;
 import io.netty.util.IntSupplier;
@@ -22,7 +22,7 @@ import org.slf4j.LoggerFactory;
 ///
 /// How many requests the clients would keep in flight, polling hides, and how fast they are depends
 /// on them and on the machine. So a longer nap in a while finds out both.
-final class LoopPacing implements SelectStrategy {
+public final class LoopPacing implements SelectStrategy {
     /// So many requests are to be found together. By then most of what a tick costs is shared, and
     /// a client with twice as many in flight never waits for us.
     private static final int BATCH = 8;
@@ -70,7 +70,7 @@ final class LoopPacing implements SelectStrategy {
     private long pollsUntilNanos;
     private boolean napsAreShort;
 
-    LoopPacing(Duration spin) {
+    public LoopPacing(Duration spin) {
         spinNanos = spin.toNanos();
     }
 

@@ -1,4 +1,4 @@
-package dev.lockstep.nbd.server;
+package dev.lockstep.nbd.server.transmission;
 
 import java.util.concurrent.atomic.AtomicLong;
 
@@ -6,12 +6,12 @@ import java.util.concurrent.atomic.AtomicLong;
 /// its reply. Confined to the connection's event loop, but for the server's total.
 ///
 /// The worst case of a server: its total, and one request beyond it for each connection.
-final class Allowance {
+public final class Allowance {
     /// Two requests of the largest size, so that one is read while the other is written.
-    static final long CONNECTION_BYTES_MAX = 64L << 20;
+    public static final long CONNECTION_BYTES_MAX = 64L << 20;
 
     /// Each has a virtual thread; no client is known to keep more than 128 in flight.
-    static final int CONNECTION_REQUESTS_MAX = 1024;
+    public static final int CONNECTION_REQUESTS_MAX = 1024;
 
     /// Four connections at their limit.
     static final long SERVER_BYTES_MAX = 4 * CONNECTION_BYTES_MAX;

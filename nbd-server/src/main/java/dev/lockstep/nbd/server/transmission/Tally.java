@@ -1,4 +1,4 @@
-package dev.lockstep.nbd.server;
+package dev.lockstep.nbd.server.transmission;
 
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.RequestStatistics;

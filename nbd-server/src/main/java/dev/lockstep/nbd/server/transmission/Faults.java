@@ -1,8 +1,10 @@
-package dev.lockstep.nbd.server;
+package dev.lockstep.nbd.server.transmission;
 
 import dev.lockstep.block.filter.fault.Fault.Operation;
 import dev.lockstep.block.filter.fault.Trigger;
 import dev.lockstep.nbd.NbdProtocol;
+import dev.lockstep.nbd.server.InjectedFault;
+import dev.lockstep.nbd.server.ServerFault;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.TimeUnit;
@@ -11,7 +13,7 @@ import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
 /// The faults in force on a server. Without any, a request costs one look at an empty list.
-final class Faults {
+public final class Faults {
     private final List<Injected> injected = new CopyOnWriteArrayList<>();
 
     /// Guards: over, and every fault's removed. Condition: `changed` wakes the delayed requests.
@@ -89,14 +91,14 @@ final class Faults {
         }
     }
 
-    InjectedFault add(ServerFault fault) {
+    public InjectedFault add(ServerFault fault) {
         Injected added = new Injected(fault);
         injected.add(added);
         return added;
     }
 
     /// Ends every delay, now and to come.
-    void end() {
+    public void end() {
         lock.lock();
         try {
             over = true;

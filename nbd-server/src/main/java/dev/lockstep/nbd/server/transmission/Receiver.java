@@ -1,4 +1,4 @@
-package dev.lockstep.nbd.server;
+package dev.lockstep.nbd.server.transmission;
 
 import io.netty.buffer.ByteBuf;
 import io.netty.buffer.ByteBufAllocator;
@@ -9,9 +9,9 @@ import org.jspecify.annotations.Nullable;
 
 /// Decides for one connection into which buffer its socket is read, and how often a tick.
 @SuppressWarnings("deprecation") // Netty deprecates Handle, but its own ExtendedHandle extends it
-final class Receiver implements RecvByteBufAllocator, RecvByteBufAllocator.ExtendedHandle {
+public final class Receiver implements RecvByteBufAllocator, RecvByteBufAllocator.ExtendedHandle {
     /// Who takes over from the handshake.
-    interface Source {
+    public interface Source {
         /// The buffer for the next read, retained for it.
         ByteBuf nextInput();
 
@@ -36,12 +36,12 @@ final class Receiver implements RecvByteBufAllocator, RecvByteBufAllocator.Exten
     private int attempted;
     private int last;
 
-    void use(Source newSource) {
+    public void use(Source newSource) {
         source = newSource;
     }
 
     /// Whole records of TLS are read, and decrypted elsewhere.
-    void useTls() {
+    public void useTls() {
         bytes = TLS_BYTES;
         readsPerTick = TLS_READS_PER_TICK;
     }
