@@ -6,16 +6,16 @@ import dev.lockstep.nbd.Deadline;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.jspecify.annotations.Nullable;
 
 /// The life of a server: starting, ready, serving, asked to end, closed. Signals and the server's
-/// own end all lead through the same shutdown hook, and the process exits 0 if closing worked. A
+/// own end all lead through the same closing, and the process exits 0 if closing worked. A
 /// signal that comes while the server starts breaks the start off.
 ///
-/// The hook ends in `halt`, because a JVM that a signal stops would otherwise exit 143 however well
+/// That ends in `halt`, because a JVM that a signal stops would otherwise exit 143 however well
 /// it closed.
 public final class ServerProcess {
     /// Makes the server. Interrupted, it undoes what it began and throws.
@@ -57,7 +57,7 @@ public final class ServerProcess {
     public static final String READY = "ready: ";
 
     private final AtomicInteger status = new AtomicInteger();
-    private final AtomicBoolean closed = new AtomicBoolean();
+    private final Semaphore closing = new Semaphore(1);
     private final CountDownLatch started = new CountDownLatch(1);
     private final Thread starter = Thread.currentThread();
     private final String command;
@@ -97,7 +97,8 @@ public final class ServerProcess {
             process.status.set(Failure.EXIT_STATUS);
             throw e;
         }
-        System.exit(process.status.get());
+        // Not by `exit`, which looks through all jars for a logger first, while the disks stay locked.
+        process.end();
         throw new InterruptedException("the process ends");
     }
 
@@ -111,10 +112,9 @@ public final class ServerProcess {
         }
     }
 
+    /// Does not return. Who comes second waits for the end of the process.
     private void end() {
-        if (!closed.compareAndSet(false, true)) {
-            return;
-        }
+        closing.acquireUninterruptibly();
         try {
             breakOffStart();
             Server running = server;
