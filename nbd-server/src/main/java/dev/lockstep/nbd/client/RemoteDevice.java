@@ -32,8 +32,8 @@ import org.jspecify.annotations.Nullable;
 /// again, however late. Meanwhile requests use the other connections, or wait; once none has worked
 /// for the delay, requests fail at once until one does. A request that was in flight is sent again
 /// by whoever awaits it, where that is safe: `Replay` says what is and why. An export that comes
-/// back with another size, or can do less, fails the device for good, and so does a server that
-/// breaks the protocol.
+/// back shorter, or can do less, fails the device for good, and so does a server that breaks the
+/// protocol. Of one that comes back longer the device keeps the length that it knew.
 public final class RemoteDevice implements Startable, Abortable {
     /// The longest zero, discard or status request with a compact header, whose length ends before
     /// 4 GiB.

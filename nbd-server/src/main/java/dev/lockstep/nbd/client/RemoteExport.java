@@ -92,7 +92,7 @@ public record RemoteExport(
     /// Says what this export, met again, no longer is or has, or null if nothing.
     @Nullable
     String lack(RemoteExport before) {
-        if (size != before.size) {
+        if (size < before.size) {
             return "the export has %d bytes instead of %d".formatted(size, before.size);
         }
         int was = before.flags & CAPABILITIES;

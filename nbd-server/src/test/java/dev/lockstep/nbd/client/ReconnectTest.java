@@ -180,7 +180,23 @@ class ReconnectTest {
     }
 
     @Test
-    void an_export_of_another_size_fails_the_device_for_good() throws Exception {
+    void a_longer_export_is_used_as_far_as_it_was_known() throws Exception {
+        Path disk = Files.write(folder.resolve("disk"), new byte[1 << 20]);
+        try (PeerServer server = PeerServer.qemuNbd(folder, disk.toString());
+                RemoteDevice device = RemoteDevice.open(server.options().withReconnectDelay(LONG))) {
+            server.kill();
+            Files.write(disk, new byte[2 << 20]);
+            server.restart();
+
+            device.write(512, ByteBuffer.wrap(new byte[] {7}), WriteFlag.DURABLE);
+
+            assertEquals(1 << 20, device.size());
+            assertEquals(7, Files.readAllBytes(disk)[512]);
+        }
+    }
+
+    @Test
+    void a_shorter_export_fails_the_device_for_good() throws Exception {
         failsForGood("the export has 4096 bytes instead of 1048576", wire -> wire.handshake(true, FLAGS, 4096));
     }
 
