@@ -14,7 +14,7 @@ import java.util.Random;
 import org.junit.jupiter.api.condition.EnabledIfSystemProperty;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.ValueSource;
+import org.junit.jupiter.params.provider.CsvSource;
 
 /// A pair of the last release becomes one of this program, a side at a time, under a guest that
 /// writes and sees no failure.
@@ -31,10 +31,15 @@ class UpgradeIT {
     private Path folder;
 
     private final History history = new History();
+    private final Random random = new Random(SEED);
 
+    @SuppressWarnings("NullAway.Init")
+    private Writers guest;
+
+    /// The released primary answers EIO while it stops. So it is killed, or else its guest is paused.
     @ParameterizedTest
-    @ValueSource(booleans = {true, false})
-    void no_write_fails_or_is_lost(boolean secondaryFirst) throws Exception {
+    @CsvSource({"true, false", "true, true", "false, false", "false, true"})
+    void no_write_fails_or_is_lost(boolean secondaryFirst, boolean paused) throws Exception {
         System.out.printf("-Dlockstep.seed=%d%n", SEED);
         ProcessBuilder rig =
                 new ProcessBuilder(Debian13.RIGS.resolve("released").toString());
@@ -43,28 +48,26 @@ class UpgradeIT {
         String[] buffers = {"--buffers", folder.resolve("buffers").toString(), "--durable"};
         try (Pair pair = new Pair(folder, SIZE);
                 Lockstep secondary = Lockstep.start(released, pair.secondaryCommand(buffers));
-                Lockstep primary = Lockstep.start(released, pair.primaryCommand("--sync", "full"));
-                Writers guest = new Writers(
-                        RemoteOptions.of(NbdUri.parse(primary.uri())).withReconnectDelay(SOON),
-                        new Random(SEED),
-                        history,
-                        SIZE)) {
-            awaitPair(pair, guest);
+                Lockstep primary = Lockstep.start(released, pair.primaryCommand("--sync", "full"))) {
+            guest = attach(primary);
+            awaitPair(pair);
             for (Lockstep old : secondaryFirst ? List.of(secondary, primary) : List.of(primary, secondary)) {
-                if (old.equals(primary)) {
-                    // As docs/install.md says: that release fails its guest's requests while it stops.
-                    old.kill9();
-                    pair.startPrimary("--sync", "full");
-                } else {
+                if (old.equals(secondary)) {
                     assertEquals(0, old.terminate(), old::toString);
-                    awaitWrites(guest);
+                    awaitWrites();
                     pair.startSecondary(buffers);
                     pair.resync("--wait").expectSuccess();
+                } else if (paused) {
+                    pause();
+                    assertEquals(0, old.terminate(), old::toString);
+                    guest = attach(pair.startPrimary());
+                } else {
+                    old.kill9();
+                    pair.startPrimary("--sync", "full");
                 }
-                awaitPair(pair, guest);
+                awaitPair(pair);
             }
-            guest.stop();
-            assertEquals(List.of(), guest.failures());
+            pause();
             pair.checkpoint();
             for (Path disk : List.of(pair.primaryDisk, pair.secondaryDisk)) {
                 List<String> findings = History.judge(
@@ -74,13 +77,24 @@ class UpgradeIT {
         }
     }
 
-    private void awaitPair(Pair pair, Writers guest) {
+    private Writers attach(Lockstep primary) {
+        RemoteOptions options = RemoteOptions.of(NbdUri.parse(primary.uri())).withReconnectDelay(SOON);
+        return new Writers(options, random, history, SIZE);
+    }
+
+    private void pause() {
+        guest.stop();
+        guest.close();
+        assertEquals(List.of(), guest.failures());
+    }
+
+    private void awaitPair(Pair pair) {
         Pair.awaitState(pair.primaryMonitor(), "running");
-        awaitWrites(guest);
+        awaitWrites();
         pair.checkpoint();
     }
 
-    private void awaitWrites(Writers guest) {
+    private void awaitWrites() {
         int writes = history.size() + 200;
         await().atMost(SOON)
                 .until(() -> history.size() >= writes || !guest.failures().isEmpty());
