@@ -10,9 +10,7 @@ import dev.lockstep.block.overlay.MapHeader;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Nonce;
-import dev.lockstep.colo.machine.Standing;
 import java.util.ArrayList;
-import java.util.Comparator;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.locks.ReentrantLock;
@@ -100,22 +98,8 @@ final class DurableBuffers implements BufferSource {
         }
     }
 
-    /// The buffers that belong to a record: those named after its checkpoint. A failover and a full
-    /// sync begin a generation, and keep the buffers of the last state before it.
     private Optional<BufferSet> setOf(DurableRecord record) {
-        Identity identity = record.identity();
-        Optional<BufferSet> same =
-                sets.stream().filter(set -> set.name().equals(name(identity))).findFirst();
-        boolean keepsOlder = record.standing() == Standing.FAILING_OVER || record.standing() == Standing.INCONSISTENT;
-        if (!keepsOlder) {
-            return same;
-        }
-        return sets.stream()
-                .filter(_ -> same.isEmpty())
-                .filter(set -> set.name().number() <= identity.epoch())
-                .filter(set -> identity.ancestors()
-                        .contains(new Nonce(set.name().high(), set.name().low())))
-                .max(Comparator.comparingLong(set -> set.name().number()));
+        return record.buffersAmong(sets, BufferSet::checkpoint);
     }
 
     private static MapHeader.Name name(Identity checkpoint) {
@@ -224,12 +208,15 @@ final class DurableBuffers implements BufferSource {
             return layers.equals(user);
         }
 
-        MapHeader.Name name() {
+        /// What they are named after.
+        Identity checkpoint() {
+            MapHeader.Name name;
             try {
-                return DurableStore.header(hiddenMap).name();
+                name = DurableStore.header(hiddenMap).name();
             } catch (BlockException _) {
-                return MapHeader.Name.NONE;
+                name = MapHeader.Name.NONE;
             }
+            return Identity.first(new Nonce(name.high(), name.low())).at(name.number());
         }
 
         boolean fits(Gate disk) throws BlockException {

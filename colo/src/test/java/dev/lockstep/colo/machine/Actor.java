@@ -60,7 +60,7 @@ final class Actor {
             case Action.ForgetState it -> {
                 host.emptyBuffers();
                 host.saving = false;
-                host.buffersEpoch = Host.NOTHING;
+                host.buffersOf = Optional.empty();
                 world.hit(Probe.STATE_BEFORE_A_SYNC_FORGOTTEN);
             }
             case Action.DropBuffers it -> world.rules.dropped(host);
@@ -94,7 +94,6 @@ final class Actor {
         host.target = open.session();
         host.saving = open.saving();
         DurableRecord record = host.stored.orElseThrow();
-        host.buffersEpoch = open.saving() ? record.epoch() : Host.NOTHING;
         if (!open.saving()) {
             host.emptyBuffers();
         }
@@ -169,7 +168,7 @@ final class Actor {
                 host.pending.remove(index);
                 flushBoth(host, ticket);
             }
-            case Action.Drain(long ticket, Optional<Identity> _) -> drain(host, ticket, index);
+            case Action.Drain(long ticket, Optional<Identity> next) -> drain(host, ticket, next, index);
             case Action.Fence(long ticket) -> {
                 host.pending.remove(index);
                 host.flush();
@@ -190,7 +189,7 @@ final class Actor {
         }
     }
 
-    private void drain(Host host, long ticket, int index) {
+    private void drain(Host host, long ticket, Optional<Identity> next, int index) {
         if (host.guestOpen) {
             host.pending.remove(index);
             step(host, new Event.Failed(ticket, Event.Culprit.LOCAL, "the guest was let in"));
@@ -200,6 +199,7 @@ final class Actor {
             return;
         }
         host.pending.remove(index);
+        host.nextBuffersOf = next;
         flushBoth(host, ticket);
     }
 

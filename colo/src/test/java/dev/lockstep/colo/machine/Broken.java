@@ -2,6 +2,7 @@ package dev.lockstep.colo.machine;
 
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Optional;
 import java.util.function.UnaryOperator;
 
 /// Daemons with one rule broken, each of which the simulation must catch.
@@ -146,6 +147,16 @@ enum Broken implements Twist {
         @Override
         public boolean marks() {
             return false;
+        }
+    },
+    DOES_NOT_NAME_ITS_BUFFERS {
+        @Override
+        public Step after(Node before, Step step) {
+            return replaces(
+                    step,
+                    action -> action instanceof Action.Drain drain
+                            ? new Action.Drain(drain.ticket(), Optional.empty())
+                            : action);
         }
     },
     ANSWERS_A_CHECKPOINT_WITHOUT_SWAPPING {

@@ -48,7 +48,11 @@ final class Host {
     final int[] synced = new int[BLOCKS];
     final int[] hidden = filled();
     final int[] active = filled();
-    long buffersEpoch;
+
+    /// What the buffers in use are named after, and the empty ones that come next.
+    Optional<Identity> buffersOf = Optional.empty();
+
+    Optional<Identity> nextBuffersOf = Optional.empty();
     Optional<DurableRecord> stored = Optional.empty();
     Optional<DurableRecord> storedForGood = Optional.empty();
     boolean asPrimary;
@@ -97,6 +101,10 @@ final class Host {
     boolean soleWrites;
     boolean guestWrote;
     boolean forced;
+
+    /// Whether force has given up the history that the buffers are of.
+    boolean givenUp;
+
     boolean committed;
     boolean repeated;
     boolean hadEverything;

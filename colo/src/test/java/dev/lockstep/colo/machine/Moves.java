@@ -2,7 +2,9 @@ package dev.lockstep.colo.machine;
 
 import dev.lockstep.colo.machine.Host.Write;
 import java.util.Arrays;
+import java.util.List;
 import java.util.Optional;
+import java.util.stream.Stream;
 
 /// What may happen next in a simulated world.
 final class Moves {
@@ -363,16 +365,19 @@ final class Moves {
     }
 
     void start(Host host, Role role, SyncMode sync, boolean force) {
-        StartDecision decision = world.unattended
-                ? StartDecision.decide(host.stored, force)
-                : StartDecision.decide(host.stored, role, force);
+        Optional<Identity> buffers = findBuffers(host);
+        Optional<DurableRecord> stored = role == Role.PRIMARY
+                ? host.stored
+                : host.stored.map(it -> it.found(buffers.isPresent(), !settings.volatileBuffers()));
+        StartDecision decision =
+                world.unattended ? StartDecision.decide(stored, force) : StartDecision.decide(stored, role, force);
         world.say(() -> host.name + " starts as " + role + ", sync " + sync + ", " + decision);
         host.asPrimary = role == Role.PRIMARY;
         host.forced = force;
         host.sync = sync;
         host.wasFollowing = host.stored.isPresent() && host.stored.get().role() == Role.SECONDARY;
         if (!(decision instanceof StartDecision.Refuse)) {
-            recover(host);
+            recover(host, buffers, role);
         }
         host.readLog(world.chance(10));
         Settings settings = this.settings.after(host.wholeIn);
@@ -382,9 +387,9 @@ final class Moves {
             case StartDecision.Refuse refuse -> null;
             case StartDecision.Join join -> Machine.startPrimary(settings, host.stored, sync, force, incarnation, now);
             case StartDecision.Follow follow ->
-                Machine.startSecondary(follow, settings, host.stored, force, incarnation, now);
+                Machine.startSecondary(follow, settings, stored, force, incarnation, now);
             case StartDecision.ServeOn on ->
-                Machine.startPromoted(on, settings, host.stored.orElseThrow(), incarnation, now);
+                Machine.startPromoted(on, settings, stored.orElseThrow(), incarnation, now);
         };
         if (step == null) {
             return;
@@ -399,23 +404,41 @@ final class Moves {
         }
     }
 
-    /// What a process finds of its buffers: nothing if they were in memory, or belong to another
-    /// checkpoint than the record's, or if this start does not use them.
-    private void recover(Host host) {
-        Optional<DurableRecord> stored = host.stored;
-        boolean failingOver = stored.isPresent() && stored.get().standing() == Standing.FAILING_OVER;
-        if (settings.volatileBuffers() && failingOver) {
+    /// What the buffers on disk are named after that a side's record has a use for.
+    private Optional<Identity> findBuffers(Host host) {
+        Optional<DurableRecord> stored =
+                host.stored.filter(it -> it.role() == Role.SECONDARY || it.standing() == Standing.FAILING_OVER);
+        List<Identity> sets = Stream.concat(host.buffersOf.stream(), host.nextBuffersOf.stream())
+                .filter(_ -> !settings.volatileBuffers())
+                .toList();
+        Optional<Identity> found = stored.flatMap(it -> it.buffersAmong(sets, name -> name));
+        Rules.require(
+                found.isPresent()
+                        || host.givenUp
+                        || stored.filter(it -> it.open() && !it.volatileBuffers())
+                                .isEmpty(),
+                "the durable buffers that a record names are found again");
+        return found;
+    }
+
+    /// A process goes on with the buffers that it has found; those named last are still empty.
+    private void recover(Host host, Optional<Identity> found, Role role) {
+        if (found.isEmpty()
+                && host.stored
+                        .filter(it -> it.standing() == Standing.FAILING_OVER)
+                        .isPresent()) {
             world.hit(Probe.BUFFERS_LOST_IN_A_FAILOVER);
         }
-        boolean kept = !settings.volatileBuffers()
-                && stored.isPresent()
-                && stored.get().standing() != Standing.PROMOTED
-                && stored.get().epoch() == host.buffersEpoch;
-        if (!kept) {
+        if (found.isEmpty() || !found.equals(host.buffersOf)) {
             host.emptyBuffers();
             host.expectDisk();
             host.guestWrote = false;
         }
+        // The disk of a secondary that was stopped cleanly is its checkpoint, and gets new buffers.
+        host.buffersOf = found.or(() -> host.stored
+                .filter(it -> !it.open() && it.role() == Role.SECONDARY && role == Role.SECONDARY)
+                .map(DurableRecord::identity));
+        host.nextBuffersOf = Optional.empty();
     }
 
     private void link() {

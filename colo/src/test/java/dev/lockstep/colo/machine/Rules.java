@@ -97,6 +97,10 @@ final class Rules {
         if (record.role() == Role.PRIMARY) {
             leads(host, record);
         }
+        host.givenUp = !record.isShared()
+                && (host.givenUp
+                        || (host.up().job() instanceof Job.Accepting job
+                                && job.join().force()));
         host.stored = Optional.of(record);
         if (record.role() == Role.SECONDARY && !record.open()) {
             host.inSession = false;
@@ -150,7 +154,8 @@ final class Rules {
         host.expectDisk();
         host.saving = true;
         host.guestWrote = false;
-        host.buffersEpoch = record.epoch();
+        host.buffersOf = host.nextBuffersOf;
+        host.nextBuffersOf = Optional.empty();
         if (record.standing() != Standing.INCONSISTENT) {
             host.inconsistent = false;
         }
@@ -184,10 +189,12 @@ final class Rules {
     void refused(Host host) {
         if (host.lastAsked.orElseThrow() instanceof Message.Join join) {
             world.hit(Probe.JOIN_REFUSED_BY_THE_SECONDARY);
+            // What a start found of the buffers is not stored.
+            Optional<DurableRecord> before = join.before().map(it -> it.with(true));
             boolean storing = host.pending.stream()
                     .anyMatch(action -> action instanceof Action.Store(long _, var record, var _)
-                            && join.before().equals(Optional.of(record)));
-            require(storing || host.stored.equals(join.before()), "a refused join changes no record");
+                            && before.equals(Optional.of(record.with(true))));
+            require(storing || host.stored.map(it -> it.with(true)).equals(before), "a refused join changes no record");
         }
     }
 
