@@ -47,6 +47,7 @@ import java.security.SecureRandom;
 import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
+import java.util.concurrent.locks.LockSupport;
 import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -62,6 +63,12 @@ public final class SecondaryNode implements Side {
     /// Hosts that are shut down together are told so within seconds of each other; who stops this
     /// side alone is not to wait for long.
     private static final Duration PARTING_PATIENCE = Duration.ofSeconds(5);
+
+    /// Two sides that have just started, or changed places, are a pair within this time if they have
+    /// little to copy.
+    private static final Duration PAIRING_PATIENCE = Duration.ofSeconds(15);
+
+    private static final long POLL_NANOS = 20_000_000;
 
     private final SecondaryOptions options;
     private final Closing resources;
@@ -173,15 +180,12 @@ public final class SecondaryNode implements Side {
         };
     }
 
-    /// A record that was left open has its checkpoint if its buffers are found. One that was closed
-    /// needs none: its disk is the checkpoint.
     private static DurableRecord believed(DurableRecord stored, BufferSource buffers) {
-        boolean found = buffers instanceof DurableBuffers kept && !stored.volatileBuffers() && kept.has(stored);
+        boolean found = buffers instanceof DurableBuffers kept && kept.has(stored);
         if (namesBuffers(stored) && !found) {
             LOG.warn("the buffers of checkpoint {} are not there", stored.epoch());
         }
-        boolean lost = stored.open() ? !found : !buffers.isDurable();
-        return new DurableRecord(stored.standing(), stored.identity(), stored.open(), lost);
+        return stored.found(found, buffers.isDurable());
     }
 
     /// Whether there should be durable buffers. A side that led, or holds half a copy, has none.
@@ -331,11 +335,13 @@ public final class SecondaryNode implements Side {
 
     @Override
     public Verified verify(long offset, boolean repair) throws IOException {
+        awaitPair();
         return leader().pair().verify(offset, repair);
     }
 
     @Override
     public void switchover() throws QmpException {
+        awaitPair();
         Node node = actor.node();
         if (change == null) {
             throw new QmpException(Leader.SETTLED_BY_OPERATORS);
@@ -356,7 +362,23 @@ public final class SecondaryNode implements Side {
         if (change == null) {
             throw new QmpException(Leader.GROWN_BY_OPERATORS);
         }
-        return change.grow(status(), nodes.part(disk), bytes);
+        PairNodes.Part part = nodes.part(disk);
+        if (part.edge().size() < bytes) {
+            awaitPair();
+        }
+        return change.grow(status(), part, bytes);
+    }
+
+    /// Gives a side that leads, or led last, the time to take its partner on.
+    private void awaitPair() {
+        long deadline = System.nanoTime() + PAIRING_PATIENCE.toNanos();
+        while (settlement != null
+                && !actor.isEnded()
+                && actor.node().state() != State.RUNNING
+                && actor.node().record().filter(it -> it.role() == Role.PRIMARY).isPresent()
+                && System.nanoTime() - deadline < 0) {
+            LockSupport.parkNanos(POLL_NANOS);
+        }
     }
 
     @Override

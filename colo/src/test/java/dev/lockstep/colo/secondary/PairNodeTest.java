@@ -29,6 +29,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import org.junit.jupiter.api.AfterEach;
@@ -149,6 +150,24 @@ class PairNodeTest {
         PairNode leader = start("b", "a");
         awaitPair(leader, follower);
         write(leader, 300_000, 4);
+        assertEqualDisks();
+    }
+
+    @Test
+    void what_needs_a_pair_may_be_asked_at_once_of_a_side_that_has_come_to_lead() throws Exception {
+        PairNode a = start("a", "b");
+        PairNode b = start("b", "a");
+        a.failover(FailoverTo.LATEST, true);
+        assertEquals(List.of(), a.verify(0, false).differing());
+
+        a.switchover();
+        await().atMost(SOON).until(() -> b.status().role() == Role.PRIMARY);
+        b.switchover();
+        await().atMost(SOON).until(() -> a.status().role() == Role.PRIMARY);
+        assertEquals(SIZE, a.grow("", 2 * SIZE));
+
+        await().atMost(SOON).until(() -> Files.size(disk("a")) == 2 * SIZE);
+        awaitPair(a, b);
         assertEqualDisks();
     }
 
