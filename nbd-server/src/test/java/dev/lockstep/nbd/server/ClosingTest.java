@@ -3,6 +3,7 @@ package dev.lockstep.nbd.server;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
@@ -23,6 +24,7 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Set;
 import java.util.TreeSet;
@@ -137,6 +139,21 @@ class ClosingTest extends TlsServing {
             assertEquals(device.begun, answered);
         }
         closing.get();
+    }
+
+    /// Its next request crosses the last reply.
+    @Test
+    void a_client_that_asks_once_more_finds_the_end_and_no_reset() throws Exception {
+        try (RawClient client = connect(Way.UNIX)) {
+            client.write(1, 0, new byte[BLOCK]);
+            await().until(() -> device.begun.size() == 1);
+            Thread closing = Thread.ofPlatform().start(server::close);
+            await().until(() -> Arrays.toString(closing.getStackTrace()).contains("awaitEnd"));
+            device.letGo.countDown();
+            assertEquals(new RawClient.Simple(0, 1), client.simpleReplyOrEnd());
+            assertNull(client.simpleReplyOrEnd());
+            client.request(NbdProtocol.CMD_FLUSH, 2, 0, 0);
+        }
     }
 
     /// QEMU keeps sixteen requests in flight: each answer brings the next one.

@@ -29,18 +29,8 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     /// How long a client that has ended may take to read its last replies.
     private static final int FAREWELL_SECONDS = 10;
 
-    private enum Phase {
-        /// Requests are taken.
-        OPEN,
-        /// No more requests are taken; those in flight are answered.
-        FINISHING,
-        /// The last replies are on their way, then the socket is closed.
-        FAREWELL,
-        /// The client has the last replies and is to hang up; what it still says is thrown away.
-        ENDED,
-        /// The socket is closed; requests may still be in flight.
-        CLOSED
-    }
+    /// How long a client that was just answered may take to send its next request.
+    private static final int LINGER_SECONDS = 1;
 
     private final Client connection;
     private final Channel channel;
@@ -87,6 +77,9 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
 
     /// Requests of the client were thrown away, so that it awaits replies that do not come.
     private boolean ignored;
+
+    /// The server ends while the client awaits replies, each of which may bring another request.
+    private boolean interrupted;
 
     private boolean expectLargePayload;
     private int reads;
@@ -160,6 +153,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
                 finish();
             }
         } else if (event == Client.Finish.INSTANCE) {
+            interrupted |= isReading() && inFlight > 0;
             finish();
             connection.read(true);
         } else {
@@ -486,12 +480,19 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
 
     /// A socket that is closed before its input was read resets the connection, and replies that
     /// have not arrived are lost. So a client that goes on asking hangs up first: it has requests
-    /// in flight, and finds that the stream has ended.
+    /// in flight, and finds that the stream has ended. One that stays silent is not waited for.
     private void hangUp() {
-        if (ignored && !inputEnded && channel.isOpen()) {
+        if ((ignored || interrupted) && !inputEnded && channel.isOpen()) {
             phase = Phase.ENDED;
             connection.endOutput();
+            channel.eventLoop().schedule(this::closeIfSilent, LINGER_SECONDS, TimeUnit.SECONDS);
         } else {
+            channel.close();
+        }
+    }
+
+    private void closeIfSilent() {
+        if (!ignored) {
             channel.close();
         }
     }
