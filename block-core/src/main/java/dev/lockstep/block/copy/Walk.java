@@ -7,11 +7,12 @@ import java.util.List;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
-/// Divides a device among workers: gives out every byte once, in the order of positions.
+/// Divides a device among workers: gives out every byte once, in the order of positions. For any
+/// thread.
 ///
 /// The source is asked for the extents of all that is left, as often as its answers stop short:
 /// few, long answers are the cheapest for files, whose map is otherwise searched again and again.
-/// An answer's length is the device's affair, and each keeps a bound on it.
+/// Each device bounds the number of extents in an answer.
 final class Walk {
     /// The most that is zeroed at once, so that progress is seen and a failure stops a copy soon.
     private static final long ZERO_BYTES_MAX = 1 << 30;
@@ -28,7 +29,7 @@ final class Walk {
 
     /// A stretch for one worker.
     ///
-    /// @param number how many came before
+    /// @param number its index in the walk, from 0
     record Piece(long number, long offset, long length, Content content) {
         boolean zero() {
             return content == Content.ZERO;
@@ -92,8 +93,8 @@ final class Walk {
         return topLayerOnly && extent.depth() != 1;
     }
 
-    /// Where what is empty ends for whoever counts in aligned blocks: a block of which only a part
-    /// is empty is data.
+    /// The end of an empty extent, rounded down to the alignment: a block that is partly empty is
+    /// data.
     private long alignedEnd(Extent extent) {
         return extent.end() >= end ? end : extent.end() & -alignment;
     }

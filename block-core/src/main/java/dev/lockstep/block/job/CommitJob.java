@@ -9,21 +9,20 @@ import dev.lockstep.block.copy.Selection;
 import dev.lockstep.block.copy.Sink;
 import dev.lockstep.block.graph.Gate;
 
-/// Makes a base image read as the image at the top of the chain above it, as far as that is long:
-/// copies what the layers above have.
+/// Copies what is allocated in the layers above a base image into the base, which then reads as the
+/// top of the chain up to the top's length.
 public final class CommitJob extends Job {
     static final CopyOptions OPTIONS = CopyOptions.DEFAULT.with(false, true);
 
     /// @param top the image at the top, which nobody writes to
     /// @param layers how many images lie above the base, the top included
-    /// @param base a way to the base through which it can be written to; a base that is shorter
-    ///     than the top becomes as long
-    /// @throws BlockException if it cannot become so long
+    /// @param base a writable edge to the base, which is grown if it is shorter than the top
+    /// @throws BlockException if it cannot grow
     public CommitJob(Gate top, int layers, Gate base) throws BlockException {
         super(copy(top, layers, base, OPTIONS, CopyControl.NONE), base, top.size());
     }
 
-    /// The copy alone, with somebody who has a say in it.
+    /// The copy without a job around it; `control` paces it and decides about its failures.
     static DeviceCopy copy(Gate top, int layers, Gate base, CopyOptions options, CopyControl control)
             throws BlockException {
         if (base.size() < top.size()) {
@@ -37,8 +36,8 @@ public final class CommitJob extends Job {
                 control);
     }
 
-    /// What the layers above the base have. That one of them is too short is as if it had zeroes
-    /// there: the base may have something all the same.
+    /// Selects the extents of the layers above the base. Beyond the end of a short layer these are
+    /// zeroes, which are copied too: the base may have data there.
     private static Selection.Part part(Extent extent, int layers) {
         int depth = extent.depth();
         return new Selection.Part(extent.length(), depth != 0 && depth <= layers);

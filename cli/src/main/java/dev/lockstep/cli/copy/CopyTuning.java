@@ -9,7 +9,8 @@ import picocli.CommandLine.Option;
 
 /// How `lockstep copy` copies: nbdcopy's options for speed and for holes.
 final class CopyTuning {
-    /// More than these are taken for these, as scripts ask for as many as they have cores.
+    /// Larger values of `--connections` and `--requests` are lowered to these, since scripts pass their
+    /// number of cores.
     private static final int CONNECTIONS_MAX = 16;
 
     private static final int REQUESTS_MAX = 1024;
@@ -22,7 +23,7 @@ final class CopyTuning {
     private static final int SPARSE_BYTES_MIN = 512;
     private static final int SPARSE_BYTES_MAX = 1 << 30;
 
-    /// Requests in flight times their length: a GiB of buffers is nobody's intention.
+    /// The most that `--queue-size` may be: requests in flight times their length.
     private static final long QUEUE_BYTES_MAX = 1L << 30;
 
     @Option(
@@ -82,7 +83,9 @@ final class CopyTuning {
         return synchronous ? 1 : Math.min(connections, CONNECTIONS_MAX);
     }
 
-    /// What the engine is told.
+    /// The options of the copy.
+    ///
+    /// @throws UsageError if a value is out of range
     CopyOptions options() {
         atLeastOne("--connections", connections);
         atLeastOne("--requests", requests);
