@@ -16,9 +16,8 @@ import java.util.concurrent.locks.LockSupport;
 /// Keeps what the JVM has loaded and linked for the commands, so that the next start finds it done.
 ///
 /// Each family of commands is rehearsed in a process of its own and gets a cache of its own: the
-/// server, what asks and copies over NBD, what converts files, what else works on images, the sides
-/// of a pair, the daemon, and what asks their monitors. All classes of a cache are loaded at every start,
-/// needed or not, and a cache for everything would cost each command a fifth of its start.
+/// server, the tools for images and NBD, the sides of a pair, the daemon, and what asks their
+/// monitors. All classes of a cache are loaded at every start, needed or not.
 ///
 /// The build runs this file as it stands, when the program is complete: `java StartCaches.java
 /// FOLDER OPTION...`, with the options of the JVM that the launcher gives too. The caches are the
@@ -34,7 +33,7 @@ final class StartCaches {
 
     private static final String DISK = "nbd+unix:///?socket=socket";
 
-    private static final List<String> ASK_AND_COPY = List.of(
+    private static final List<String> TOOLS = List.of(
             "info " + DISK,
             "info --json --list " + DISK,
             "info --map " + DISK,
@@ -42,17 +41,9 @@ final class StartCaches {
             "copy copy copied",
             "copy copy " + DISK,
             "copy -p " + DISK + " null:",
-            "copy " + DISK + " " + DISK);
-
-    /// From file to file, which needs no client. The first targets are new files, as mostly.
-    private static final List<String> CONVERSIONS = List.of(
-            "img convert -U -f raw -O qcow2 disk made",
-            "img convert -f qcow2 -O raw made raw",
+            "copy " + DISK + " " + DISK,
             "img convert -U -m 16 -W -f raw -O raw disk raw",
-            "img convert -m 16 -W -f qcow2 -O qcow2 made raw",
-            "img convert -c -f qcow2 -O qcow2 made raw");
-
-    private static final List<String> IMAGES = List.of(
+            "img convert -c -f raw -O qcow2 raw made",
             "img create -f qcow2 image 4M",
             "img convert -f raw -O qcow2 " + DISK + " image",
             "img convert -f qcow2 -O raw image copied",
@@ -121,9 +112,7 @@ final class StartCaches {
         Process server = start("nbd", List.of("nbd -f raw -t -e 0 -k socket disk"));
         Process secondary = start("pair", List.of(SECONDARY));
         if (listens(server, "socket")) {
-            keep("client", start("client", ASK_AND_COPY));
-            keep("img", start("img", IMAGES));
-            keep("convert", start("convert", CONVERSIONS));
+            keep("tools", start("tools", TOOLS));
         }
         if (listens(secondary, "monitor") && listens(daemon, "qmp")) {
             keep("monitor", start("monitor", MONITOR));
