@@ -311,10 +311,10 @@ final class NodeCommands {
     private void checkLengthFree(Node node) throws BlockException {
         for (EdgeReport edge : graph.edges()) {
             Node above = edge.parent();
-            if (above == null || !edge.target().equals(node) || !(above.device() instanceof FilterDevice)) {
+            if (above == null || !edge.target().equals(node) || !(above.bare() instanceof FilterDevice)) {
                 continue;
             }
-            if (!(above.device() instanceof Resizable)) {
+            if (!(above.bare() instanceof Resizable)) {
                 throw new BlockException(
                         Kind.DENIED,
                         "node '%s' keeps its length as long as a '%s' is above it"

@@ -4,6 +4,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.image.Drivers;
 import dev.lockstep.image.JsonOptions;
 import java.util.Map;
 import java.util.Set;
@@ -15,25 +16,12 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param options with which a node was opened; empty for one that came with another
 record NodeNames(Graph graph, Function<Node, Options> options) {
-    /// They change what becomes of requests, and show the disk that they are put on.
-    private static final Set<String> FILTERS = Set.of(
-            "blkdebug",
-            "blklogwrites",
-            "blkverify",
-            "compress",
-            "copy-before-write",
-            "copy-on-read",
-            "delay",
-            "preallocate",
-            "repagent",
-            "throttle");
-
     /// What every node takes, and what does not tell one disk from another.
     static final Set<String> COMMON =
             Set.of("node-name", "read-only", "auto-read-only", "force-share", "discard", "detect-zeroes", "cache");
 
     static boolean isFilter(Node node) {
-        return FILTERS.contains(node.driver());
+        return Drivers.isFilter(node.driver());
     }
 
     /// The image below one, or what a filter is put on; null if there is none.

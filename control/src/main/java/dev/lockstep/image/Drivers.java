@@ -13,6 +13,7 @@ import dev.lockstep.block.open.Registry;
 import dev.lockstep.block.rbd.RbdOpener;
 import dev.lockstep.block.replication.ReplicationOpener;
 import dev.lockstep.nbd.client.NbdOpener;
+import java.util.Set;
 
 /// The drivers of this program.
 public final class Drivers {
@@ -21,7 +22,25 @@ public final class Drivers {
     public static final int COPYING_CONNECTIONS =
             Math.clamp(Runtime.getRuntime().availableProcessors(), 2, 4);
 
+    /// They change what becomes of requests, and show the disk that they are put on.
+    private static final Set<String> FILTERS = Set.of(
+            "blkdebug",
+            "blklogwrites",
+            "blkverify",
+            "compress",
+            "copy-before-write",
+            "copy-on-read",
+            "delay",
+            "preallocate",
+            "repagent",
+            "throttle");
+
     private Drivers() {}
+
+    /// Whether nodes of a driver show what their child has.
+    public static boolean isFilter(String driver) {
+        return FILTERS.contains(driver);
+    }
 
     /// All of them, where no objects were defined that they could name.
     public static Registry all() {

@@ -12,18 +12,24 @@ public sealed interface FormatFacts permits LuksFacts, OverlayFacts, QcowFacts, 
     long bytes();
 
     /// The length of its clusters, or 0 if it has none.
-    int clusterBytes();
+    default int clusterBytes() {
+        return 0;
+    }
 
     /// The backing file's name as it is recorded, or null.
-    @Nullable
-    String backingFile();
+    default @Nullable String backingFile() {
+        return null;
+    }
 
     /// Its format, if that is recorded.
-    @Nullable
-    String backingFormat();
+    default @Nullable String backingFormat() {
+        return null;
+    }
 
     /// Whether it was not closed properly.
-    boolean isDirty();
+    default boolean isDirty() {
+        return false;
+    }
 
     /// Whether its guest's data is encrypted.
     default boolean isEncrypted() {

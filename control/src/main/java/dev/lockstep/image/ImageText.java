@@ -140,7 +140,8 @@ public final class ImageText {
                 .with("filename", name);
     }
 
-    private static boolean isBlockDevice(String name) {
+    /// Whether a path leads to one.
+    public static boolean isBlockDevice(String name) {
         try {
             return Files.getAttribute(Path.of(name), MODE) instanceof Integer mode && (mode & TYPE_MASK) == TYPE_BLOCK;
         } catch (IOException | UnsupportedOperationException | InvalidPathException _) {

@@ -21,26 +21,6 @@ public record LuksFacts(LuksHeader header, long bytes) implements FormatFacts {
     }
 
     @Override
-    public int clusterBytes() {
-        return 0;
-    }
-
-    @Override
-    public @Nullable String backingFile() {
-        return null;
-    }
-
-    @Override
-    public @Nullable String backingFormat() {
-        return null;
-    }
-
-    @Override
-    public boolean isDirty() {
-        return false;
-    }
-
-    @Override
     public boolean isEncrypted() {
         return true;
     }

@@ -1,5 +1,7 @@
 package dev.lockstep.image;
 
+import static java.util.Objects.requireNonNullElse;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.crypto.CipherSpec;
 import dev.lockstep.block.crypto.Hashes;
@@ -8,7 +10,6 @@ import dev.lockstep.block.luks.LuksLock;
 import dev.lockstep.block.open.OptionReader;
 import java.nio.ByteBuffer;
 import java.time.Duration;
-import org.jspecify.annotations.Nullable;
 
 /// What a new encrypted image is locked with.
 ///
@@ -41,11 +42,12 @@ public record NewLock(String secret, LuksLock lock) {
 
     /// With QEMU's names.
     private static LuksKind kind(OptionReader options) throws BlockException {
-        String cipher = orElse(options.textOrNull("cipher-alg"), "aes-256");
-        String start = orElse(options.textOrNull("ivgen-alg"), "plain64");
-        String startHash = orElse(options.textOrNull("ivgen-hash-alg"), start.equals("essiv") ? "sha256" : "");
-        String mode = orElse(options.textOrNull("cipher-mode"), "xts");
-        String hash = orElse(options.textOrNull("hash-alg"), "sha256");
+        String cipher = requireNonNullElse(options.textOrNull("cipher-alg"), "aes-256");
+        String start = requireNonNullElse(options.textOrNull("ivgen-alg"), "plain64");
+        String startHash =
+                requireNonNullElse(options.textOrNull("ivgen-hash-alg"), start.equals("essiv") ? "sha256" : "");
+        String mode = requireNonNullElse(options.textOrNull("cipher-mode"), "xts");
+        String hash = requireNonNullElse(options.textOrNull("hash-alg"), "sha256");
         CipherSpec spec = new CipherSpec(cipher.replaceAll("-.*", ""), mode, start, startHash);
         for (int keyBytes : spec.keyBytes()) {
             if (spec.label(keyBytes).equals(cipher)
@@ -56,9 +58,5 @@ public record NewLock(String secret, LuksLock lock) {
         }
         throw options.invalid("no volume is encrypted with %s, %s and %s: leave these options out for what is usual"
                 .formatted(cipher, spec.modeText(), hash));
-    }
-
-    private static String orElse(@Nullable String said, String usual) {
-        return said == null ? usual : said;
     }
 }

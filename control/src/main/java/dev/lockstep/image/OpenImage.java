@@ -179,6 +179,17 @@ public final class OpenImage implements AutoCloseable {
         return null;
     }
 
+    /// The image's device of a kind, looked for below filters; null if it is of another.
+    public <T> @Nullable T find(Class<T> kind) {
+        Node node = image;
+        while (node != null && !kind.isInstance(node.bare())) {
+            Map<String, Gate> children = node.children();
+            Gate below = Drivers.isFilter(node.driver()) ? children.getOrDefault("file", children.get("image")) : null;
+            node = below == null ? null : graph.target(below);
+        }
+        return node == null ? null : kind.cast(node.bare());
+    }
+
     /// Puts a device on top that the registry knows; its `file` is what has been on top.
     public void cover(Options tree) throws BlockException {
         Opened opened = registry.open(graph, tree.with("file", top.name()), defaults);

@@ -13,39 +13,12 @@ final class BreakVerbs {
             new Verb(
                     "break",
                     Range.exactly(2),
-                    true,
                     "event tag",
                     "sets a breakpoint on event and tags the stopped request as tag",
-                    "",
-                    "",
                     BreakVerbs::set),
-            new Verb(
-                    "wait_break",
-                    Range.exactly(1),
-                    true,
-                    "tag",
-                    "waits for the suspension of a request",
-                    "",
-                    "",
-                    BreakVerbs::await),
-            new Verb(
-                    "resume",
-                    Range.exactly(1),
-                    true,
-                    "tag",
-                    "resumes the request tagged as tag",
-                    "",
-                    "",
-                    BreakVerbs::resume),
-            new Verb(
-                    "remove_break",
-                    Range.exactly(1),
-                    true,
-                    "tag",
-                    "remove a breakpoint by tag",
-                    "",
-                    "",
-                    BreakVerbs::remove));
+            new Verb("wait_break", Range.exactly(1), "tag", "waits for the suspension of a request", BreakVerbs::await),
+            new Verb("resume", Range.exactly(1), "tag", "resumes the request tagged as tag", BreakVerbs::resume),
+            new Verb("remove_break", Range.exactly(1), "tag", "remove a breakpoint by tag", BreakVerbs::remove));
 
     private static final String UNKNOWN = "No such file or directory";
     private static final String UNSUPPORTED = "Operation not supported";

@@ -14,23 +14,12 @@ final class CommonVerbs {
     private static final int SIGABRT = 6;
 
     static final List<Verb> ALL = List.of(
-            new Verb(
-                    "info i",
-                    Range.exactly(0),
-                    true,
-                    "",
-                    "prints information about the current file",
-                    "",
-                    "",
-                    CommonVerbs::info),
+            new Verb("info i", Range.exactly(0), "", "prints information about the current file", CommonVerbs::info),
             new Verb(
                     "aio_flush",
                     Range.atLeast(0),
-                    true,
                     "",
                     "completes all outstanding aio requests",
-                    "",
-                    "",
                     (session, _, _) -> session.awaitBeside()),
             new Verb(
                     "sleep",

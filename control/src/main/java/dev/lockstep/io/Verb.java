@@ -21,6 +21,11 @@ public record Verb(
         String known,
         Action action) {
 
+    /// One that needs a disk, and has no options.
+    public Verb(String name, Range arguments, String synopsis, String summary, Action action) {
+        this(name, arguments, true, synopsis, summary, "", "", action);
+    }
+
     /// From so many to so many.
     public record Range(int min, int max) {
         /// So many or more.

@@ -234,6 +234,17 @@ class LiveJobsTest extends WrittenDisk {
     }
 
     @Test
+    void common_options_around_a_filter_do_not_let_its_disk_grow() throws Exception {
+        run("blockdev-add", "{'driver': 'null-co', 'node-name': 'below'}");
+        run("blockdev-add", """
+            {'driver': 'copy-before-write', 'node-name': 'filter', 'file': 'below', 'detect-zeroes': 'on',
+             'target': {'driver': 'null-co'}}""");
+        assertEquals(
+                "node 'below' keeps its length as long as a 'copy-before-write' is above it",
+                daemon.refusal("block_resize", "{'node-name': 'below', 'size': 4294967296}"));
+    }
+
+    @Test
     void a_job_rests_when_it_is_paused_and_leaves_nothing_when_it_is_cancelled() throws Exception {
         String named = "{'device': 'disk', 'target': 'target', 'sync': 'full', 'filter-node-name': '1234'}";
         assertTrue(daemon.refusal("blockdev-backup", named).startsWith("Invalid node-name: '1234'"));

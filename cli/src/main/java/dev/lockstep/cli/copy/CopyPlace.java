@@ -1,5 +1,7 @@
 package dev.lockstep.cli.copy;
 
+import static dev.lockstep.image.ImageText.isBlockDevice;
+
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.file.FileDevice;
@@ -90,8 +92,10 @@ sealed interface CopyPlace {
             }
         }
         Path path = Path.of(text);
-        boolean positioned =
-                !Files.exists(path) || Files.isRegularFile(path) || Files.isDirectory(path) || isBlockDevice(path);
+        boolean positioned = !Files.exists(path)
+                || Files.isRegularFile(path)
+                || Files.isDirectory(path)
+                || isBlockDevice(path.toString());
         return positioned ? new Local(path) : new Stream(path);
     }
 
@@ -114,7 +118,7 @@ sealed interface CopyPlace {
             case Remote(NbdUri uri) -> connect(uri, connections);
             case Started(List<String> command) -> start(command, connections);
             case Local(Path path) -> {
-                if (!isBlockDevice(path)) {
+                if (!isBlockDevice(path.toString())) {
                     makeEmpty(path, length);
                 }
                 FileDevice file = FileDevice.open(FileOptions.of(path));
@@ -127,7 +131,7 @@ sealed interface CopyPlace {
 
     /// Whether what was opened reads as zeroes because it is new.
     static boolean isNew(CopyPlace place) {
-        return place instanceof Local(Path path) && !isBlockDevice(path);
+        return place instanceof Local(Path path) && !isBlockDevice(path.toString());
     }
 
     /// Empties a regular file, or makes it. Somebody who uses it as an image is found out by its
@@ -165,16 +169,6 @@ sealed interface CopyPlace {
     }
 
     private static long exactLength(Path path, BlockDevice device) throws IOException {
-        return isBlockDevice(path) ? device.size() : Files.size(path);
-    }
-
-    private static boolean isBlockDevice(Path path) {
-        try {
-            int typeMask = 0170000;
-            int blockDevice = 0060000;
-            return ((int) Files.getAttribute(path, "unix:mode") & typeMask) == blockDevice;
-        } catch (IOException _) {
-            return false;
-        }
+        return isBlockDevice(path.toString()) ? device.size() : Files.size(path);
     }
 }

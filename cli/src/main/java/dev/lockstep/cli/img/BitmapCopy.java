@@ -68,7 +68,8 @@ record BitmapCopy(List<DirtyBitmap> bitmaps, long diskBytes) {
 
     /// The image's own driver, if it keeps bitmaps.
     private static Qcow2Device device(OpenImage image) throws BlockException {
-        if (image.image().bare() instanceof Qcow2Device device) {
+        Qcow2Device device = image.find(Qcow2Device.class);
+        if (device != null) {
             return device;
         }
         throw new BlockException(

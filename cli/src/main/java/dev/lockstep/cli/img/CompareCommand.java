@@ -148,7 +148,7 @@ final class CompareCommand implements Callable<Integer> {
         Comparison comparison = new Comparison(left, right, common, CopyOptions.DEFAULT);
         ZeroSearch tail = new ZeroSearch(longer, common, total, CopyOptions.DEFAULT);
         try (PercentProgress telling =
-                PercentProgress.start(progress && !quiet, () -> comparison.doneBytes() + tail.doneBytes(), total)) {
+                new PercentProgress(progress && !quiet, () -> comparison.doneBytes() + tail.doneBytes(), total)) {
             OptionalLong differing = comparison.run();
             if (differing.isEmpty()) {
                 differing = tail.run();

@@ -154,7 +154,7 @@ final class ConvertCommand implements Callable<Integer> {
         long bytes = source.size();
         DeviceCopy copy = new DeviceCopy(source, copying.sink(made.gate(), options), bytes, options);
         interruption.stops(() -> copy.cancel(new BlockException(Kind.GONE, "it was interrupted")));
-        try (PercentProgress shown = PercentProgress.start(telling.progress(), copy::doneBytes, bytes)) {
+        try (PercentProgress shown = new PercentProgress(telling.progress(), copy::doneBytes, bytes)) {
             copy.run();
             shown.complete();
         }

@@ -1,7 +1,6 @@
 package dev.lockstep.cli.img;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.clientlib.LibraryDevice;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.filter.probe.ImageFormat;
@@ -28,12 +27,7 @@ record Holder(String format, String filename, Opened opened, Graph graph, Gate g
     ///
     /// @param inherited how
     static Holder open(ImageSpec spec, Inherited inherited) throws BlockException {
-        Options tree;
-        try {
-            tree = spec.tree();
-        } catch (IllegalArgumentException e) {
-            throw new BlockException(Kind.INVALID, String.valueOf(e.getMessage()), e);
-        }
+        Options tree = Images.tree(spec, null);
         String driver = tree.find("driver") instanceof Option.Text(String name) ? name : "";
         boolean formatted = driver.isEmpty() || Formats.isFormat(driver);
         Options held = formatted && tree.find("file") instanceof Options file ? file : tree;

@@ -9,6 +9,7 @@ import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Inherited.DetectZeroes;
 import dev.lockstep.block.open.Option;
+import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.Registry;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
@@ -25,6 +26,15 @@ final class Images {
         return Drivers.forCopies(spec.objects());
     }
 
+    /// What a description means, as it was at a snapshot unless that is null.
+    static Options tree(ImageSpec spec, @Nullable String snapshot) throws BlockException {
+        try {
+            return spec.tree(snapshot);
+        } catch (IllegalArgumentException e) {
+            throw new BlockException(Kind.INVALID, String.valueOf(e.getMessage()), e);
+        }
+    }
+
     /// For reading.
     ///
     /// @param forceShare others may be writing to it
@@ -37,7 +47,7 @@ final class Images {
     /// @param snapshot what `-l` says, or null for the image as it is
     static OpenImage openToRead(ImageSpec spec, @Nullable String snapshot, String cache, boolean forceShare)
             throws BlockException {
-        return open(spec, snapshot, inherited(true, cache, forceShare));
+        return open(spec, tree(spec, snapshot), inherited(true, cache, forceShare));
     }
 
     /// For writing.
@@ -47,7 +57,7 @@ final class Images {
 
     /// As somebody wants it, who also says which cache mode that is.
     static OpenImage openAs(ImageSpec spec, Inherited inherited, String cache) throws BlockException {
-        OpenImage image = open(spec, null, inherited);
+        OpenImage image = open(spec, tree(spec, null), inherited);
         if (!inherited.readOnly() && isWriteThrough(cache)) {
             image.writeThrough();
         }
@@ -56,7 +66,7 @@ final class Images {
 
     /// For somebody who changes its length and flushes by himself: nothing lies above it.
     static OpenImage openToResize(ImageSpec spec, String cache) throws BlockException {
-        return open(spec, null, inherited(false, cache, false));
+        return open(spec, tree(spec, null), inherited(false, cache, false));
     }
 
     /// The same without what lies below it.
@@ -68,20 +78,15 @@ final class Images {
     static OpenImage openAlone(ImageSpec spec, Inherited inherited) throws BlockException {
         try (Holder holder = Holder.open(spec, inherited(true, "writeback", true))) {
             if (!Formats.isFormat(holder.format())) {
-                return open(spec, null, inherited);
+                return open(spec, tree(spec, null), inherited);
             }
         }
-        try {
-            return OpenImage.open(spec.tree().with("backing", new Option.Nothing()), inherited, drivers(spec));
-        } catch (IllegalArgumentException e) {
-            throw new BlockException(Kind.INVALID, String.valueOf(e.getMessage()), e);
-        }
+        return open(spec, tree(spec, null).with("backing", new Option.Nothing()), inherited);
     }
 
-    private static OpenImage open(ImageSpec spec, @Nullable String snapshot, Inherited inherited)
-            throws BlockException {
+    private static OpenImage open(ImageSpec spec, Options tree, Inherited inherited) throws BlockException {
         try {
-            return OpenImage.open(spec.tree(snapshot), inherited, drivers(spec));
+            return OpenImage.open(tree, inherited, drivers(spec));
         } catch (IllegalArgumentException e) {
             throw new BlockException(Kind.INVALID, String.valueOf(e.getMessage()), e);
         }

@@ -14,7 +14,7 @@ final class JobRun {
     static void run(Job job, boolean progress) throws BlockException {
         try (Interruption interruption = Interruption.awaited()) {
             interruption.stops(() -> job.cancel(new BlockException(Kind.GONE, "it was interrupted")));
-            try (PercentProgress telling = PercentProgress.start(progress, job::doneBytes, job.totalBytes())) {
+            try (PercentProgress telling = new PercentProgress(progress, job::doneBytes, job.totalBytes())) {
                 job.run();
                 telling.complete();
             }

@@ -12,6 +12,7 @@ import dev.lockstep.block.qcow2.create.ImageSize;
 import dev.lockstep.block.qcow2.create.Preallocation;
 import dev.lockstep.image.OpenImage;
 import java.util.List;
+import org.jspecify.annotations.Nullable;
 
 /// How much space a new image takes, in bytes.
 ///
@@ -22,28 +23,19 @@ import java.util.List;
 record Measure(long required, long fullyAllocated, long bitmaps) {
     private static final int SECTOR_BYTES = 512;
 
-    static Measure ofEmpty(NewImage target) throws BlockException {
-        return switch (target) {
-            case NewRaw raw -> whole((raw.bytes() + SECTOR_BYTES - 1) & -SECTOR_BYTES);
-            case NewLuks luks -> whole(LuksVolume.OVERHEAD_BYTES + luks.bytes());
-            case NewQcow2 qcow2 -> ofQcow2(qcow2.options(), 0, -1);
-            case NewQed _, NewOverlay _, NewOfFormat _ -> throw unmeasured();
-        };
-    }
-
-    static Measure ofCopy(OpenImage source, NewImage target) throws BlockException {
+    /// @param source what is copied into it, or null
+    static Measure of(@Nullable OpenImage source, NewImage target) throws BlockException {
         return switch (target) {
             case NewRaw raw -> whole((raw.bytes() + SECTOR_BYTES - 1) & -SECTOR_BYTES);
             case NewLuks luks -> whole(LuksVolume.OVERHEAD_BYTES + luks.bytes());
             case NewQcow2(CreateOptions options, var _, var _) ->
-                ofQcow2(options, dataBytes(source, options), bitmapBytes(source, options));
-            case NewQed _, NewOverlay _, NewOfFormat _ -> throw unmeasured();
+                source == null
+                        ? ofQcow2(options, 0, -1)
+                        : ofQcow2(options, dataBytes(source, options), bitmapBytes(source, options));
+            case NewQed _, NewOverlay _, NewOfFormat _ ->
+                throw new BlockException(
+                        Kind.UNSUPPORTED, "the space of such images cannot be told: say -O qcow2, luks or raw");
         };
-    }
-
-    private static BlockException unmeasured() {
-        return new BlockException(
-                Kind.UNSUPPORTED, "the space of such images cannot be told: say -O qcow2, luks or raw");
     }
 
     /// All of it, whatever holes it may have.

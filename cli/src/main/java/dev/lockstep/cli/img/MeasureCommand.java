@@ -71,18 +71,14 @@ final class MeasureCommand implements Callable<Integer> {
         if ((size == null) == (file == null)) {
             throw new BlockException(Kind.INVALID, "say either --size SIZE or one FILE");
         }
-        tell(file == null ? ofEmpty(Numbers.bytes("--size", String.valueOf(size))) : ofCopy(file));
+        tell(file == null ? Measure.of(null, target(Numbers.bytes("--size", String.valueOf(size)))) : ofCopy(file));
         return 0;
-    }
-
-    private Measure ofEmpty(long bytes) throws IOException {
-        return Measure.ofEmpty(target(bytes));
     }
 
     private Measure ofCopy(String source) throws IOException {
         try (OpenImage opened = Images.openToRead(image.spec(source), snapshot, "writeback", forceShare)) {
             long bytes = opened.image().device().size();
-            return Measure.ofCopy(opened, target(bytes));
+            return Measure.of(opened, target(bytes));
         }
     }
 

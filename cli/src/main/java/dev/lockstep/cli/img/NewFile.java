@@ -31,12 +31,8 @@ final class NewFile {
     }
 
     private static Options holder(ImageSpec spec) throws BlockException {
-        try {
-            Options tree = spec.tree();
-            return tree.find("file") instanceof Options child ? child : tree;
-        } catch (IllegalArgumentException e) {
-            throw new BlockException(Kind.INVALID, String.valueOf(e.getMessage()), e);
-        }
+        Options tree = Images.tree(spec, null);
+        return tree.find("file") instanceof Options child ? child : tree;
     }
 
     /// Whether what holds an image can have any length: a file, and no device or server.

@@ -42,7 +42,7 @@ public record NewLength(long bytes, Preallocation preallocation) {
     public void apply(ImageSpec spec, OpenImage image, Gate gate) throws IOException {
         long before = gate.size();
         checkPossible(image, before);
-        boolean format = Formats.isFormat(image.image().driver());
+        boolean format = Formats.isFormat(image.image().driver()) || image.find(Qcow2Device.class) != null;
         gate.resize(format ? bytes : (bytes + SECTOR_BYTES - 1) & -SECTOR_BYTES);
         if (preallocation != Preallocation.OFF) {
             preallocate(image, gate, before);
@@ -57,7 +57,7 @@ public record NewLength(long bytes, Preallocation preallocation) {
     }
 
     private void checkPossible(OpenImage image, long before) throws BlockException {
-        boolean qcow2 = image.image().bare() instanceof Qcow2Device;
+        boolean qcow2 = image.find(Qcow2Device.class) != null;
         boolean format = Formats.isFormat(image.image().driver());
         if (bytes < before && preallocation != Preallocation.OFF) {
             throw new BlockException(Kind.INVALID, "a preallocation is for an image that becomes longer");
@@ -72,16 +72,22 @@ public record NewLength(long bytes, Preallocation preallocation) {
 
     /// Gives the new end its place.
     private void preallocate(OpenImage image, Gate gate, long from) throws BlockException {
-        if (image.image().bare() instanceof Qcow2Device device) {
+        Qcow2Device device = image.find(Qcow2Device.class);
+        if (device != null) {
             device.preallocate(from, preallocation);
         } else if (preallocation == Preallocation.FALLOC) {
             gate.zero(from, gate.size() - from, WriteFlag.NONE);
         } else {
-            ByteBuffer zeroes = ByteBuffer.allocate(STEP_BYTES);
-            for (long at = from; at < gate.size(); at += STEP_BYTES) {
-                int step = (int) Math.min(STEP_BYTES, gate.size() - at);
-                gate.write(at, zeroes.slice(0, step), WriteFlag.NONE);
-            }
+            writeZeroes(gate, from);
+        }
+    }
+
+    /// Writes zeroes as data from a position to the end.
+    static void writeZeroes(Gate gate, long from) throws BlockException {
+        ByteBuffer zeroes = ByteBuffer.allocateDirect(STEP_BYTES);
+        for (long at = from; at < gate.size(); at += STEP_BYTES) {
+            int step = (int) Math.min(STEP_BYTES, gate.size() - at);
+            gate.write(at, zeroes.slice(0, step), WriteFlag.NONE);
         }
     }
 }

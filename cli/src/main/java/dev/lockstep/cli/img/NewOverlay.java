@@ -1,12 +1,13 @@
 package dev.lockstep.cli.img;
 
+import static java.util.Objects.requireNonNullElse;
+
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.overlay.DurableStore;
 import dev.lockstep.block.overlay.MapHeader;
 import dev.lockstep.image.OpenImage;
 import java.io.IOException;
 import java.nio.file.Path;
-import org.jspecify.annotations.Nullable;
 
 /// An overlay that is to be made: its map, and a data file beside it.
 record NewOverlay(MapHeader header) implements NewImage {
@@ -38,12 +39,8 @@ record NewOverlay(MapHeader header) implements NewImage {
                 bytes,
                 (int) Math.min(clusterBytes, Integer.MAX_VALUE),
                 backing,
-                orEmpty(format),
+                requireNonNullElse(format, ""),
                 dataFile == null ? besides(below.file()) : dataFile));
-    }
-
-    private static String orEmpty(@Nullable String text) {
-        return text == null ? "" : text;
     }
 
     private static String besides(String file) {

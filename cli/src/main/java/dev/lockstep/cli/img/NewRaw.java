@@ -8,7 +8,6 @@ import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.OpenImage;
 import java.io.IOException;
-import java.nio.ByteBuffer;
 import java.util.Locale;
 
 /// A raw image that is to be made.
@@ -24,7 +23,6 @@ record NewRaw(long bytes, Preallocation preallocation, boolean announced) implem
         """;
 
     private static final int SECTOR_BYTES = 512;
-    private static final int ZEROES_BYTES = 1 << 20;
 
     /// How much of it takes its place at once.
     enum Preallocation {
@@ -72,7 +70,7 @@ record NewRaw(long bytes, Preallocation preallocation, boolean announced) implem
             if (length > 0 && preallocation == Preallocation.FALLOC) {
                 gate.zero(0, length, WriteFlag.NONE);
             } else if (preallocation == Preallocation.FULL) {
-                fill(gate, length);
+                NewLength.writeZeroes(gate, 0);
             }
         }
     }
@@ -87,13 +85,5 @@ record NewRaw(long bytes, Preallocation preallocation, boolean announced) implem
                             .formatted(gate.description(), gate.size(), length));
         }
         gate.zero(0, Math.min(SECTOR_BYTES, gate.size()), WriteFlag.NONE);
-    }
-
-    private static void fill(Gate gate, long length) throws BlockException {
-        ByteBuffer zeroes = ByteBuffer.allocateDirect(ZEROES_BYTES);
-        for (long at = 0; at < length; at += zeroes.limit()) {
-            zeroes.clear().limit((int) Math.min(zeroes.capacity(), length - at));
-            gate.write(at, zeroes, WriteFlag.NONE);
-        }
     }
 }

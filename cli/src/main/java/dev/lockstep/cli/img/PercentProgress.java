@@ -18,20 +18,16 @@ final class PercentProgress implements AutoCloseable {
     private final Thread thread;
     private boolean complete;
 
-    private PercentProgress(boolean wanted, LongSupplier doneBytes, long totalBytes) {
+    /// Begins to tell.
+    ///
+    /// @param wanted whether without being asked
+    PercentProgress(boolean wanted, LongSupplier doneBytes, long totalBytes) {
         this.wanted = wanted;
         this.doneBytes = doneBytes;
         this.totalBytes = totalBytes;
         thread = wanted
                 ? Thread.ofVirtual().name("progress").start(this::tellUntilTheEnd)
                 : Thread.ofPlatform().daemon().name("progress").start(this::tellWhenAsked);
-    }
-
-    /// Begins to tell.
-    ///
-    /// @param wanted whether without being asked
-    static PercentProgress start(boolean wanted, LongSupplier doneBytes, long totalBytes) {
-        return new PercentProgress(wanted, doneBytes, totalBytes);
     }
 
     private void tellUntilTheEnd() {

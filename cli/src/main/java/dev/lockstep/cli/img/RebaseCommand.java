@@ -95,7 +95,7 @@ final class RebaseCommand implements Callable<Integer> {
             if (!unsafe) {
                 copy(opened.connect(false));
             }
-            try (PercentProgress shown = PercentProgress.start(telling.progress() && unsafe, () -> 0, 0)) {
+            try (PercentProgress shown = new PercentProgress(telling.progress() && unsafe, () -> 0, 0)) {
                 layer.changeBacking(name(), name() == null ? null : backingFormat);
                 shown.complete();
             }

@@ -101,7 +101,8 @@ final class SnapshotCommand implements Callable<Integer> {
 
     private void change() throws IOException {
         try (OpenImage opened = Images.openToResize(image.spec(), "writeback")) {
-            if (!(opened.image().bare() instanceof Qcow2Device device)) {
+            Qcow2Device device = opened.find(Qcow2Device.class);
+            if (device == null) {
                 throw hasNone(opened.image().driver());
             }
             if (action.create != null) {

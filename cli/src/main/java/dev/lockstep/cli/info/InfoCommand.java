@@ -167,10 +167,10 @@ public final class InfoCommand implements Callable<Integer> {
 
     private String report(NbdUri uri) throws IOException {
         InfoPrinter printer = new InfoPrinter(json, place instanceof ServerPlace.At);
-        try (RemoteServer server = RemoteServer.connect(options(uri))) {
+        try (RemoteServer server = RemoteServer.connect(RemoteOptions.of(uri))) {
             if (size || uriOnly) {
                 long bytes = describe(server, uri.export()).size();
-                return size ? printer.size(bytes) : printer.uri(uri);
+                return size ? bytes + "\n" : printer.uri(uri);
             }
             return printer.exports(server, list ? listed(server, uri) : List.of(described(server, uri)));
         }
@@ -212,7 +212,7 @@ public final class InfoCommand implements Callable<Integer> {
 
     /// Looks at the first bytes, on a connection of its own.
     private static ExportFacts withContent(ExportFacts facts) {
-        try (RemoteServer server = RemoteServer.connect(options(facts.uri()))) {
+        try (RemoteServer server = RemoteServer.connect(RemoteOptions.of(facts.uri()))) {
             return withContent(facts, server);
         } catch (BlockException _) {
             return facts;
@@ -238,7 +238,7 @@ public final class InfoCommand implements Callable<Integer> {
     }
 
     private int answer(NbdUri uri, String asked) throws IOException {
-        try (RemoteServer server = RemoteServer.connect(options(uri))) {
+        try (RemoteServer server = RemoteServer.connect(RemoteOptions.of(uri))) {
             RemoteExport export = server.describe(uri.export());
             Boolean answer = ExportFacts.answer(asked, export, server.isEncrypted());
             if (answer == null) {
@@ -253,8 +253,8 @@ public final class InfoCommand implements Callable<Integer> {
         MapPrinter printer = new MapPrinter(System.out, context, json, totals);
         try (RemoteDevice device = RemoteDevice.open(
                 context.equals(NbdProtocol.META_BASE_ALLOCATION)
-                        ? options(uri)
-                        : options(uri).withContexts(List.of(context)))) {
+                        ? RemoteOptions.of(uri)
+                        : RemoteOptions.of(uri).withContexts(List.of(context)))) {
             if (device.export().contexts().stream().noneMatch(c -> c.name().equals(context))) {
                 throw new IOException(
                         "%s: the server has no metadata context '%s' for this export".formatted(uri, context));
@@ -269,9 +269,5 @@ public final class InfoCommand implements Callable<Integer> {
             }
             printer.end();
         }
-    }
-
-    private static RemoteOptions options(NbdUri place) {
-        return RemoteOptions.of(place);
     }
 }

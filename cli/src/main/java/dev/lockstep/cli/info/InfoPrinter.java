@@ -113,11 +113,6 @@ record InfoPrinter(boolean json, boolean places) {
         return json ? generated(generator -> generator.writeString(uri.format())) : uri.format() + "\n";
     }
 
-    /// A size alone.
-    String size(long bytes) {
-        return bytes + "\n";
-    }
-
     private static String withHuman(long bytes) {
         String human = human(bytes);
         return human.equals(Long.toString(bytes)) ? human : bytes + " (" + human + ")";

@@ -47,11 +47,8 @@ record FileVerbs(DiskOptions defaults) {
                 new Verb(
                         "close c",
                         Range.atLeast(0),
-                        true,
                         "",
                         "close the current open file",
-                        "",
-                        "",
                         (session, _, _) -> session.closeDisk()),
                 new Verb(
                         "reopen",

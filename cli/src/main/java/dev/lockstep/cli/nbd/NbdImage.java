@@ -47,8 +47,7 @@ final class NbdImage {
     @Option(
             names = {"-f", "--format"},
             paramLabel = "FMT",
-            description =
-                    "The image's format: raw or qcow2. Default: found out by looking, with a warning if it looks raw.")
+            description = "The image's format. Default: found out by looking, with a warning if it looks raw.")
     private @Nullable String format;
 
     @Option(
