@@ -1,0 +1,250 @@
+package dev.lockstep.it;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.client.RemoteOptions;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.Random;
+import java.util.regex.Pattern;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.condition.EnabledIfSystemProperty;
+import org.junit.jupiter.api.io.TempDir;
+
+/// `docs/install.md` from a fresh clone of the last commit: the package on a [Host], and the library
+/// in a project of somebody else's.
+@EnabledIfSystemProperty(
+        named = "lockstep.rounds",
+        matches = ".+",
+        disabledReason = "part of the soak: it builds a clone, the release and a Debian system")
+class InstallIT {
+    private static final long SEED = Long.getLong("lockstep.seed", System.nanoTime());
+    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final int SIZE = 16 << 20;
+
+    /// All files but those in which the system keeps account of itself.
+    private static final String FILES = "find / /run -xdev | sort -u | grep -vE "
+            + "'^/(root|var/(log|cache|backups|lib/(apt|dpkg|systemd))|run/(log|systemd)|etc/([a-z]+-|.pwd.lock)$)'";
+
+    @TempDir
+    private static Path clone;
+
+    @TempDir
+    private Path folder;
+
+    private final History history = new History();
+
+    @BeforeAll
+    static void clone_and_package() throws IOException {
+        shell(clone, "git clone -q 'file://%s' .".formatted(Lockstep.ROOT));
+        assertTrue(shell(clone, "./lockstep demo").contains("nothing was lost that was promised"));
+        shell(clone, blocks("install", "sh").getFirst());
+    }
+
+    @Test
+    void the_page_installs_serves_and_removes_and_nothing_is_left() throws IOException {
+        try (Host host = boot()) {
+            String before = host.run(FILES);
+            for (String commands : blocks("install", "sh")) {
+                if (commands.startsWith("lockstep info")) {
+                    host.soon(commands);
+                } else if (!commands.startsWith("./package")) {
+                    host.run(commands);
+                }
+            }
+            host.run("rm /etc/lockstep/disk.conf /var/lib/lockstep/disk.qcow2; id lockstep");
+            host.run("apt-get install -y ./dist/lockstep_*.deb; apt-get purge -y lockstep");
+            assertEquals("", host.run("grep -l '^/usr/lib/lockstep' /proc/[0-9]*/cmdline || :"));
+            assertEquals("", host.run("getent passwd lockstep || getent group lockstep || :"));
+            Files.writeString(host.file("root/before"), before + "\n");
+            host.run(FILES + " | diff before -");
+        }
+    }
+
+    @Test
+    void the_examples_run_as_services_and_outlive_an_upgrade() throws IOException {
+        try (Host host = boot()) {
+            host.run("""
+                apt-get install -y ./dist/lockstep_*.deb
+                cd /usr/share/doc/lockstep/examples
+                cp daemon.conf /etc/lockstep
+                echo "vm1:$(printf %064d 7)" >/etc/lockstep/keys.psk
+                side() {
+                  sed "s/vm1.pair/$1.pair/" pair.conf >/etc/lockstep/$1.conf
+                  sed -E "s/ A:/ $2:/; s/ B:/ $3:/; s,lockstep/(vm1|buffers),lockstep/$1-\\1," vm1.pair >/etc/lockstep/$1.pair
+                  runuser -u lockstep -- truncate -s 16M /var/lib/lockstep/$1-vm1.raw
+                }
+                side a 127.0.0.1 127.0.0.2
+                side b 127.0.0.2 127.0.0.1
+                systemctl start lockstep@{daemon,a,b}""");
+            String a = " --monitor 127.0.0.1:4444 --tls-psk /etc/lockstep/keys.psk --tls-username vm1";
+            String daemon = "lockstep ctl --monitor unix:/run/lockstep/qmp.sock ";
+            host.soon("lockstep colo status" + a);
+            host.soon(daemon + "query-version");
+            host.soon("lockstep colo failover --to latest --force" + a);
+            awaitPair(host, a);
+
+            // A later release, none of whose files is of use to what runs.
+            host.run("""
+                dpkg-deb -R dist/lockstep_*.deb later
+                sed -i 's/^Version: .*/Version: 99/' later/DEBIAN/control
+                find later -name '*.jar' -o -name '*.so' -o -name '*.aot' -o -name modules | xargs truncate -s 0
+                dpkg-deb -Znone -b later later.deb
+                dpkg -i later.deb
+                dpkg-deb -x dist/lockstep_*.deb today""");
+            host.run("PATH=/root/today/usr/bin:$PATH\n" + """
+                %1$s blockdev-add driver=null-co node-name=disk
+                %1$s nbd-server-start addr.type=unix addr.data.path=/run/lockstep/late.sock
+                %1$s block-export-add type=nbd id=disk node-name=disk
+                lockstep info 'nbd+unix:///disk?socket=/run/lockstep/late.sock'
+                lockstep io -f raw -c 'write 0 1M' -c flush 'nbd+unix:///vm1?socket=/run/lockstep/a-vm1.sock'
+                lockstep colo checkpoint %2$s
+                lockstep colo switchover %2$s
+                cmp /var/lib/lockstep/{a,b}-vm1.raw
+                systemctl stop lockstep@{daemon,a,b}""".formatted(daemon, a));
+            assertEquals("", host.run("systemctl list-units --failed --no-legend 'lockstep@*'"));
+        }
+    }
+
+    @Test
+    void a_pair_of_the_last_release_is_upgraded_under_its_guest() throws Exception {
+        System.out.printf("-Dlockstep.seed=%d%n", SEED);
+        // That release had no package: this is its program with today's runtime and service.
+        shell(clone, """
+            released=$(dirname "$('%s/released')")
+            rm -rf old; dpkg-deb -R dist/lockstep_*.deb old
+            home=old/usr/lib/lockstep
+            rm -r $home/cli
+            mkdir -p $home/colo/target
+            cp -a "$released"/colo/target/{lockstep.jar,lib,native} $home/colo/target
+            sed '1a export JAVA_HOME=/usr/lib/lockstep/runtime LOCKSTEP_NO_BUILD=1' "$released/lockstep" >$home/lockstep
+            sed -i 's/^Version: .*/Version: 0.0/' old/DEBIAN/control
+            dpkg-deb -Znone --root-owner-group -b old dist/old.deb""".formatted(Debian13.RIGS));
+        String a = " --monitor unix:/run/lockstep/a.mon";
+        String peer = " --secondary nbd://127.0.0.1:10809/vm1 --secondary-monitor 127.0.0.1:4444";
+        try (Host host = boot()) {
+            host.run("""
+                apt-get install -y ./dist/old.deb
+                side() {
+                  runuser -u lockstep -- truncate -s %d /var/lib/lockstep/$1.raw
+                  echo "COMMAND=colo $2 --name vm1 --disk $1.raw -f raw --export unix:/run/lockstep/$1.sock" >/etc/lockstep/$1.conf
+                  systemctl start lockstep@$1
+                }
+                side b 'secondary --buffers buffers --durable --listen 127.0.0.1:10809 --monitor 127.0.0.1:4444'
+                side a 'primary --sync full %s %s'""".formatted(SIZE, a, peer));
+            awaitPair(host, a);
+            NbdUri uri = NbdUri.parse("nbd+unix:///vm1?socket=" + host.file("run/lockstep/a.sock"));
+            try (Writers guest =
+                    new Writers(RemoteOptions.of(uri).withReconnectDelay(SOON), new Random(SEED), history, SIZE)) {
+                awaitWrites(guest);
+                host.run("apt-get install -y ./dist/lockstep_*.deb; lockstep colo checkpoint" + a);
+                awaitWrites(guest);
+                host.run("systemctl restart lockstep@b");
+                host.soon("lockstep colo status --monitor 127.0.0.1:4444");
+                host.run("lockstep colo resync --wait" + a + peer);
+                awaitPair(host, a);
+                awaitWrites(guest);
+                host.run("systemctl kill --signal=KILL lockstep@a");
+                awaitPair(host, a);
+                awaitWrites(guest);
+                guest.stop();
+                assertEquals(List.of(), guest.failures());
+            }
+            host.run("lockstep colo checkpoint" + a);
+            for (String side : List.of("a", "b")) {
+                host.run("grep -q /cli/target/ /proc/$(systemctl show -P MainPID lockstep@%s)/cmdline".formatted(side));
+                ByteBuffer disk = ByteBuffer.wrap(Files.readAllBytes(host.file("var/lib/lockstep/" + side + ".raw")));
+                List<String> findings = History.judge(disk, history, new History(), History.Cut.AT_THE_END);
+                assertEquals(List.of(), findings.stream().limit(10).toList(), side);
+            }
+        }
+    }
+
+    @Test
+    void another_project_builds_on_the_library() throws IOException {
+        // A repository of its own, which shares all but our modules with the user's.
+        shell(folder, """
+            mkdir -p repository src/{main,test}/java
+            for group in ~/.m2/repository/*; do [ "${group##*/}" = dev ] || ln -s "$group" repository; done""");
+        String repository = "export MAVEN_OPTS=-Dmaven.repo.local=%s/repository\n".formatted(folder);
+        shell(clone, repository + blocks("install", "sh").getLast());
+        Files.writeString(folder.resolve("pom.xml"), """
+            <project>
+              <modelVersion>4.0.0</modelVersion>
+              <groupId>example</groupId><artifactId>example</artifactId><version>1</version>
+              <properties><maven.compiler.release>25</maven.compiler.release></properties>
+              <dependencies>%s</dependencies>
+              <build><plugins>
+                <plugin><artifactId>maven-resources-plugin</artifactId><version>3.3.1</version></plugin>
+                <plugin><artifactId>maven-compiler-plugin</artifactId><version>3.14.0</version></plugin>
+                <plugin><artifactId>maven-surefire-plugin</artifactId><version>3.5.4</version></plugin>
+              </plugins></build>
+            </project>""".formatted(
+                        blocks("install", "xml").getFirst()));
+        String imports = """
+            import dev.lockstep.block.*;
+            import dev.lockstep.block.memory.*;
+            import dev.lockstep.nbd.*;
+            import dev.lockstep.nbd.client.*;
+            import dev.lockstep.nbd.server.*;
+            import java.nio.*;
+            """;
+        List<String> examples = blocks("testing", "java");
+        Files.writeString(
+                folder.resolve("src/main/java/Example.java"),
+                imports + "class Example { static void serve() throws Exception { %s } }".formatted(examples.get(1)));
+        Files.writeString(folder.resolve("src/test/java/ReadTest.java"), imports + """
+            import static org.junit.jupiter.api.Assertions.*;
+            import dev.lockstep.nbd.junit.*;
+            import org.junit.jupiter.api.*;
+            class ExampleTest { @Test void serves() throws Exception { Example.serve(); } }
+            """ + examples.getFirst());
+        String output = shell(folder, repository + """
+            program=example here='%s'
+            . "$here/cli/src/build/toolchain.sh"; need_jdk; need_maven
+            ls repository/dev/lockstep/nbd-{server,junit}/*/*-{sources,javadoc}.jar
+            "$maven" -B test""".formatted(clone));
+        assertTrue(output.contains("Tests run: 2, Failures: 0") && output.contains("nbd://127.0.0.1:"), output);
+    }
+
+    private Host boot() throws IOException {
+        Host host = new Host(folder);
+        shell(clone, "cp -r dist " + host.file("root"));
+        assertEquals("", host.run("command -v java || :"));
+        return host;
+    }
+
+    private static void awaitPair(Host host, String monitor) {
+        host.soon("lockstep colo status --json" + monitor + " | grep '\"state\" *: *\"running\"'");
+    }
+
+    private void awaitWrites(Writers guest) {
+        int writes = history.size() + 200;
+        await().atMost(SOON)
+                .until(() -> history.size() >= writes || !guest.failures().isEmpty());
+        assertEquals(List.of(), guest.failures());
+    }
+
+    /// The blocks of one language on a page of the manual.
+    private static List<String> blocks(String page, String language) throws IOException {
+        return Pattern.compile("(?s)```" + language + "\n(.*?)\n```")
+                .matcher(Files.readString(Lockstep.ROOT.resolve("docs/" + page + ".md")))
+                .results()
+                .map(block -> block.group(1))
+                .toList();
+    }
+
+    private static String shell(Path folder, String commands) {
+        ProcessBuilder shell = new ProcessBuilder("bash", "-ec", commands).directory(folder.toFile());
+        shell.environment().remove("LOCKSTEP_NO_BUILD");
+        return Peer.run(shell, Duration.ofMinutes(8)).expectSuccess().output();
+    }
+}
