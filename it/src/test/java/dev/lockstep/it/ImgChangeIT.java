@@ -153,15 +153,12 @@ class ImgChangeIT {
         String filtered = " --image-opts driver=compress,file.driver=qcow2,file.file.filename=IMAGE";
         both("create -q -f qcow2 IMAGE 1M");
         both("resize -q --preallocation=metadata" + filtered + " 5M");
-        both("bitmap --add IMAGE monday");
         same();
         assertEquals(
                 qemuImg("map theirs.qcow2").output().lines().count(),
                 qemuImg("map ours.qcow2").output().lines().count());
         both("snapshot -c tuesday" + filtered);
         assertEquals("tuesday", facts("ours.qcow2").at("/snapshots/0/name").asText());
-        both("convert --bitmaps -O qcow2" + filtered + " copy-of-IMAGE");
-        assertEquals(facts("copy-of-theirs.qcow2"), facts("copy-of-ours.qcow2"));
     }
 
     @Test

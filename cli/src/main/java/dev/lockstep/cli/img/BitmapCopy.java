@@ -68,8 +68,7 @@ record BitmapCopy(List<DirtyBitmap> bitmaps, long diskBytes) {
 
     /// The image's own driver, if it keeps bitmaps.
     private static Qcow2Device device(OpenImage image) throws BlockException {
-        Qcow2Device device = image.find(Qcow2Device.class);
-        if (device != null) {
+        if (image.image().bare() instanceof Qcow2Device device) {
             return device;
         }
         throw new BlockException(

@@ -4,13 +4,13 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.WriteFlag;
-import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.filter.ResizableFilter;
 import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
 import java.util.Set;
 
 /// Writes whole units compressed.
-public final class CompressDevice extends FilterDevice {
+public final class CompressDevice extends ResizableFilter {
     private final Gate target;
     private final int unit;
 
