@@ -265,8 +265,10 @@ public final class Actor implements AutoCloseable {
             }
             case Action.Warn(String what) -> LOG.warn("{}", what);
             case Action.Exit(Optional<String> reason) -> {
-                executor.carryOut(action);
+                // Whom the executor wakes finds this side ended, and who still waits for an answer is told so.
                 end(reason);
+                closed = true;
+                executor.carryOut(action);
             }
             case Action.Flush _,
                     Action.Drain _,

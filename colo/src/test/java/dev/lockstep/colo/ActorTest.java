@@ -1,48 +1,87 @@
 package dev.lockstep.colo;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.colo.machine.Action;
+import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Machine;
 import dev.lockstep.colo.machine.Moment;
 import dev.lockstep.colo.machine.Node;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.OnPeerLoss;
+import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Settings;
+import dev.lockstep.colo.machine.Step;
 import dev.lockstep.colo.machine.SyncMode;
+import java.io.IOException;
 import java.util.List;
 import java.util.Optional;
+import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.function.Consumer;
+import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 
 /// What the actor does beside what every test of a side shows.
 class ActorTest {
+    private final List<Action> carriedOut = new CopyOnWriteArrayList<>();
+    private final BlockingQueue<Boolean> endedAtExit = new LinkedBlockingQueue<>();
+
+    @SuppressWarnings("NullAway.Init")
+    private Actor actor;
+
+    @AfterEach
+    void close() {
+        actor.close();
+    }
+
     @Test
     void a_side_that_can_decide_nothing_any_more_ends() throws Exception {
-        List<Action> carriedOut = new CopyOnWriteArrayList<>();
-        Actor.Executor broken = new Actor.Executor() {
+        start(_ -> {
+            throw new IllegalStateException("broken");
+        });
+
+        Optional<String> why = Optional.of("internal error: java.lang.IllegalStateException: broken");
+        assertTrue(endedAtExit.take());
+        assertEquals(why, actor.awaitEnd());
+        assertEquals(List.<Action>of(new Action.Exit(why)), carriedOut);
+    }
+
+    @Test
+    void a_side_has_ended_when_its_process_hears_of_it_and_leaves_nobody_waiting() throws Exception {
+        start(node -> {
+            if (!node.deferred().isEmpty()) {
+                actor.post(new Event.LinkLost("cut"));
+            }
+        });
+
+        assertTrue(actor.ask(new Order.Checkpoint()).isPresent());
+        assertTrue(endedAtExit.take());
+        assertEquals(Optional.of("this side has stopped"), actor.ask(new Order.Quit(0)));
+    }
+
+    /// Starts a primary whose secondary never answers.
+    private void start(Consumer<Node> onStep) throws IOException {
+        Actor.Executor executor = new Actor.Executor() {
             @Override
             public void installed(Node node) {
-                throw new IllegalStateException("broken");
+                onStep.accept(node);
             }
 
             @Override
             public void carryOut(Action action) {
                 carriedOut.add(action);
+                if (action instanceof Action.Exit) {
+                    endedAtExit.add(actor.isEnded());
+                }
             }
         };
         Settings settings = new Settings(OnPeerLoss.CONTINUE, 1, true);
         Nonce name = new Nonce(1, 2);
-        try (Actor actor = new Actor(
-                "vm1",
-                Machine.startPrimary(settings, Optional.empty(), SyncMode.FULL, false, name, new Moment(0, name)),
-                (_, _) -> {},
-                null,
-                broken)) {
-            actor.start();
-            Optional<String> why = Optional.of("internal error: java.lang.IllegalStateException: broken");
-            assertEquals(why, actor.awaitEnd());
-            assertEquals(List.<Action>of(new Action.Exit(why)), carriedOut);
-        }
+        Step first = Machine.startPrimary(settings, Optional.empty(), SyncMode.FULL, false, name, new Moment(0, name));
+        actor = new Actor("vm1", first, (_, _) -> {}, null, executor);
+        actor.start();
     }
 }
