@@ -56,7 +56,8 @@ final class Acceptance {
     }
 
     private static boolean movesForward(Identity ours, Identity joined) {
-        if (ours.descendsFrom(joined)) {
+        // Checkpoints of this side's own may have come between the primary's question and its join.
+        if (ours.descendsFrom(joined) || joined.epoch() < ours.epoch()) {
             return false;
         }
         return !ours.contains(joined) || joined.epoch() > ours.epoch();
