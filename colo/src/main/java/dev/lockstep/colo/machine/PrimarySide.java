@@ -162,15 +162,16 @@ final class PrimarySide {
 
     /// Whether a peer that was lost can be reached, and is to be taken on again unasked. A disk
     /// that may have replaced another one is copied over nothing, whatever its record says. A peer
-    /// that was just lost, or refused, is left alone for a while: what it failed of may fail again.
+    /// that was just lost, or refused a join, is left alone for a while: what it failed of may fail again.
     private static boolean mayRejoin(Turn turn) {
         long lastNanos = turn.telling
                 .map(telling -> telling.refused() ? telling.triedNanos() : turn.nanos)
                 .orElse(turn.heardNanos);
+        boolean told = turn.telling.map(Node.Telling::refused).orElse(true);
         return turn.settings.rejoins()
                 && turn.state() == State.DEGRADED
                 && turn.node().knowsDisk()
-                && ((turn.telling.isEmpty() && turn.error.isEmpty()) || turn.nanos - lastNanos >= Timing.REJOIN_NANOS);
+                && ((told && turn.error.isEmpty()) || turn.nanos - lastNanos >= Timing.REJOIN_NANOS);
     }
 
     /// Begins to tell a peer that this side goes on without it, as soon as it can be reached.
