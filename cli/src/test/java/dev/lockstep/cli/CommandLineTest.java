@@ -190,6 +190,7 @@ class CommandLineTest {
                 Checkpoints.WHEN_ASKED,
                 null,
                 null,
+                null,
                 false,
                 insecure,
                 PairTls.NONE);

@@ -108,7 +108,7 @@ public final class GuestServer {
 
     private static Status.Disk disk(PairNodes.Part part, NbdUri uri) {
         String file = part.disk().image();
-        return new Status.Disk(uri.export(), file, part.edge().size(), uri.format());
+        return new Status.Disk(uri.export(), file, part.edge().size(), uri.format(), part.offset());
     }
 
     /// Ends all connections.

@@ -25,6 +25,7 @@ import org.jspecify.annotations.Nullable;
 /// @param checkpoints which are taken without being asked once this side leads
 /// @param partner the other side, with which this one settles who leads; null if an operator does
 /// @param arbiter who decides which side goes on without the other; null if an operator does
+/// @param keepDiverged a folder for what only this side holds, before that is overwritten; null for none
 /// @param force start even as the copy to be overwritten of a side that was promoted or is newer
 /// @param insecure allow `listen` and `monitor` on addresses that other hosts reach without TLS
 /// @param tls how TLS is spoken on TCP addresses
@@ -42,6 +43,7 @@ public record SecondaryOptions(
         Checkpoints checkpoints,
         @Nullable Partner partner,
         @Nullable ArbiterOptions arbiter,
+        @Nullable Path keepDiverged,
         boolean force,
         boolean insecure,
         PairTls tls) {
@@ -154,6 +156,7 @@ public record SecondaryOptions(
                 checkpoints,
                 partner,
                 arbiter,
+                keepDiverged,
                 false,
                 insecure,
                 tls);

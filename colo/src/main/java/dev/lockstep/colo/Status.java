@@ -62,7 +62,8 @@ public record Status(
     /// @param name that of its export
     /// @param file where it is
     /// @param export the URI at which the guest finds it
-    public record Disk(String name, String file, long sizeBytes, String export) {}
+    /// @param offsetBytes where it begins in all disks in a row, whose offsets a comparison tells
+    public record Disk(String name, String file, long sizeBytes, String export, long offsetBytes) {}
 
     /// When a side that leads counts its peer as lost, and what its guest's writes do then.
     ///

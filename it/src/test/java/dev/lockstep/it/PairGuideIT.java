@@ -2,6 +2,7 @@ package dev.lockstep.it;
 
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
 import java.nio.file.Files;
@@ -82,6 +83,9 @@ class PairGuideIT {
             assertEquals(null, servers.put(host, server), "two servers on one host");
             assertPrints(output, server.inputReader().readLine() + "\n");
         } else if (command.contains("colo status")) {
+            // Who does not wait for the pair looks at it some time after what happened last.
+            assertTrue(
+                    !command.contains("--wait") || shell(host, command).output().contains(", running: "));
             await().atMost(SOON)
                     .untilAsserted(
                             () -> assertPrints(output, shell(host, command).output()));
@@ -97,11 +101,6 @@ class PairGuideIT {
                 server.destroy();
                 assertEquals(0, server.waitFor());
             }
-            case "pair" ->
-                await().atMost(SOON)
-                        .until(() -> shell(host, "lockstep colo status --monitor $A:4444 $TLS")
-                                .output()
-                                .contains("running"));
             case "kill" -> taken(host).destroyForcibly().waitFor();
             default -> Guest.run("nbd+unix:///vm1?socket=" + home.resolve(host).resolve("vm1.sock"), what);
         }

@@ -5,6 +5,8 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
 import java.io.InputStream;
 import java.io.PrintWriter;
@@ -238,17 +240,21 @@ class PairSituationsIT {
     void a_disk_grows_beyond_the_buffers_under_a_guest_that_reconnects() throws Exception {
         assertTrue(leader.colo("resize 1G").expectOneSentence().contains("vda, vdb"));
         assertTrue(leader.colo("resize --disk vda 1M").expectOneSentence().contains("no shorter"));
+        RemoteOptions reconnecting =
+                RemoteOptions.of(NbdUri.parse(leader.uri("vdb"))).withReconnectDelay(SOON);
         Path said = folder.resolve("qemu-io.log");
         Process qemu = Peer.start(
                 said,
                 "qemu-io",
                 "--image-opts",
                 "driver=nbd,export=vda,reconnect-delay=60,server.type=unix,server.path=" + leader.file("sock"));
-        try (Writers _ = guest();
+        try (Writers own = new Writers(reconnecting, random, history, WRITTEN);
                 PrintWriter typed = new PrintWriter(qemu.outputWriter(), true)) {
             await().atMost(SOON).until(() -> Files.readString(said).contains("qemu-io>"));
             leader.colo("resize --disk vda 1G").expectSuccess();
             typed.println("write -P 5 1M 4k");
+            awaitWrites();
+            assertEquals(List.of(), own.failures());
         }
         assertEquals(0, qemu.waitFor(), Files.readString(said));
         Guest.run(leader.uri("vda"), "read -P 5 1M 4k", "write -P 6 1023M 1M");
@@ -259,8 +265,10 @@ class PairSituationsIT {
     /// `invalidate`, `force-resync`.
     @Test
     void a_copy_that_was_damaged_is_found_and_repaired() throws IOException {
-        Files.writeString(follower.file("vda"), "damage", StandardOpenOption.WRITE);
-        assertEquals(1, leader.colo("verify").exit());
+        Files.writeString(follower.file("vdb"), "damage", StandardOpenOption.WRITE);
+        Peer.Result found = leader.colo("verify");
+        assertEquals(1, found.exit());
+        assertEquals("vdb 0 1048576\n", found.output());
         leader.colo("verify --repair").expectSuccess();
     }
 

@@ -8,6 +8,7 @@ import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.SecondaryOptions.Partner;
 import dev.lockstep.colo.Status;
 import dev.lockstep.nbd.Address;
+import java.nio.file.Path;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
@@ -52,6 +53,13 @@ final class FollowerOptions {
                     + " that the rest lasts 2 seconds. Default: 1G in memory, 16G in a folder.")
     private Converters.@Nullable Bytes bufferLimit;
 
+    @Option(
+            names = "--keep-diverged",
+            paramLabel = "DIR",
+            description = "When this side follows after it has led, copy to this folder what it may hold that"
+                    + " the other side lacks, before that is overwritten.")
+    private @Nullable Path keepDiverged;
+
     /// The options of the side.
     ///
     /// @param partner the other side, if the two settle who leads
@@ -72,6 +80,7 @@ final class FollowerOptions {
                     side.checkpoints(),
                     partner,
                     side.arbiter(),
+                    keepDiverged,
                     side.force,
                     side.insecure,
                     side.tls.tls());

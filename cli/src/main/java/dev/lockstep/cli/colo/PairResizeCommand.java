@@ -6,9 +6,7 @@ import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
-import java.time.Duration;
 import java.util.concurrent.Callable;
-import java.util.concurrent.locks.LockSupport;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
@@ -27,11 +25,6 @@ import picocli.CommandLine.Parameters;
         },
         footer = {"", "Example:", "  lockstep colo resize --monitor unix:/run/vm1.mon 20G"})
 final class PairResizeCommand implements Callable<Integer> {
-    private static final long POLL_NANOS = 200_000_000L;
-
-    /// How long the pair may take to begin copying again.
-    private static final Duration PATIENCE = Duration.ofMinutes(1);
-
     @Mixin
     private MonitorOption monitor = new MonitorOption();
 
@@ -55,30 +48,20 @@ final class PairResizeCommand implements Callable<Integer> {
             throw new IOException(
                     "the disk has %d bytes already, and the disk of a pair gets no shorter".formatted(before));
         }
-        long deadline = System.nanoTime() + PATIENCE.toNanos();
-        for (String state = state(); !state.equals("running"); state = state()) {
-            if (!state.equals("syncing") && System.nanoTime() - deadline >= 0) {
-                throw new IOException("the pair does not run again yet; `lockstep colo status` says why");
-            }
-            LockSupport.parkNanos(POLL_NANOS);
-        }
+        JsonNode _ = RunningPair.await("lockstep colo resize", this::grown);
         System.out.printf("%s: both disks have %d bytes%n", status.path("name").asText(), size.count());
         return 0;
     }
 
-    /// Asks for the length, and returns the state of the side once it has that; empty before.
-    private String state() throws QmpException, InterruptedException {
+    /// Asks for the length, and returns the status of the side once it has that; an empty one before.
+    private JsonNode grown() throws QmpException, InterruptedException {
         try {
-            return grow(size.count()) < size.count()
-                    ? ""
-                    : monitor.execute("colo-status", Json.object())
-                            .path("state")
-                            .asText();
+            return grow(size.count()) < size.count() ? Json.object() : monitor.execute("colo-status", Json.object());
         } catch (QmpException e) {
             throw e;
         } catch (IOException _) {
             // The monitor is away while its side starts again.
-            return "";
+            return Json.object();
         }
     }
 

@@ -37,9 +37,16 @@ final class StatusCommand implements Callable<Integer> {
     @Option(names = "--json", description = "Print one JSON object, for programs.")
     private boolean json;
 
+    @Option(
+            names = "--wait",
+            description = "First wait until the pair runs: for as long as it copies, and a minute for anything"
+                    + " else. The status is 1 if it does not.")
+    private boolean wait;
+
     @Override
     public Integer call() throws IOException, InterruptedException {
-        JsonNode status = monitor.execute("colo-status", Json.object());
+        RunningPair.Question side = () -> monitor.execute("colo-status", Json.object());
+        JsonNode status = wait ? RunningPair.await("lockstep colo status", side) : side.ask();
         System.out.println(json ? Json.text(status) : forPeople(status));
         return 0;
     }

@@ -17,8 +17,8 @@ import picocli.CommandLine.Option;
             "Compare the disks of a running pair while its guest uses them.",
             "",
             "Ask the side that leads. Each range in which they differ is a line of the output, its"
-                    + " offset and its length in bytes. The status is 1 if there was one, unless it"
-                    + " was repaired."
+                    + " offset and its length in bytes, behind the name of its disk if there are several."
+                    + " The status is 1 if there was one, unless it was repaired."
         },
         footer = {"", "Example:", "  lockstep colo verify --monitor unix:/run/vm1.mon"})
 final class VerifyCommand implements Callable<Integer> {
@@ -34,15 +34,15 @@ final class VerifyCommand implements Callable<Integer> {
         long end;
         long differing = 0;
         try (QmpClient client = monitor.connect()) {
+            JsonNode disks = client.execute("colo-status", Json.object(), MonitorOption.ANSWER_TIMEOUT)
+                    .path("disks");
             do {
                 JsonNode verified = client.execute(
                         "colo-verify",
                         Json.object().put("offset", at).put("repair", repair),
                         MonitorOption.ANSWER_TIMEOUT);
                 for (JsonNode range : verified.path("differing")) {
-                    System.out.printf(
-                            "%d %d%n",
-                            range.path("offset").asLong(), range.path("length").asLong());
+                    tell(range, disks);
                     differing++;
                 }
                 at = verified.path("endBytes").asLong();
@@ -51,7 +51,24 @@ final class VerifyCommand implements Callable<Integer> {
         }
         if (differing == 0) {
             System.out.printf("%d bytes are the same on both sides%n", end);
+        } else if (!repair) {
+            throw new IOException("the two sides differ there; --repair gives the secondary what this side holds");
         }
-        return differing == 0 || repair ? 0 : 1;
+        return 0;
+    }
+
+    private static void tell(JsonNode range, JsonNode disks) {
+        for (JsonNode disk : disks) {
+            long offset =
+                    range.path("offset").asLong() - disk.path("offsetBytes").asLong();
+            long from = Math.max(0, offset);
+            long end = Math.min(
+                    disk.path("sizeBytes").asLong(),
+                    offset + range.path("length").asLong());
+            if (from < end) {
+                String name = disks.size() > 1 ? disk.path("name").asText() + " " : "";
+                System.out.printf("%s%d %d%n", name, from, end - from);
+            }
+        }
     }
 }

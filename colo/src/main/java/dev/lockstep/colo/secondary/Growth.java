@@ -58,9 +58,7 @@ record Growth(Disks.Disk disk, long bytes, @Nullable Peer follower) {
         if (follower == null && (state == State.RUNNING || state == State.SYNCING)) {
             throw new QmpException("this side is a secondary; ask its primary");
         }
-        if (follower != null
-                && state != State.RUNNING
-                && (state != State.DEGRADED || follower.grow(disk.name(), 0) < bytes)) {
+        if (follower != null && state != State.RUNNING && (state != State.DEGRADED || !hasGrown(follower, 0))) {
             throw new QmpException("this side is %s; ask again when the pair runs".formatted(state.label()));
         }
     }
@@ -85,7 +83,7 @@ record Growth(Disks.Disk disk, long bytes, @Nullable Peer follower) {
 
     private void await(Peer peer) throws IOException, InterruptedException {
         long deadline = System.nanoTime() + PrimaryOptions.IO_TIMEOUT_DEFAULT.toNanos();
-        while (!hasGrown(peer)) {
+        while (!hasGrown(peer, bytes)) {
             if (System.nanoTime() - deadline >= 0) {
                 throw new PartnerLost(peer);
             }
@@ -93,13 +91,14 @@ record Growth(Disks.Disk disk, long bytes, @Nullable Peer follower) {
         }
     }
 
-    private boolean hasGrown(Peer peer) throws QmpException, InterruptedException {
+    /// @param ordered the length that it is told to have meanwhile
+    private boolean hasGrown(Peer peer, long ordered) throws QmpException, InterruptedException {
         try {
-            return peer.grow(disk.name(), bytes) >= bytes;
+            return peer.grow(disk.name(), ordered) >= bytes;
         } catch (QmpException e) {
             throw new QmpException("at %s: %s".formatted(peer.monitor(), e.description()));
         } catch (IOException _) {
-            // It starts again.
+            // It starts again, or is gone.
             return false;
         }
     }

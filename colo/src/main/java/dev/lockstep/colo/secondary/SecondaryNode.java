@@ -18,6 +18,7 @@ import dev.lockstep.colo.Status;
 import dev.lockstep.colo.machine.Advice;
 import dev.lockstep.colo.machine.BufferUse;
 import dev.lockstep.colo.machine.Checkpoints;
+import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Identity;
@@ -43,6 +44,7 @@ import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.qmp.Caller;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
+import java.nio.file.Path;
 import java.security.SecureRandom;
 import java.time.Duration;
 import java.util.List;
@@ -79,6 +81,7 @@ public final class SecondaryNode implements Side {
     private final SecondaryStack stack;
     private final @Nullable Settlement settlement;
     private final @Nullable ChangeOfSides change;
+    private final @Nullable DivergedWrites divergedWrites;
     private final GuestServer guests;
     private volatile NbdUri targetExport;
     private volatile Address monitorAddress;
@@ -111,6 +114,8 @@ public final class SecondaryNode implements Side {
         StateFile state = resources.add(StateFile.open(options.state(), options.disks()));
         Peer partner = partner(options).orElse(null);
         this.settlement = partner == null ? null : new Settlement(partner, nodes.common(options.name()));
+        Path kept = options.keepDiverged();
+        this.divergedWrites = kept == null ? null : new DivergedWrites(kept, nodes);
         Lacking lacking = resources.add(Lacking.open(options.state(), nodes));
         BufferSource buffers = resources.add(buffers(options.buffers(), throughBuffers));
         this.executor = resources.add(new SecondaryExecutor(
@@ -303,9 +308,9 @@ public final class SecondaryNode implements Side {
     }
 
     private Status.@Nullable Peer peer(Node node, @Nullable Leader leader) {
-        String address = leader == null
-                ? executor.primaryAddress()
-                : leader.peer().map(peer -> peer.monitor().toString()).orElse(null);
+        String address = (leader == null ? partner(options) : leader.peer())
+                .map(peer -> peer.monitor().toString())
+                .orElse(leader == null ? executor.primaryAddress() : null);
         return address == null ? null : new Status.Peer(address, node.hearsPeer(), lastHeardMs(node));
     }
 
@@ -454,9 +459,15 @@ public final class SecondaryNode implements Side {
         @Override
         public Message.Reply call(Message.Request request) throws IOException, InterruptedException {
             Message.Reply reply = actor.call(request);
-            return reply instanceof Message.Known known
-                    ? known.with(executor.lacking().diverged())
-                    : reply;
+            if (!(reply instanceof Message.Known known)) {
+                return reply;
+            }
+            // Whoever overwrites this disk asks first, and has changed nothing yet if that takes too long.
+            Optional<Diverged> diverged = executor.lacking().diverged();
+            if (divergedWrites != null && diverged.isPresent() && known.record().isPresent()) {
+                divergedWrites.keep(known.record().get(), diverged.get().regions());
+            }
+            return known.with(diverged);
         }
 
         @Override

@@ -156,6 +156,7 @@ final class Machines {
                 Checkpoints.WHEN_ASKED,
                 null,
                 null,
+                null,
                 force,
                 false,
                 PairTls.NONE));

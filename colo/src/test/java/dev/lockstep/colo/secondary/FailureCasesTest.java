@@ -75,6 +75,7 @@ class FailureCasesTest {
                         Checkpoints.WHEN_ASKED,
                         null,
                         null,
+                        null,
                         false,
                         false,
                         PairTls.NONE),

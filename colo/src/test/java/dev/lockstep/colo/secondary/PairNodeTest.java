@@ -28,10 +28,12 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Arrays;
+import java.util.Comparator;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -60,7 +62,10 @@ class PairNodeTest {
 
     @AfterEach
     void closeAll() throws IOException {
-        for (PairNode node : nodes.values()) {
+        // Who follows would wait for who leads.
+        for (PairNode node : nodes.values().stream()
+                .sorted(Comparator.comparing(it -> it.status().role()))
+                .toList()) {
             node.close();
         }
     }
@@ -88,6 +93,7 @@ class PairNodeTest {
                 Checkpoints.WHEN_ASKED,
                 new Partner(new NbdUri(socket(other, "target"), "vm1"), socket(other, "monitor")),
                 null,
+                folder.resolve(host + ".kept"),
                 false,
                 false,
                 PairTls.NONE));
@@ -115,6 +121,12 @@ class PairNodeTest {
             Arrays.fill(bytes, (byte) value);
             guest.write(offset, ByteBuffer.wrap(bytes), WriteFlag.NONE);
             guest.flush();
+        }
+    }
+
+    private List<Path> kept(String host) throws IOException {
+        try (Stream<Path> files = Files.list(folder.resolve(host + ".kept"))) {
+            return files.sorted().toList();
         }
     }
 
@@ -151,6 +163,8 @@ class PairNodeTest {
         awaitPair(leader, follower);
         write(leader, 300_000, 4);
         assertEqualDisks();
+        assertEquals(List.of(), kept("a"));
+        assertEquals(List.of(), kept("b"));
     }
 
     @Test
@@ -180,6 +194,7 @@ class PairNodeTest {
         stop("b");
         write(a, 0, 1);
         stop("a");
+        byte[] givenUp = Files.readAllBytes(disk("a"));
         PairNode wrong = start("b", "a");
         wrong.failover(FailoverTo.LATEST, true);
         write(wrong, 0, 2);
@@ -196,5 +211,8 @@ class PairNodeTest {
         served.resync(new NbdUri(socket("a", "target"), "vm1"), socket("a", "monitor"), true);
         awaitPair(served, waiting);
         assertEqualDisks();
+        List<Path> kept = kept("a");
+        assertEquals("0 %d\n".formatted(SIZE), Files.readString(kept.getFirst()));
+        assertArrayEquals(givenUp, Files.readAllBytes(kept.getLast()));
     }
 }

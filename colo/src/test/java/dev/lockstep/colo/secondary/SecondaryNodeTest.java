@@ -460,6 +460,7 @@ class SecondaryNodeTest {
                 Checkpoints.WHEN_ASKED,
                 null,
                 null,
+                null,
                 force,
                 false,
                 PairTls.NONE);
