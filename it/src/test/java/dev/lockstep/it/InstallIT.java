@@ -91,6 +91,7 @@ class InstallIT {
             host.soon(daemon + "query-version");
             host.soon("lockstep colo failover --to latest --force" + a);
             awaitPair(host, a);
+            host.run("grep -q /daemon.aot /proc/$(systemctl show -P MainPID lockstep@daemon)/maps");
 
             // A later release, none of whose files is of use to what runs.
             host.run("""
@@ -111,6 +112,7 @@ class InstallIT {
                 cmp /var/lib/lockstep/{a,b}-vm1.raw
                 systemctl stop lockstep@{daemon,a,b}""".formatted(daemon, a));
             assertEquals("", host.run("systemctl list-units --failed --no-legend 'lockstep@*'"));
+            assertEquals("1", host.run("dpkg -i later.deb >&2; ls -d /usr/lib/lockstep/release.* | wc -l"));
         }
     }
 
