@@ -1,5 +1,6 @@
 package dev.lockstep.control;
 
+import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.filter.blkdebug.Breakpoints;
@@ -13,8 +14,6 @@ import org.jspecify.annotations.Nullable;
 
 /// A node as a disk that commands in text are about.
 record NodeDisk(Graph graph, NodeCommands nodes, Node node, Gate gate) implements Disk {
-    private static final Set<String> LAYERED = Set.of("qcow2", "qed");
-
     @Override
     public String name() {
         return node.name();
@@ -22,7 +21,7 @@ record NodeDisk(Graph graph, NodeCommands nodes, Node node, Gate gate) implement
 
     @Override
     public boolean isLayered() {
-        return LAYERED.contains(NewOverlayImage.formatOf(graph, node));
+        return Formats.isLayered(NewOverlayImage.formatOf(graph, node));
     }
 
     @Override

@@ -162,6 +162,18 @@ class ImgChangeIT {
     }
 
     @Test
+    void every_format_with_backing_files_tells_what_it_has_itself() {
+        for (String format : List.of("qcow", "qed", "vmdk")) {
+            qemuImg("create -q -f %s image 4M".formatted(format));
+            io(format, "image", "write 2M 64k");
+            assertEquals(
+                    run("qemu-io", "-c map image").output(),
+                    Lockstep.runIn(folder, "io", "-c", "map", "image").output(),
+                    format);
+        }
+    }
+
+    @Test
     void an_external_data_file_becomes_shorter_with_its_disk() throws IOException {
         qemuImg("create -q -f qcow2 -o data_file=data ours.qcow2 8M");
         img("resize -q --shrink ours.qcow2 3M").expectSuccess();

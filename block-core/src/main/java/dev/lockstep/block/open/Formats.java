@@ -39,6 +39,14 @@ public final class Formats {
         return OWN.contains(driver) || find(driver) != null;
     }
 
+    /// Whether a driver is a format whose images can be made above a backing file.
+    public static boolean isLayered(String driver) {
+        DiskFormat format = find(driver);
+        return format == null
+                ? OWN.contains(driver) && !driver.equals("luks")
+                : format.settings().stream().anyMatch(setting -> setting.name().equals("backing_file"));
+    }
+
     /// All of them, for people.
     public static List<String> names() {
         return Stream.concat(OWN.stream(), ALL.stream().map(DiskFormat::name))

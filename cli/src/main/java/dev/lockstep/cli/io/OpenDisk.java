@@ -1,5 +1,6 @@
 package dev.lockstep.cli.io;
 
+import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.filter.blkdebug.Breakpoints;
@@ -24,9 +25,6 @@ import org.jspecify.annotations.Nullable;
 final class OpenDisk implements Disk {
     /// Where a snapshot's files go unless TMPDIR says otherwise: on a disk, since they may grow.
     private static final String SNAPSHOT_FOLDER = "/var/tmp";
-
-    /// The formats that tell what they have from what lies below them.
-    private static final Set<String> LAYERED = Set.of("qcow2", "qed");
 
     private final String name;
     private final String driverOptions;
@@ -123,7 +121,7 @@ final class OpenDisk implements Disk {
 
     @Override
     public boolean isLayered() {
-        return options.has(Flag.SNAPSHOT) || LAYERED.contains(image.image().driver());
+        return options.has(Flag.SNAPSHOT) || Formats.isLayered(image.image().driver());
     }
 
     @Override
