@@ -1,15 +1,14 @@
 package dev.lockstep.control;
 
-import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.filter.blkdebug.Breakpoints;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.open.Formats;
 import dev.lockstep.image.NewOverlayImage;
 import dev.lockstep.io.Disk;
-import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /// A node as a disk that commands in text are about.

@@ -213,7 +213,8 @@ class InstallIT {
             program=example here='%s'
             . "$here/cli/src/build/toolchain.sh"; need_jdk; need_maven
             ls repository/dev/lockstep/nbd-{server,junit}/*/*-{sources,javadoc}.jar
-            "$maven" -B test""".formatted(clone));
+            "$maven" -B test
+            rm -r repository""".formatted(clone));
         assertTrue(output.contains("Tests run: 2, Failures: 0") && output.contains("nbd://127.0.0.1:"), output);
     }
 

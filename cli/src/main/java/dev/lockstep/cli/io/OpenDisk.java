@@ -1,11 +1,11 @@
 package dev.lockstep.cli.io;
 
-import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.filter.blkdebug.Breakpoints;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.cli.img.ImageFacts;
@@ -18,7 +18,6 @@ import dev.lockstep.io.Disk;
 import dev.lockstep.io.Figures;
 import java.io.IOException;
 import java.nio.file.Path;
-import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /// A disk that the command line or `open` names.
