@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.InlineWaits;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.fault.Fault;
 import dev.lockstep.block.filter.fault.Fault.Operation;
@@ -89,6 +90,17 @@ class LoneWriteTest {
         again.join();
         assertHolds(near, value + 1);
         assertHolds(far, value + 1);
+    }
+
+    @Test
+    void none_is_begun_for_a_peer_that_is_too_far_away() throws Exception {
+        far.add(Fault.delay(Duration.ofNanos(2 * InlineWaits.NANOS)).on(Operation.WRITE));
+
+        for (int value = 1; value < 50; value++) {
+            assertFalse(pair.writeNow(0, bytes(value)));
+            assertHolds(near, value - 1);
+            pair.write(0, bytes(value), WriteFlag.NONE);
+        }
     }
 
     /// Its client may have gone.
