@@ -10,7 +10,7 @@ import org.slf4j.spi.MDCAdapter;
 import org.slf4j.spi.SLF4JServiceProvider;
 
 /// What SLF4J logs to: standard error. `slf4j-simple` does the same, but looks for its
-/// configuration in every jar and formats the time with the locale's calendar, which was a fifth of
+/// configuration in every jar and formats the time with the locale's calendar, which is a fifth of
 /// a server's start.
 public final class LogProvider implements SLF4JServiceProvider {
     private final Map<String, StandardErrorLogger> loggers = new ConcurrentHashMap<>();
