@@ -144,12 +144,12 @@ class LauncherIT {
     @Test
     void a_link_by_the_name_of_one_of_qemus_programs_is_that_program() throws IOException {
         Path link = Files.createSymbolicLink(folder.resolve("qemu-img"), LAUNCHER);
-        List<String> words = commandLine(link.toString(), "info", "disk.raw");
+        List<String> words = commandLine(link.toString(), "check", "disk.raw");
         assertTrue(words.contains("-Dlockstep.name=qemu-img"), words::toString);
-        assertEquals(List.of("info", "disk.raw"), words.subList(words.size() - 2, words.size()));
+        assertEquals(List.of("check", "disk.raw"), words.subList(words.size() - 2, words.size()));
         List<String> options = options(words);
-        assertEquals(options, options(commandLine(LAUNCHER.toString(), "img", "info", "disk.raw")));
-        assertNotEquals(options, options(commandLine(LAUNCHER.toString(), "info", "disk.raw")));
+        assertEquals(options, options(commandLine(LAUNCHER.toString(), "img", "check", "disk.raw")));
+        assertNotEquals(options, options(commandLine(LAUNCHER.toString(), "check", "disk.raw")));
         Files.delete(link);
     }
 
