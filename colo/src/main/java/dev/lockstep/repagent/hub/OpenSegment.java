@@ -39,6 +39,9 @@ final class OpenSegment implements Segment, Closeable {
     /// Where the buffer belongs in the file: what is before can be read.
     private volatile long written;
 
+    /// How much of the file was synced.
+    private long durable;
+
     private long confirmed;
 
     /// The map would count them one by one.
@@ -152,8 +155,12 @@ final class OpenSegment implements Segment, Closeable {
 
     /// Everything up to this number is on the images, and durable. So is that after the next sync.
     void confirm(long sequence) throws IOException {
+        // The entry also says that all before it is durable, as one that found no room may not be.
+        if (durable < written + buffer.position()) {
+            sync();
+        }
         confirmed = sequence;
-        put(new JournalEntry(Kind.CONFIRMED, sequence, written + buffer.position(), 0));
+        put(new JournalEntry(Kind.CONFIRMED, sequence, written, 0));
     }
 
     long confirmed() {
@@ -169,6 +176,7 @@ final class OpenSegment implements Segment, Closeable {
     void sync() throws IOException {
         drain();
         file.sync();
+        durable = written;
     }
 
     /// Completes the file and closes it.

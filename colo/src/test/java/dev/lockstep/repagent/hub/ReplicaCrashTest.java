@@ -15,7 +15,7 @@ import org.junit.jupiter.api.Test;
 
 /// The rule of continuous protection, at every disk that a power cut may leave.
 class ReplicaCrashTest {
-    private static final int HISTORIES = 60;
+    private static final int HISTORIES = Math.max(60, 10 * Integer.getInteger("lockstep.rounds", 0));
     private static final int STEPS = 14;
 
     /// Of each moment between two syncs.
@@ -46,6 +46,14 @@ class ReplicaCrashTest {
                 throw new AssertionError("seed " + seed, e);
             }
         }
+    }
+
+    /// In this history there is no room for a confirmation at first, and the power fails while it
+    /// is written again.
+    @Test
+    void a_torn_confirmation_that_was_repeated_is_no_damage() throws Exception {
+        Random random = new Random(857496469830856309L);
+        prove(random, device -> full(device, random));
     }
 
     /// The proof is worth what it finds.
