@@ -26,6 +26,12 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
         return new Frame(number(message), command.flip(), data(message).duplicate());
     }
 
+    /// Appends what comes before the data to a little-endian buffer, which it returns.
+    ByteBuffer putHead(ByteBuffer to) {
+        to.putInt(Protocol.MAGIC).putInt(number);
+        return to.putInt(command.remaining()).putInt(data.remaining()).put(command);
+    }
+
     private static int number(Message message) {
         return switch (message) {
             case Message.ProtectedWrite _ -> Protocol.PROTECTED_WRITE;

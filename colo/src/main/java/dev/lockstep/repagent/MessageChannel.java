@@ -15,6 +15,8 @@ import java.util.concurrent.locks.ReentrantLock;
 public final class MessageChannel implements Closeable {
     /// Small messages leave together, and arrive so.
     private static final int BUFFER_BYTES = 256 << 10;
+    /// What is longer is sent from where it lies.
+    private static final int COPIED_BYTES_MAX = 64 << 10;
 
     private final ByteChannel channel;
 
@@ -69,22 +71,33 @@ public final class MessageChannel implements Closeable {
     /// Sends a message, at the latest with the next [#flush].
     public void write(Message message) throws IOException {
         Frame frame = Frame.of(message);
-        ByteBuffer command = frame.command();
-        ByteBuffer data = frame.data();
         writing.lock();
         try {
-            if (outgoing.remaining() < Protocol.HEADER_BYTES + command.remaining()) {
+            if (outgoing.remaining() < Protocol.HEADER_BYTES + frame.command().remaining()) {
                 drain();
             }
-            outgoing.putInt(Protocol.MAGIC).putInt(frame.number());
-            outgoing.putInt(command.remaining()).putInt(data.remaining()).put(command);
-            if (outgoing.remaining() < data.remaining()) {
+            frame.putHead(outgoing);
+            writeEncoded(frame.data());
+        } finally {
+            writing.unlock();
+        }
+    }
+
+    /// Appends a message, as it is sent, to a little-endian buffer that has room for it.
+    public static void encode(Message message, ByteBuffer to) {
+        Frame frame = Frame.of(message);
+        frame.putHead(to).put(frame.data());
+    }
+
+    /// Sends messages that were [#encode]d, at the latest with the next [#flush].
+    public void writeEncoded(ByteBuffer bytes) throws IOException {
+        writing.lock();
+        try {
+            if (bytes.remaining() > Math.min(outgoing.remaining(), COPIED_BYTES_MAX)) {
                 drain();
-            }
-            if (outgoing.remaining() < data.remaining()) {
-                drain(data);
+                drain(bytes);
             } else {
-                outgoing.put(data);
+                outgoing.put(bytes);
             }
         } finally {
             writing.unlock();

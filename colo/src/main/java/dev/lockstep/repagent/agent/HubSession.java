@@ -330,7 +330,7 @@ final class HubSession implements Closeable {
                 Deque<QueuedMessage> batch = outgoing.take();
                 try {
                     for (QueuedMessage entry : batch) {
-                        channel.write(entry.message());
+                        entry.sendTo(channel);
                         goesOn &= !(entry.message() instanceof AgentShutdown);
                     }
                     channel.flush();

@@ -2,7 +2,6 @@ package dev.lockstep.repagent.agent;
 
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.Message.Point;
-import dev.lockstep.repagent.Message.ProtectedWrite;
 import dev.lockstep.repagent.Message.RemoteIoRes;
 import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.agent.QueuedMessage.Write;
@@ -11,10 +10,12 @@ import java.time.InstantSource;
 import java.util.ArrayDeque;
 import java.util.Deque;
 import java.util.List;
+import java.util.Objects;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
 
 /// What is to be told to the hub, in the one order of a machine's disks. What a guest wrote joins
 /// it under the next number, once it is on the disk and before the guest is answered. So what the
@@ -45,7 +46,10 @@ final class SendQueue {
     /// Wakes who waits until the hub has everything.
     private final Condition confirmed = lock.newCondition();
 
-    private Deque<QueuedMessage> entries = new ArrayDeque<>();
+    private final Deque<QueuedMessage> entries = new ArrayDeque<>();
+    /// What follows the entries.
+    private final SmallWrites newest = new SmallWrites();
+
     private final InstantSource clock;
     private final long limitBytes;
     /// Those that the hub knows, or knew last.
@@ -117,6 +121,8 @@ final class SendQueue {
         try {
             open = false;
             volumes.forEach(volume -> volume.reported = false);
+            takeNewest();
+            newest.release();
             entries.forEach(this::drop);
             entries.clear();
             points.clear();
@@ -136,46 +142,48 @@ final class SendQueue {
     ///
     /// @param data what it wrote; empty for zeroes
     void wrote(Volume volume, long offset, long length, ByteBuffer data) {
-        long from = Volume.cluster(offset);
-        long to = Volume.clusterAfter(offset + length);
         // The hub reads what is stale anyway. Only who holds a range has it be stale no longer.
-        if (volume.stale.allSet(from, to)) {
+        if (volume.stale.allSet(Volume.cluster(offset), Volume.clusterAfter(offset + length))) {
             return;
         }
         if (!volume.reported || volume.moment != null || length > LENGTH_MAX) {
             markStale(volume, offset, length);
             return;
         }
-        Payload payload;
         try {
-            payload = Payload.copyOf(data);
+            boolean large = data.remaining() > SmallWrites.BYTES_MAX;
+            join(new Write(volume, offset, length), data, large ? Payload.copyOf(data) : null);
         } catch (OutOfMemoryError _) {
             markStale(volume, offset, length);
-            return;
         }
-        Write write = new Write(volume, offset, length);
+    }
+
+    /// Gives a write the next number.
+    ///
+    /// @param copy of the data, unless that is small
+    private void join(Write write, ByteBuffer data, @Nullable Payload copy) {
+        Volume volume = write.volume();
         lock.lock();
         try {
             if (!volume.reported) {
-                volume.stale.set(from, to);
-                payload.release();
+                write.markStale();
+                Objects.requireNonNullElse(copy, Payload.NOTHING).release();
                 return;
             }
             if (bytes >= limitBytes) {
                 dropWrites();
             }
+            if (copy == null && !newest.fits(data.remaining())) {
+                takeNewest();
+                newest.renew();
+            }
             number++;
-            volume.unconfirmed.add(from, to, number);
-            add(new QueuedMessage(
-                    new ProtectedWrite(
-                            volume.id,
-                            offset / Protocol.SECTOR_BYTES,
-                            (int) (length / Protocol.SECTOR_BYTES),
-                            0,
-                            number,
-                            payload.data()),
-                    write,
-                    payload));
+            volume.unconfirmed.add(Volume.cluster(write.offset()), Volume.clusterAfter(write.end()), number);
+            if (copy == null) {
+                bytes += newest.add(write, write.message(0, number, data));
+            } else {
+                add(new QueuedMessage(write.message(0, number, copy.data()), List.of(write), copy));
+            }
             if (bytes >= WAKING_BYTES) {
                 wake();
             }
@@ -187,13 +195,13 @@ final class SendQueue {
     /// The queue is full: everything that guests wrote is read again instead. What the hub waits
     /// for stays, so that it gets on. A point after what was dropped is no moment of the disks.
     private void dropWrites() {
+        takeNewest();
         List<QueuedMessage> all = List.copyOf(entries);
         entries.clear();
         boolean dropped = false;
         for (QueuedMessage entry : all) {
-            Write write = entry.write();
-            if (write != null) {
-                write.volume().markStale(write.offset(), write.length());
+            if (!entry.writes().isEmpty()) {
+                entry.writes().forEach(Write::markStale);
                 drop(entry);
                 dropped = true;
             } else if (dropped && entry.message() instanceof Point point) {
@@ -217,15 +225,8 @@ final class SendQueue {
         try {
             volume.markStale(offset, length);
             if (volume.reported) {
-                number++;
-                long told = Math.min(length, LENGTH_MAX);
-                add(QueuedMessage.of(new ProtectedWrite(
-                        volume.id,
-                        offset / Protocol.SECTOR_BYTES,
-                        (int) (told / Protocol.SECTOR_BYTES),
-                        status,
-                        number,
-                        Message.NOTHING)));
+                Write told = new Write(volume, offset, Math.min(length, LENGTH_MAX));
+                add(QueuedMessage.of(told.message(status, ++number, Message.NOTHING)));
             }
         } finally {
             lock.unlock();
@@ -248,7 +249,7 @@ final class SendQueue {
             volume.unconfirmed.add(Volume.cluster(offset), Volume.clusterAfter(offset + length), number);
             volume.wanted().clear(from, to);
             volume.suspect.clear(from, to);
-            add(new QueuedMessage(new RemoteIoRes(request, 0, volume.id, number, payload.data()), null, payload));
+            add(new QueuedMessage(new RemoteIoRes(request, 0, volume.id, number, payload.data()), List.of(), payload));
             wake();
         } finally {
             lock.unlock();
@@ -378,7 +379,7 @@ final class SendQueue {
     }
 
     private boolean hasEverything() {
-        return confirmedNumber >= number && entries.isEmpty();
+        return confirmedNumber >= number && entries.isEmpty() && newest.isEmpty();
     }
 
     /// Whether the hub asks for more than it takes.
@@ -425,6 +426,7 @@ final class SendQueue {
                     left = more.awaitNanos(left);
                 }
             }
+            takeNewest();
             Deque<QueuedMessage> batch = firstEntries();
             urgent = !entries.isEmpty();
             resting = batch.isEmpty();
@@ -436,11 +438,6 @@ final class SendQueue {
 
     private Deque<QueuedMessage> firstEntries() {
         Deque<QueuedMessage> batch = new ArrayDeque<>();
-        if (bytes <= BATCH_BYTES) {
-            Deque<QueuedMessage> all = entries;
-            entries = batch;
-            return all;
-        }
         for (long taken = 0; taken < BATCH_BYTES && !entries.isEmpty(); ) {
             QueuedMessage next = entries.remove();
             taken += next.bytes();
@@ -465,8 +462,15 @@ final class SendQueue {
     }
 
     private void add(QueuedMessage entry) {
+        takeNewest();
         entries.add(entry);
         bytes += entry.bytes();
+    }
+
+    private void takeNewest() {
+        if (!newest.isEmpty()) {
+            entries.add(newest.take());
+        }
     }
 
     private void wake() {
