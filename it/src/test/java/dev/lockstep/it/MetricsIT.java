@@ -49,7 +49,7 @@ class MetricsIT {
                         "agent",
                         "--name=vm2",
                         "--hub=unix:" + folder.resolve("hub"),
-                        "--disk=V1=null-co://",
+                        "--disk=V1:raw=" + Files.write(folder.resolve("V1"), new byte[1 << 20]),
                         "--state=" + folder,
                         "--export=unix:" + folder.resolve("vm2"),
                         "--metrics=0")) {
