@@ -94,7 +94,8 @@ public interface BlockDevice extends Closeable {
 
     /// Writes like [#write] without flags if that is possible without blocking.
     ///
-    /// @return false if it was not; the device and the source's position are then unchanged
+    /// @return false if it was not; the source's position is then unchanged. Each byte of the range
+    ///     may hold its new value already, so the caller goes on with [#write]
     /// @throws BlockException as [#write]; throwing instead of answering false is never required
     default boolean writeNow(long offset, ByteBuffer source) throws BlockException {
         return false;

@@ -2,7 +2,6 @@ package dev.lockstep.block.clientlib;
 
 import static java.lang.foreign.ValueLayout.JAVA_LONG;
 
-import dev.lockstep.block.file.Completion;
 import java.lang.foreign.Arena;
 import java.lang.foreign.FunctionDescriptor;
 import java.lang.foreign.Linker;
@@ -12,6 +11,8 @@ import java.lang.invoke.MethodHandles;
 import java.util.Arrays;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
 
 /// The answer to a request, which a library gives by calling back on a thread of its own.
@@ -20,9 +21,10 @@ public final class Answer {
     private static final int PARAMETERS = 5;
     private static final AtomicLong TOKENS = new AtomicLong();
 
-    private final Completion completion = new Completion();
+    /// Has one permit once it has come.
+    private final Semaphore given = new Semaphore(0);
 
-    /// Published by the completion.
+    /// Published by the permit.
     private long result;
 
     private Answer() {}
@@ -37,21 +39,39 @@ public final class Answer {
         long begin(long token);
     }
 
-    /// Begins a request and parks until it is answered, however long that takes: its memory belongs
-    /// to the library until then.
-    ///
-    /// @return what the answer gave, or minus an error number
-    static long await(Beginning request) {
+    /// Begins a request, whose memory belongs to the library until the answer has come.
+    static Answer to(Beginning request) {
         Answer answer = new Answer();
         long token = TOKENS.incrementAndGet();
         AWAITED.put(token, answer);
         long refused = request.begin(token);
         if (refused < 0) {
-            AWAITED.remove(token);
-            return refused;
+            give(token, refused);
         }
-        answer.completion.await();
-        return answer.result;
+        return answer;
+    }
+
+    /// Parks until it has come, however long that takes and even if interrupted.
+    ///
+    /// @return what it gave, or minus an error number
+    long await() {
+        given.acquireUninterruptibly();
+        given.release();
+        return result;
+    }
+
+    /// Parks for no longer than that.
+    boolean comesWithin(long nanos) {
+        try {
+            if (!given.tryAcquire(nanos, TimeUnit.NANOSECONDS)) {
+                return false;
+            }
+            given.release();
+            return true;
+        } catch (InterruptedException _) {
+            Thread.currentThread().interrupt();
+            return false;
+        }
     }
 
     /// Answer a request.
@@ -59,7 +79,7 @@ public final class Answer {
         Answer answer = AWAITED.remove(token);
         if (answer != null) {
             answer.result = result;
-            answer.completion.complete();
+            answer.given.release();
         }
     }
 

@@ -6,6 +6,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.InlineWaits;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.HostError;
 import dev.lockstep.block.file.IoCall;
@@ -37,6 +38,8 @@ public final class LibraryDevice implements BlockDevice, Resizable {
     private final LibraryDisk disk;
     private final boolean readOnly;
     private final IoPool pool;
+    private final InlineWaits waits = new InlineWaits();
+    private final LoneRequests lone;
     private final AtomicBoolean closed = new AtomicBoolean();
 
     /// Guards: growth, which must never make the disk shorter.
@@ -84,6 +87,7 @@ public final class LibraryDevice implements BlockDevice, Resizable {
         this.disk = disk;
         this.readOnly = readOnly;
         this.pool = pool;
+        lone = new LoneRequests(disk, waits);
     }
 
     private static long wholeSectors(long bytes) {
@@ -127,6 +131,33 @@ public final class LibraryDevice implements BlockDevice, Resizable {
         changes.getAndIncrement();
     }
 
+    @Override
+    public boolean readNow(long offset, ByteBuffer target) {
+        return lone.transfer(false, offset, target);
+    }
+
+    @Override
+    public boolean writeNow(long offset, ByteBuffer source) {
+        boolean done = lone.transfer(true, offset, source);
+        if (done) {
+            changes.getAndIncrement();
+        }
+        return done;
+    }
+
+    /// Makes a request that may wait, after any late write of its range.
+    ///
+    /// @return what the answer gave, or minus an error number
+    private long await(long offset, long length, Answer.Beginning request) {
+        waits.begins();
+        try {
+            lone.awaitLate(offset, length);
+            return Answer.to(request).await();
+        } finally {
+            waits.ends();
+        }
+    }
+
     private void transfer(Operation operation, long offset, ByteBuffer buffer) throws BlockException {
         if (buffer.isDirect()) {
             transfer(operation, offset, MemorySegment.ofBuffer(buffer));
@@ -159,8 +190,8 @@ public final class LibraryDevice implements BlockDevice, Resizable {
             long address = memory.address() + done;
             long left = length - done;
             long count = operation == Operation.READ
-                    ? Answer.await(token -> disk.read(token, at, address, left))
-                    : Answer.await(token -> disk.write(token, at, address, left));
+                    ? await(at, left, token -> disk.read(token, at, address, left))
+                    : await(at, left, token -> disk.write(token, at, address, left));
             check(operation.name().toLowerCase(Locale.ROOT), offset, length, count);
             done += count;
             if (operation == Operation.WRITE && count == 0) {
@@ -204,7 +235,7 @@ public final class LibraryDevice implements BlockDevice, Resizable {
         for (long done = 0; done < length; done += RANGE_BYTES) {
             long at = offset + done;
             long count = Math.min(RANGE_BYTES, length - done);
-            check(operation, offset, length, Answer.await(token -> step.begin(token, at, count)));
+            check(operation, offset, length, await(at, count, token -> step.begin(token, at, count)));
             changes.getAndIncrement();
         }
     }
@@ -212,7 +243,7 @@ public final class LibraryDevice implements BlockDevice, Resizable {
     @Override
     public void flush() throws BlockException {
         long covered = changes.get();
-        long _ = checked("flush", Answer.await(disk::flush));
+        long _ = checked("flush", Answer.to(disk::flush).await());
         flushedChanges = covered;
     }
 
@@ -271,6 +302,7 @@ public final class LibraryDevice implements BlockDevice, Resizable {
 
     private void close(boolean delete) throws BlockException {
         if (closed.compareAndSet(false, true)) {
+            lone.close();
             long _ = checked("delete it", pool.call(() -> disk.close(delete)));
         }
     }

@@ -9,7 +9,7 @@
 /// **Threads.** Requests are begun with the library's asynchronous calls, which return at once, and
 /// the virtual thread that asked parks until the library calls back ([Answer]): a quarter to twice
 /// as many small reads a second as when threads of a pool wait in its blocking calls. What is rare
-/// does that.
+/// does that. A small request that comes alone is awaited by the event loop ([LoneRequests]).
 @NullMarked
 package dev.lockstep.block.clientlib;
 

@@ -1,0 +1,109 @@
+package dev.lockstep.block.clientlib;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.WriteFlag;
+import java.lang.foreign.MemorySegment;
+import java.lang.reflect.Proxy;
+import java.nio.ByteBuffer;
+import java.util.Arrays;
+import java.util.concurrent.FutureTask;
+import org.jspecify.annotations.Nullable;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+
+/// Requests that a platform thread, as an event loop's, awaits itself, of a library that can be late.
+class LoneRequestsTest {
+    private static final int LENGTH = 4096;
+
+    private final MemorySegment disk = MemorySegment.ofArray(new byte[2 * LENGTH]);
+    private LibraryDevice device;
+    private volatile boolean holdsNext;
+    private volatile Runnable held = () -> {};
+
+    @BeforeEach
+    void open() throws BlockException {
+        LibraryDisk library = (LibraryDisk) Proxy.newProxyInstance(
+                getClass().getClassLoader(),
+                new Class<?>[] {LibraryDisk.class},
+                (_, method, given) -> call(method.getName(), given));
+        device = LibraryDevice.open(() -> library, false);
+        // One that is handed over shows that there are no others.
+        device.write(0, block(1), WriteFlag.NONE);
+    }
+
+    @SuppressWarnings("restricted")
+    private long call(String name, Object @Nullable [] given) {
+        if (given == null || name.equals("close")) {
+            return disk.byteSize();
+        }
+        MemorySegment there = disk.asSlice((long) given[1], LENGTH);
+        MemorySegment here = MemorySegment.ofAddress((long) given[2]).reinterpret(LENGTH);
+        Runnable request = () -> {
+            var _ = name.equals("read") ? here.copyFrom(there) : there.copyFrom(here);
+            Answer.give((long) given[0], LENGTH);
+        };
+        if (holdsNext) {
+            holdsNext = false;
+            held = request;
+        } else {
+            request.run();
+        }
+        return 0;
+    }
+
+    @Test
+    void what_is_answered_in_time_is_done() {
+        ByteBuffer read = block(0);
+        assertTrue(device.writeNow(LENGTH, block(2)));
+        assertTrue(device.readNow(LENGTH, read));
+        assertEquals(block(2), read.flip());
+    }
+
+    @Test
+    void a_late_write_undoes_none_that_follows_and_holds_up_no_other_range() throws Exception {
+        holdsNext = true;
+        assertFalse(device.writeNow(0, block(2)));
+        FutureTask<Boolean> next = waiting(() -> device.write(0, block(3), WriteFlag.NONE));
+        device.write(LENGTH, block(4), WriteFlag.NONE);
+        held.run();
+        assertTrue(next.get());
+        assertEquals(block(3), disk.asSlice(0, LENGTH).asByteBuffer());
+    }
+
+    @Test
+    void a_late_read_leaves_the_callers_buffer_alone_and_ends_before_the_disk_is_closed() throws Exception {
+        ByteBuffer read = block(0);
+        holdsNext = true;
+        assertFalse(device.readNow(0, read));
+        FutureTask<Boolean> closing = waiting(device::close);
+        held.run();
+        assertTrue(closing.get());
+        assertEquals(block(0), read);
+    }
+
+    private interface Request {
+        void run() throws BlockException;
+    }
+
+    /// Begins a request on another thread, and returns once it waits.
+    private static FutureTask<Boolean> waiting(Request request) {
+        FutureTask<Boolean> task = new FutureTask<>(() -> {
+            request.run();
+            return true;
+        });
+        Thread thread = Thread.ofPlatform().start(task);
+        await().until(() -> thread.getState() == Thread.State.WAITING);
+        return task;
+    }
+
+    private static ByteBuffer block(int value) {
+        byte[] bytes = new byte[LENGTH];
+        Arrays.fill(bytes, (byte) value);
+        return ByteBuffer.wrap(bytes);
+    }
+}

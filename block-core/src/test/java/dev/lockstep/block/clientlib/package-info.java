@@ -1,0 +1,5 @@
+/// Tests of this package.
+@NullMarked
+package dev.lockstep.block.clientlib;
+
+import org.jspecify.annotations.NullMarked;
