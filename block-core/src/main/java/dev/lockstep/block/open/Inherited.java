@@ -42,6 +42,11 @@ public record Inherited(
         return new Inherited(value, direct, noFlush, forceShare, unmap, detectZeroes, aio);
     }
 
+    /// The same past the page cache or not.
+    public Inherited withDirect(boolean value) {
+        return new Inherited(readOnly, value, noFlush, forceShare, unmap, detectZeroes, aio);
+    }
+
     /// The same with discards or not.
     public Inherited withUnmap(boolean value) {
         return new Inherited(readOnly, direct, noFlush, forceShare, value, detectZeroes, aio);

@@ -97,6 +97,11 @@ public final class AgentCommand implements Callable<Integer> {
     private Address export;
 
     @Option(
+            names = {"-n", "--nocache"},
+            description = "Read and write the disks past the page cache.")
+    private boolean noCache;
+
+    @Option(
             names = "--state",
             paramLabel = "DIR",
             description = "Where the agent remembers what the hub may lack, a small file for each disk."
@@ -198,7 +203,7 @@ public final class AgentCommand implements Callable<Integer> {
         LastState last = opened.add(new LastState(Path.of(file)));
         OpenImage image = opened.add(OpenImage.open(
                 new ImageSpec(file, colon < 0 ? format : named.substring(colon + 1), false),
-                Inherited.NOTHING.withUnmap(true),
+                Inherited.NOTHING.withUnmap(true).withDirect(noCache),
                 Drivers.all()));
         image.warnOfGuesses();
         Path log = log(volume, image.image().filename());
