@@ -236,7 +236,7 @@
           <configuration>
             <argLine>${lockstep.jvm.flags} ${lockstep.jit}</argLine>
             <environmentVariables>
-              <LOCKSTEP_JAVA_OPTS>${lockstep.jit} -XX:-AOTReplayTraining</LOCKSTEP_JAVA_OPTS>
+              <LOCKSTEP_JAVA_OPTS>${lockstep.jit}</LOCKSTEP_JAVA_OPTS>
             </environmentVariables>
             <trimStackTrace>false</trimStackTrace>
             <properties>
