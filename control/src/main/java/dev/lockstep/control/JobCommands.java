@@ -20,6 +20,7 @@ import java.util.Collection;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
@@ -155,7 +156,7 @@ final class JobCommands implements LiveListener {
 
     /// Fails if there is a job of this name.
     void requireUnused(String id) throws QmpException {
-        if (taken.contains(id)) {
+        if (named(id).isPresent() || taken.contains(id)) {
             throw used(id);
         }
     }
@@ -166,7 +167,7 @@ final class JobCommands implements LiveListener {
 
     /// Keeps a name for a job that [#startPromised] begins, or until [#release].
     void promise(String id) throws QmpException {
-        if (!taken.add(id)) {
+        if (named(id).isPresent() || !taken.add(id)) {
             throw used(id);
         }
     }
@@ -251,7 +252,14 @@ final class JobCommands implements LiveListener {
     }
 
     private LiveJob find(String id, QmpException otherwise) throws QmpException {
-        return jobs.stream().filter(job -> job.id().equals(id)).findFirst().orElseThrow(() -> otherwise);
+        return named(id).orElseThrow(() -> otherwise);
+    }
+
+    /// Asking for the status waits for a job that is telling of its end: who has heard that finds its name free.
+    private Optional<LiveJob> named(String id) {
+        return jobs.stream()
+                .filter(job -> job.id().equals(id) && job.status() != Status.NULL)
+                .findFirst();
     }
 
     @Override
