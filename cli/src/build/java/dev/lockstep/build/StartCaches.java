@@ -63,6 +63,7 @@ final class StartCaches {
     private static final String DAEMON =
             "daemon --chardev socket,id=qmp,path=qmp,server=on,wait=off --monitor chardev=qmp"
                     + " --blockdev file,node-name=file,filename=base --blockdev raw,node-name=base,file=file"
+                    + " --device virtio-blk,id=guest,drive=base"
                     + " --nbd-server addr.type=unix,addr.path=served --export nbd,id=disk,node-name=base";
 
     private static final List<String> MONITOR = List.of(
