@@ -10,7 +10,8 @@ import java.util.concurrent.atomic.AtomicInteger;
 /// longer that goes on, the more they are.
 ///
 /// The wait is short. After a late one, all are handed over for a while, and for twice as long
-/// after each that follows: what hangs takes a tenth of the loop's time at first, and soon none.
+/// after each that follows: what hangs takes a tenth of the loop's time at first, and soon none. What was
+/// awaited in vain is done twice, so none is awaited either until one that was handed over was quick.
 public final class InlineWaits {
     /// The longest wait.
     public static final long NANOS = 2_000_000;
@@ -43,6 +44,9 @@ public final class InlineWaits {
     /// How many were handed over in a row that were alone, less [#CROWD] after one that was not.
     private volatile int calm;
 
+    /// When the last one began that was handed over.
+    private volatile long beganNanos;
+
     private volatile long pausedUntilNanos = System.nanoTime();
 
     /// How many were late in a row.
@@ -71,6 +75,7 @@ public final class InlineWaits {
     /// A request that was awaited has not ended.
     public void late() {
         int times = late;
+        alone = 0;
         pausedUntilNanos = System.nanoTime() + (PAUSE_NANOS << times);
         late = Math.min(times + 1, LATE_MAX);
     }
@@ -83,6 +88,7 @@ public final class InlineWaits {
     /// A request begins that was handed over.
     public void begins() {
         underWay.getAndIncrement();
+        beganNanos = System.nanoTime();
         handingOver = false;
     }
 
@@ -92,7 +98,7 @@ public final class InlineWaits {
             int times = crowded ? -CROWD : Math.min(calm + 1, CALM_MAX);
             crowded = false;
             calm = times;
-            alone = times > 0 ? 8 << times : 0;
+            alone = times > 0 && System.nanoTime() - beganNanos < NANOS ? 8 << times : 0;
         }
     }
 }

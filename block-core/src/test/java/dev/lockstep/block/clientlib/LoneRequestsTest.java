@@ -32,8 +32,11 @@ class LoneRequestsTest {
                 new Class<?>[] {LibraryDisk.class},
                 (_, method, given) -> call(method.getName(), given));
         device = LibraryDevice.open(() -> library, false);
-        // One that is handed over shows that there are no others.
-        device.write(0, block(1), WriteFlag.NONE);
+        // One that is handed over shows that there are no others, and that the library is quick.
+        await().until(() -> {
+            device.write(0, block(1), WriteFlag.NONE);
+            return device.readNow(0, block(0));
+        });
     }
 
     @SuppressWarnings("restricted")

@@ -52,10 +52,6 @@ public final class PairDevice implements BlockDevice, Abortable {
     private final Decisions decisions = new Decisions();
     private final Twins twins;
 
-    /// Whether the last write that was handed over took longer than an event loop waits. One that is
-    /// awaited there in vain is sent twice, which a distant peer makes two round trips.
-    private volatile boolean slow;
-
     /// What copies to the peer leave to the guest.
     final CopyShare share = new CopyShare();
 
@@ -118,7 +114,6 @@ public final class PairDevice implements BlockDevice, Abortable {
         decisions.awaitNoHold();
         int length = source.remaining();
         Attempt attempt;
-        long beganNanos = System.nanoTime();
         waits.begins();
         try (var _ = ranges.exclusive(offset, length)) {
             lacking.begin(offset, length);
@@ -129,7 +124,6 @@ public final class PairDevice implements BlockDevice, Abortable {
             remember(attempt, offset, length);
         } finally {
             waits.ends();
-            slow = System.nanoTime() - beganNanos > InlineWaits.NANOS;
         }
         settle(attempt, Operation.WRITE, offset, length);
     }
@@ -173,7 +167,6 @@ public final class PairDevice implements BlockDevice, Abortable {
         if (length > ALONE_BYTES_MAX
                 || Thread.currentThread().isVirtual()
                 || !waits.mayWait() // Asked first: it is to notice that others are under way.
-                || slow
                 || replica.gate.inFlight() > 0) {
             return false;
         }
