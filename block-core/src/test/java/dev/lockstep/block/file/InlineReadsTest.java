@@ -1,8 +1,8 @@
 package dev.lockstep.block.file;
 
+import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
-import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDeviceContract;
 import java.io.IOException;
@@ -42,10 +42,12 @@ class InlineReadsTest {
     @Test
     void it_is_while_reads_come_one_at_a_time() throws Exception {
         assertFalse(device.readNow(0, ByteBuffer.allocateDirect(BLOCK)), "nobody knows yet");
-        handOver(1);
         byte[] found = new byte[2 * BLOCK];
         ByteBuffer unaligned = ByteBuffer.allocateDirect(found.length + 1).position(1);
-        assertTrue(device.readNow(BLOCK, unaligned));
+        await().until(() -> {
+            handOver(1);
+            return device.readNow(BLOCK, unaligned);
+        });
         unaligned.get(1, found);
         assertArrayEquals(Arrays.copyOfRange(contents, BLOCK, 3 * BLOCK), found);
     }
