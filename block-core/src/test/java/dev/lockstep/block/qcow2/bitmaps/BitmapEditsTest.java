@@ -65,6 +65,11 @@ class BitmapEditsTest {
         System.out.println("BitmapEditsTest: %d images".formatted(rounds));
     }
 
+    @Test
+    void a_disk_grows_whose_last_cluster_has_several_bits() throws Exception {
+        round(new Random(-2019999937663896910L), new ArrayList<>());
+    }
+
     /// Of bitmaps that recorded, a crash may leave that they are not to be believed.
     @Test
     void a_crash_leaves_the_bitmaps_before_the_edits_or_after_them() throws Exception {
@@ -204,7 +209,15 @@ class BitmapEditsTest {
         qemuIo(other, "write 0 %d".formatted(1 + random.nextInt(size)));
         for (int step = 0; step < 8; step++) {
             switch (random.nextInt(4)) {
-                case 0 -> size = resize(random, ours, theirs, done);
+                case 0 -> {
+                    int before = size;
+                    size = resize(random, ours, theirs, done);
+                    // Growing zeroes the rest of the last cluster here, which counts as a write.
+                    int rest = Math.min(size - before, -before & (cluster - 1));
+                    if (rest > 0) {
+                        write(before, rest, ours, theirs, done);
+                    }
+                }
                 case 1 -> write(random, size, ours, theirs, done);
                 default -> edit(random, ours, theirs, other, done);
             }
@@ -244,7 +257,10 @@ class BitmapEditsTest {
 
     private static void write(Random random, int size, Path ours, Path theirs, List<String> done) throws Exception {
         int offset = random.nextInt(size);
-        int length = 1 + random.nextInt(Math.min(size - offset, 100_000));
+        write(offset, 1 + random.nextInt(Math.min(size - offset, 100_000)), ours, theirs, done);
+    }
+
+    private static void write(int offset, int length, Path ours, Path theirs, List<String> done) throws Exception {
         done.add("write %d %d".formatted(offset, length));
         try (Disk disk = Disk.open(ours, false)) {
             disk.gate().write(offset, ByteBuffer.allocate(length), WriteFlag.NONE);
