@@ -29,9 +29,6 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     /// How long a client that has ended may take to read its last replies.
     private static final int FAREWELL_SECONDS = 10;
 
-    /// How long a client that was just answered may take to send its next request.
-    private static final int LINGER_SECONDS = 1;
-
     private final Client connection;
     private final Channel channel;
     private final Gate gate;
@@ -75,11 +72,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
 
     private boolean inputEnded;
 
-    /// Requests of the client were thrown away, so that it awaits replies that do not come.
-    private boolean ignored;
-
-    /// The server ends while the client awaits replies, each of which may bring another request.
-    private boolean interrupted;
+    private final Linger linger = new Linger();
 
     private boolean expectLargePayload;
     private int reads;
@@ -129,7 +122,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
             } else if (isReading()) {
                 decode(input.received(bytes));
             } else {
-                ignored = true;
+                linger.ignored = true;
             }
         } finally {
             bytes.release();
@@ -153,7 +146,9 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
                 finish();
             }
         } else if (event == Client.Finish.INSTANCE) {
-            interrupted |= isReading() && inFlight > 0;
+            if (isReading()) {
+                linger.interrupt(inFlight, System.nanoTime());
+            }
             finish();
             connection.read(true);
         } else {
@@ -395,7 +390,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         while (request != null) {
             Request following = request.next;
             request.next = null;
-            inFlight--;
+            linger.answered(--inFlight);
             if (request.hasResized()) {
                 rules.resized(request.offset);
             }
@@ -454,7 +449,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     }
 
     private void dropInput() {
-        ignored |= decoding || incoming != null || input.kept() != null;
+        linger.ignored |= decoding || incoming != null || input.kept() != null;
         input.drop();
         inline.dropPayload();
         Request request = incoming;
@@ -478,21 +473,20 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         }
     }
 
-    /// A socket that is closed before its input was read resets the connection, and replies that
-    /// have not arrived are lost. So a client that goes on asking hangs up first: it has requests
-    /// in flight, and finds that the stream has ended. One that stays silent is not waited for.
+    /// A client that may go on asking hangs up first ([Linger]): it has requests in flight,
+    /// and finds that the stream has ended. One that stays silent is not waited for.
     private void hangUp() {
-        if ((ignored || interrupted) && !inputEnded && channel.isOpen()) {
+        if (linger.isNeeded() && !inputEnded && channel.isOpen()) {
             phase = Phase.ENDED;
             connection.endOutput();
-            channel.eventLoop().schedule(this::closeIfSilent, LINGER_SECONDS, TimeUnit.SECONDS);
+            channel.eventLoop().schedule(this::closeIfSilent, Linger.SECONDS, TimeUnit.SECONDS);
         } else {
             channel.close();
         }
     }
 
     private void closeIfSilent() {
-        if (!ignored) {
+        if (!linger.ignored) {
             channel.close();
         }
     }
