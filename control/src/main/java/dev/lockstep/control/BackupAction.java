@@ -68,7 +68,7 @@ final class BackupAction implements TransactionAction {
             throw new QmpException("Source and target cannot be the same");
         }
         copies = List.of(target);
-        return new BackupWork(options, source, target, asked.compress());
+        return new BackupWork(options, source, target, asked.compress(), asked.discardSource());
     }
 
     @Override

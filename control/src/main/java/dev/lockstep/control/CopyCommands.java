@@ -140,8 +140,11 @@ final class CopyCommands {
             @Argument("What the job's filter above the disk is called.") @Nullable
             String filterNodeName,
 
-            @Argument("Taken and without effect: the disk keeps what was copied.") @Nullable
-            Boolean discardSource,
+            @Argument(
+                    value =
+                            "Whether what was copied is discarded on the disk: for a `snapshot-access`, which then frees its space.",
+                    otherwise = "false")
+            boolean discardSource,
 
             @Argument("How requests are made.") @Nullable Performance xPerf) {}
 

@@ -325,6 +325,14 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         }
     }
 
+    /// Has the drive begin with what the next flush would wait for. That flush tells of failures.
+    /// For platform threads: it waits while the drive's queue is full.
+    public void startWriteback() {
+        if (cache == CacheMode.WRITEBACK && !closed.get()) {
+            int _ = Posix.startWriteback(file.fd());
+        }
+    }
+
     @Override
     public List<Extent> extents(long offset, long length) throws BlockException {
         return space.isKnownData(offset, length)

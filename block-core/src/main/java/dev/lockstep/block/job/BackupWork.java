@@ -32,6 +32,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// Copies a disk as it is when the job is made, while a guest goes on writing to it.
 ///
@@ -39,6 +41,8 @@ import java.util.Set;
 /// target. The rest is copied by writing into the overlay what it shows already: that never
 /// changes, so it does not matter who comes first.
 public final class BackupWork implements LiveWork {
+    private static final Logger LOG = LoggerFactory.getLogger(BackupWork.class);
+
     private static final int CLUSTER_BYTES = 64 << 10;
 
     private static final CopyOptions COPY = new CopyOptions(
@@ -84,12 +88,16 @@ public final class BackupWork implements LiveWork {
     /// Does nothing before [#begin].
     ///
     /// @param compress whether the target keeps the data compressed
+    /// @param discardSource whether what is on the target is discarded on the source, if that can
+    ///     be changed
     /// @throws BlockException if the nodes differ in length, or one is not free for this
-    public BackupWork(LiveOptions options, Node source, Node target, boolean compress) throws BlockException {
+    public BackupWork(LiveOptions options, Node source, Node target, boolean compress, boolean discardSource)
+            throws BlockException {
         this.options = options;
         writing = options.graph().connect(target, options.user(), Access.shared(false));
         filledFromBelow = target.children().containsKey("backing");
         unit = Math.clamp(JobFilter.unit(writing), CLUSTER_BYTES, CopyBuffers.BYTES);
+        boolean discards = discardSource && !source.device().capabilities().readOnly();
         BufferOverlay[] made = new BufferOverlay[1];
         CopyBeforeWrite[] filter = new CopyBeforeWrite[1];
         try {
@@ -105,6 +113,9 @@ public final class BackupWork implements LiveWork {
                     Map.of("target", writing),
                     edge -> {
                         BufferOverlay before = overlay(edge, store);
+                        if (discards) {
+                            before.tell((offset, length) -> discard(edge, offset, length));
+                        }
                         made[0] = before;
                         filter[0] = new CopyBeforeWrite(edge, before, OnCbwError.BREAK_SNAPSHOT, Duration.ZERO);
                         return filter[0];
@@ -118,6 +129,7 @@ public final class BackupWork implements LiveWork {
         wanted = new ClusterBitmap(Math.ceilDiv(moment.size(), (long) unit));
         if (options.layers() > 0) {
             long _ = wanted.set(0, wanted.size());
+            filter[0].keepAll();
         }
         filter[0].copies(() -> bytes(left()));
     }
@@ -182,6 +194,16 @@ public final class BackupWork implements LiveWork {
         return new BufferOverlay("backup of " + disk.description(), disk, store, unit, ByteBudget.unlimited());
     }
 
+    /// The guest has not written there yet, and cannot meanwhile. A source that keeps its space harms
+    /// no backup.
+    private static void discard(Gate source, long offset, long length) {
+        try {
+            source.discard(offset, length);
+        } catch (BlockException e) {
+            LOG.warn("what was backed up is not discarded: {}", e.getMessage());
+        }
+    }
+
     @Override
     public void stopWaiting() {
         options.stopWaiting(options.graph().target(writing), inserted.below());
@@ -200,15 +222,11 @@ public final class BackupWork implements LiveWork {
         job.shows(() -> bytes(wanted) - bytes(left()), () -> bytes(wanted));
         CopyOptions copying = options.copying(COPY.withAlignment(unit));
         Gate shown = new Gate(new Moment(moment, root));
+        CopyControl control = job.control(new WriteBehind(options.graph(), writing));
         if (options.layers() != LiveOptions.ALL) {
-            leaveOutBelow(shown, job.control());
+            leaveOutBelow(shown, control);
         }
-        new DeviceCopy(
-                        new Gate(new Selection(shown, this::part)),
-                        Sink.of(shown, copying),
-                        size,
-                        copying,
-                        job.control())
+        new DeviceCopy(new Gate(new Selection(shown, this::part)), Sink.of(shown, copying), size, copying, control)
                 .run();
         requireWhole();
         try {

@@ -21,6 +21,7 @@ import java.util.Set;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.IntConsumer;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -37,6 +38,7 @@ final class JobState implements CopyControl {
     private final JobTerms terms;
     private final boolean leavesOut;
     private final LiveListener listener;
+    private volatile IntConsumer copied = _ -> {};
 
     /// Guards: all that follows. `changed` wakes the job's threads.
     private final ReentrantLock lock = new ReentrantLock();
@@ -65,6 +67,11 @@ final class JobState implements CopyControl {
         this.leavesOut = leavesOut;
         this.listener = listener;
         turns.limit(terms.bytesPerSecond());
+    }
+
+    /// Tells somebody of every step of its copies, on their threads and outside the lock.
+    void tellSteps(IntConsumer bytes) {
+        copied = bytes;
     }
 
     Status status() {
@@ -374,6 +381,7 @@ final class JobState implements CopyControl {
         } finally {
             lock.unlock();
         }
+        copied.accept(bytes);
     }
 
     /// The lock is held.

@@ -247,7 +247,8 @@ public final class LiveJob {
     }
 
     /// What its copies ask before every step.
-    CopyControl control() {
+    CopyControl control(WriteBehind target) {
+        state.tellSteps(target::count);
         return state;
     }
 

@@ -1,6 +1,7 @@
 package dev.lockstep.block.job;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.copy.CopyControl;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
@@ -40,7 +41,8 @@ public final class MergeWork implements LiveWork {
     @Override
     public void run(LiveJob job) throws BlockException {
         CopyOptions copying = options.copying(CommitJob.OPTIONS);
-        job.run(CommitJob.copy(reading, options.layers(), writing, copying, job.control()), reading.size());
+        CopyControl control = job.control(new WriteBehind(options.graph(), writing));
+        job.run(CommitJob.copy(reading, options.layers(), writing, copying, control), reading.size());
         writing.flush();
     }
 

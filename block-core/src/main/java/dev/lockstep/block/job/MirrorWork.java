@@ -88,12 +88,13 @@ public final class MirrorWork implements LiveWork {
         if (source.device().size() != target().device().size()) {
             throw new BlockException(Kind.INVALID, "Source and target image have different sizes");
         }
-        CopyControl control = running.control();
+        CopyControl control = running.control(new WriteBehind(options.graph(), writing));
         if (options.layers() > 0) {
             boolean some = options.layers() != LiveOptions.ALL;
             copy(reading, writing, this::part, size(), some, control);
         }
         filter.endCopy();
+        boolean ready = false;
         boolean ends = false;
         while (!ends) {
             BlockException lost = filter.takeFailure();
@@ -102,7 +103,9 @@ public final class MirrorWork implements LiveWork {
                 throw lost;
             }
             long left = filter.dirty().bytes();
-            if (left <= REST_BYTES) {
+            if (left <= REST_BYTES && !ready) {
+                writing.flush();
+                ready = true;
                 running.becomesReady();
             }
             if (left > 0) {

@@ -64,7 +64,7 @@ public final class StreamWork implements LiveWork {
                         new Kept(reading, copier, hasBase),
                         size,
                         options.copying(LiveOptions.AS_IT_IS),
-                        job.control()),
+                        job.control(new WriteBehind(options.graph(), reading))),
                 size);
         reading.flush();
     }

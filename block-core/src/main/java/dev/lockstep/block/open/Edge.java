@@ -62,6 +62,11 @@ public final class Edge {
         access = access.with(permissions);
     }
 
+    /// Called before it is connected.
+    void onlyRead() {
+        access = Access.shared(true);
+    }
+
     void connect(Gate made, Graph graph) {
         gate = made;
         within = graph;

@@ -70,7 +70,14 @@ public final class NodeOptions extends OptionReader {
         return child(key, Sharing.EVERY_WRITE);
     }
 
-    /// The same for a filter that has the two images below its child written to as well. So they
+    /// A child that has to be there, and that others write to while it is only read from here.
+    public Edge observed(String key) throws BlockException {
+        Edge edge = child(key);
+        edge.onlyRead();
+        return edge;
+    }
+
+    /// A child of a filter that has the two images below its child written to as well. So they
     /// are opened for that, unless their options say otherwise.
     public Edge childAboveWritten(String key) throws BlockException {
         Option found = required(key);

@@ -41,6 +41,14 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
     private final Flusher flusher;
     private final AtomicBoolean closed = new AtomicBoolean();
 
+    private volatile @Nullable Arrival arrival;
+
+    /// Hears of clusters that are in the store for the first time.
+    public interface Arrival {
+        /// Called before they count as held, while nobody else can read or preserve them. It may wait.
+        void of(long offset, long length);
+    }
+
     private BufferOverlay(String name, @Nullable Gate backing, ClusterStore place, ByteBudget budget) {
         this.name = name;
         this.size = place.size();
@@ -117,6 +125,11 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
         return clusterBytes;
     }
 
+    /// Has somebody hear of all that comes to be held from now on.
+    public void tell(Arrival listener) {
+        arrival = listener;
+    }
+
     /// Bytes held, in whole clusters.
     public long heldBytes() {
         return held.count() << clusterBits;
@@ -172,7 +185,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
                 at = Math.min(endOfRun(missing, end, false), missing + CopyBuffers.BYTES);
                 if (missing < at) {
                     copyUp(missing, at);
-                    charge -= place.hold(cluster(missing), clusterAfter(at)) << clusterBits;
+                    charge -= hold(missing, at);
                 }
             }
         } finally {
@@ -290,7 +303,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
             return store.writeNow(offset, source);
         }
         long end = offset + length;
-        if (clusterStart(offset) != offset || clusterEnd(end) != end) {
+        if (clusterStart(offset) != offset || clusterEnd(end) != end || arrival != null) {
             return false;
         }
         try (RangeLock.Hold hold = locks.tryExclusive(offset, length)) {
@@ -412,8 +425,20 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
 
     /// Ends what [#charge] began: the clusters are held now, or the room is given back.
     private void settle(long start, long end, long charge, boolean done) {
-        long added = done ? place.hold(cluster(start), clusterAfter(end)) << clusterBits : 0;
-        budget.release(charge - added);
+        budget.release(charge - (done ? hold(start, end) : 0));
+    }
+
+    /// Has a range held that the caller has locked, and returns how many bytes of it were not.
+    private long hold(long start, long end) {
+        Arrival listener = arrival;
+        for (long at = start; listener != null && at < end; ) {
+            long missing = endOfRun(at, end, true);
+            at = endOfRun(missing, end, false);
+            if (missing < at) {
+                listener.of(missing, at - missing);
+            }
+        }
+        return place.hold(cluster(start), clusterAfter(end)) << clusterBits;
     }
 
     private long missingBytes(long start, long end) {

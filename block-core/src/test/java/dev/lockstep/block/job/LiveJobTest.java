@@ -104,7 +104,7 @@ class LiveJobTest {
             case BACKUP -> {
                 copy = node("copy", target, Map.of());
                 guest = graph.connect(disk, "guest", Access.shared(false));
-                BackupWork backup = new BackupWork(options, disk, copy, false);
+                BackupWork backup = new BackupWork(options, disk, copy, false, false);
                 try (Change change = graph.change(SOON, backup.touched().toArray(Node[]::new))) {
                     backup.begin(change);
                     change.commit();
@@ -380,7 +380,7 @@ class LiveJobTest {
         disk = node("disk", source, Map.of());
         copy = node("copy", new ClosesBadly(target), Map.of());
         graph.leaveToUsers(copy);
-        BackupWork work = new BackupWork(options(), disk, copy, false);
+        BackupWork work = new BackupWork(options(), disk, copy, false, false);
         List<Boolean> told = new CopyOnWriteArrayList<>();
         work.copyOnly(new ClusterBitmap(SIZE / UNIT), UNIT);
         work.tell(told::add);

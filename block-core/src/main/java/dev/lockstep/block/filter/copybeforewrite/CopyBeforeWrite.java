@@ -25,6 +25,10 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
     /// The clusters that were changed through the filter.
     private final ClusterBitmap changed;
 
+    /// Those that the snapshot's reader needs no more.
+    private final ClusterBitmap discarded;
+
+    private volatile boolean keepsAll;
     private volatile LongSupplier left;
     private volatile @Nullable BlockException broken;
     private volatile @Nullable BlockException refusal;
@@ -46,6 +50,7 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
         this.onError = onError;
         this.deadline = new CopyTimeout(timeout);
         changed = new ClusterBitmap(Math.ceilDiv(before.size(), (long) before.clusterBytes()));
+        discarded = new ClusterBitmap(changed.size());
         left = () -> before.size() - before.heldBytes();
     }
 
@@ -53,6 +58,11 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
     /// not.
     public void copies(LongSupplier bytesLeft) {
         left = bytesLeft;
+    }
+
+    /// Ignores discards of the snapshot: the old bytes are a backup.
+    public void keepAll() {
+        keepsAll = true;
     }
 
     /// How many bytes are still to be copied.
@@ -73,6 +83,7 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
     /// Makes the disk as it is what is preserved, whatever was before. No request is in flight.
     public void renew() {
         before.drop(0, before.size());
+        discarded.clear();
     }
 
     /// Why a request was refused last, since the old bytes could not be preserved; null if none
@@ -102,7 +113,7 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
         int length = source.remaining();
-        if (!before.preserved(offset, length) || !child.writeNow(offset, source)) {
+        if (!(before.preserved(offset, length) || isAllDiscarded(offset, length)) || !child.writeNow(offset, source)) {
             return false;
         }
         note(offset, length);
@@ -119,17 +130,40 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
     }
 
     @Override
+    public boolean isDiscarded(long offset, long length) {
+        return !discarded.noneSet(offset / clusterBytes(), clusterAfter(offset + length));
+    }
+
+    private boolean isAllDiscarded(long offset, long length) {
+        return discarded.allSet(offset / clusterBytes(), clusterAfter(offset + length));
+    }
+
+    @Override
+    public void discardKept(long offset, long length) throws BlockException {
+        long first = clusterAfter(offset);
+        long after = offset + length == size() ? discarded.size() : (offset + length) / clusterBytes();
+        if (first < after && !keepsAll) {
+            long _ = discarded.set(first, after);
+            long start = first * clusterBytes();
+            before.discard(start, Math.min(size(), after * clusterBytes()) - start);
+        }
+    }
+
+    @Override
     public void close() throws BlockException {
         deadline.awaitLate();
     }
 
     private void note(long offset, long length) {
-        int cluster = before.clusterBytes();
-        long _ = changed.set(offset / cluster, Math.ceilDiv(offset + length, (long) cluster));
+        long _ = changed.set(offset / clusterBytes(), clusterAfter(offset + length));
+    }
+
+    private long clusterAfter(long end) {
+        return Math.ceilDiv(end, (long) clusterBytes());
     }
 
     private void preserve(long offset, long length) throws BlockException {
-        if (broken != null) {
+        if (broken != null || isAllDiscarded(offset, length)) {
             return;
         }
         try {

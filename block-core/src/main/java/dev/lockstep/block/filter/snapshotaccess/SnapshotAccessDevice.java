@@ -1,19 +1,24 @@
 package dev.lockstep.block.filter.snapshotaccess;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
 import java.util.List;
+import java.util.Set;
 
-/// Reads what a filter has kept.
+/// Reads what a filter has kept, and lets it forget what is discarded.
 final class SnapshotAccessDevice extends FilterDevice {
     private final SnapshotSource source;
+    private final boolean discards;
 
-    SnapshotAccessDevice(Gate filter, SnapshotSource source) {
+    SnapshotAccessDevice(Gate filter, SnapshotSource source, boolean discards) {
         super(filter);
+        this.discards = discards;
         this.source = source;
     }
 
@@ -24,25 +29,63 @@ final class SnapshotAccessDevice extends FilterDevice {
 
     @Override
     public Capabilities capabilities() {
-        return super.capabilities().asReadOnly();
+        return discards ? Capabilities.FULL : super.capabilities().asReadOnly();
     }
 
     @Override
     public void read(long offset, ByteBuffer target) throws BlockException {
+        int length = target.remaining();
         source.snapshot().read(offset, target);
-        source.snapshot();
+        requireKept(offset, length);
     }
 
     @Override
     public boolean readNow(long offset, ByteBuffer target) throws BlockException {
+        int length = target.remaining();
         boolean done = source.snapshot().readNow(offset, target);
-        source.snapshot();
+        requireKept(offset, length);
         return done;
     }
 
+    private void requireKept(long offset, long length) throws BlockException {
+        Gate _ = source.snapshot();
+        if (source.isDiscarded(offset, length)) {
+            throw BlockException.at(Kind.DENIED, this, "read", offset, length, "some of it was discarded");
+        }
+    }
+
+    @Override
+    public void discard(long offset, long length) throws BlockException {
+        source.discardKept(offset, length);
+    }
+
+    @Override
+    public void write(long offset, ByteBuffer bytes, Set<WriteFlag> flags) throws BlockException {
+        throw unchangeable();
+    }
+
+    @Override
+    public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
+        throw unchangeable();
+    }
+
+    @Override
+    public boolean writeNow(long offset, ByteBuffer bytes) {
+        return false;
+    }
+
+    private BlockException unchangeable() {
+        return new BlockException(Kind.READ_ONLY, description() + " can only be read and discarded");
+    }
+
+    /// What was discarded counts as data, so that nobody takes it for zeroes without reading it.
     @Override
     public List<Extent> extents(long offset, long length) throws BlockException {
-        return source.snapshot().extents(offset, length);
+        return source.snapshot().extents(offset, length).stream()
+                .map(extent -> source.isDiscarded(extent.offset(), extent.length())
+                        ? Extent.of(extent.offset(), extent.length(), Extent.Kind.DATA)
+                        : extent)
+                .toList();
     }
 
     /// Nothing was written here.

@@ -2,6 +2,7 @@ package dev.lockstep.block.filter.snapshotaccess;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.open.Edge;
+import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.NodeOptions;
 import dev.lockstep.block.open.Opener;
 
@@ -11,10 +12,11 @@ public final class SnapshotAccessOpener {
 
     /// Reads the options.
     public static Opener.Opening read(NodeOptions options) throws BlockException {
-        Edge file = options.child("file");
+        Edge file = options.observed("file");
+        Inherited common = options.common().inheritable();
         return () -> {
             if (file.bare() instanceof SnapshotSource source) {
-                return new SnapshotAccessDevice(file.gate(), source);
+                return new SnapshotAccessDevice(file.gate(), source, common.unmap() && !common.readOnly());
             }
             throw options.invalid(
                     "'%s' keeps no snapshot: it has to be a copy-before-write filter".formatted(options.whole("file")));

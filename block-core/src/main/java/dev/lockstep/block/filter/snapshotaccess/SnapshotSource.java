@@ -5,9 +5,15 @@ import dev.lockstep.block.graph.Gate;
 
 /// A device that keeps how the one below it was.
 public interface SnapshotSource {
-    /// The way to what was there. Bytes that were read through it count if this still succeeds
-    /// after the read.
+    /// The way to what was there. Bytes that were read through it count if, after the read,
+    /// this still succeeds and none of them [#isDiscarded].
     ///
     /// @throws BlockException if it could not be kept
     Gate snapshot() throws BlockException;
+
+    /// Whether some of a range is not kept any more.
+    boolean isDiscarded(long offset, long length);
+
+    /// Need not keep a range any more.
+    void discardKept(long offset, long length) throws BlockException;
 }

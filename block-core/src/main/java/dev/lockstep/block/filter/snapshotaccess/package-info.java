@@ -5,6 +5,9 @@
 /// the old bytes, everything else from the disk itself. Nothing can be written here. Where the
 /// filter was told to break the snapshot rather than a write, reads fail from then on.
 ///
+/// With `discard=unmap` it takes discards: the filter gives up the old bytes of whole clusters,
+/// keeps none of them again, and reading them fails.
+///
 ///     file    the copy-before-write filter, mostly by its node-name
 @NullMarked
 package dev.lockstep.block.filter.snapshotaccess;

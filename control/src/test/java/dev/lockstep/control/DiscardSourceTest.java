@@ -1,0 +1,159 @@
+package dev.lockstep.control;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.nbd.client.RemoteDevice;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Random;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+/// Backups and snapshots that give up what was copied.
+class DiscardSourceTest {
+    private static final int UNIT = 64 << 10;
+    private static final int SIZE = 64 * UNIT + 512;
+
+    @TempDir
+    private Path folder;
+
+    private final byte[] before = new byte[SIZE];
+    private Monitored daemon;
+    private RemoteDevice guest;
+
+    @BeforeEach
+    void serve() throws Exception {
+        new Random(7).nextBytes(before);
+        daemon = new Monitored(folder);
+        for (String name : List.of("disk", "old", "copy")) {
+            Files.write(folder.resolve(name), name.equals("disk") ? before : new byte[SIZE]);
+            run(
+                    "blockdev-add",
+                    "{'driver': 'file', 'node-name': '%s', 'filename': '%s', 'discard': 'unmap'}"
+                            .formatted(name, folder.resolve(name)));
+        }
+        guest = export("disk");
+    }
+
+    @AfterEach
+    void end() throws Exception {
+        guest.close();
+        daemon.close();
+    }
+
+    @Test
+    void a_backup_of_a_snapshot_frees_the_old_bytes_and_no_more_are_kept() throws Exception {
+        snapshot("old", "'sync': 'none'");
+        write(0, 3 * UNIT);
+        assertArrayEquals(Arrays.copyOf(before, 3 * UNIT), Arrays.copyOf(file("old"), 3 * UNIT));
+        run(
+                "blockdev-backup",
+                "{'job-id': 'j', 'device': 'then', 'target': 'copy', 'sync': 'full', 'discard-source': true}");
+        awaitJobs(1);
+        write(3 * UNIT, SIZE - 3 * UNIT);
+        assertArrayEquals(before, file("copy"));
+        assertArrayEquals(new byte[SIZE], file("old"));
+        assertArrayEquals(ones(SIZE), file("disk"));
+    }
+
+    @Test
+    void whole_clusters_that_a_client_discards_cannot_be_read_and_the_rest_stays() throws Exception {
+        snapshot("old", "'sync': 'none'");
+        try (RemoteDevice reader = export("then")) {
+            write(0, 3 * UNIT);
+            reader.discard(512, 2 * UNIT);
+            for (int kept : List.of(0, 2 * UNIT)) {
+                assertEquals(ByteBuffer.wrap(before, kept, UNIT), read(reader, kept));
+            }
+            assertThrows(BlockException.class, () -> read(reader, UNIT));
+            assertEquals(Extent.Kind.DATA, reader.extents(UNIT, UNIT).getFirst().kind());
+            assertThrows(BlockException.class, () -> reader.write(0, ByteBuffer.allocate(512), WriteFlag.NONE));
+            assertThrows(BlockException.class, () -> reader.zero(0, UNIT, WriteFlag.UNMAP));
+        }
+    }
+
+    @Test
+    void the_snapshot_of_a_full_backup_takes_nothing_from_that() throws Exception {
+        snapshot("copy", "'sync': 'full', 'speed': 1");
+        try (RemoteDevice reader = export("then")) {
+            write(0, 32 * UNIT);
+            reader.discard(0, SIZE);
+            write(0, SIZE);
+            assertEquals(ByteBuffer.wrap(before, 0, UNIT), read(reader, 0));
+        }
+        assertArrayEquals(before, file("copy"));
+    }
+
+    @Test
+    void a_disk_keeps_what_its_guest_wrote_during_the_backup_and_nothing_else() throws Exception {
+        run("blockdev-backup", """
+            {'job-id': 'j', 'device': 'disk', 'target': 'copy', 'sync': 'full', 'speed': 1, 'discard-source': true}\
+            """);
+        byte[] expected = new byte[SIZE];
+        for (int at : List.of(0, 41 * UNIT, SIZE - 512)) {
+            write(at, 512);
+            Arrays.fill(expected, at, at + 512, (byte) 1);
+        }
+        run("block-job-set-speed", "{'device': 'j', 'speed': 0}");
+        awaitJobs(0);
+        assertArrayEquals(before, file("copy"));
+        assertArrayEquals(expected, file("disk"));
+    }
+
+    private void snapshot(String target, String arguments) throws Exception {
+        run(
+                "blockdev-backup",
+                "{'job-id': 'moment', 'device': 'disk', 'target': '%s', 'filter-node-name': 'moment', %s}"
+                        .formatted(target, arguments));
+        run("blockdev-add", "{'driver': 'snapshot-access', 'node-name': 'then', 'file': 'moment', 'discard': 'unmap'}");
+    }
+
+    private RemoteDevice export(String node) throws Exception {
+        run(
+                "block-export-add",
+                "{'type': 'nbd', 'id': '%s', 'node-name': '%s', 'writable': true}".formatted(node, node));
+        return daemon.connect(node);
+    }
+
+    private void run(String command, String arguments) throws Exception {
+        JsonNode _ = daemon.run(command, arguments);
+    }
+
+    private void awaitJobs(int count) {
+        await().atMost(Duration.ofMinutes(1))
+                .until(() -> daemon.run("query-jobs", "{}").size() == count);
+    }
+
+    private void write(int offset, int length) throws BlockException {
+        guest.write(offset, ByteBuffer.wrap(ones(length)), WriteFlag.NONE);
+    }
+
+    private static ByteBuffer read(RemoteDevice disk, int offset) throws BlockException {
+        ByteBuffer found = ByteBuffer.allocate(UNIT);
+        disk.read(offset, found);
+        return found.flip();
+    }
+
+    private static byte[] ones(int length) {
+        byte[] bytes = new byte[length];
+        Arrays.fill(bytes, (byte) 1);
+        return bytes;
+    }
+
+    private byte[] file(String name) throws Exception {
+        return Files.readAllBytes(folder.resolve(name));
+    }
+}

@@ -1,0 +1,36 @@
+package dev.lockstep.it;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.Random;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+/// A job has the drive write while it copies.
+class WriteBehindIT {
+    @Test
+    void the_file_below_a_target_is_written_out_early_where_that_can_be_done(@TempDir Path folder) throws Exception {
+        byte[] data = new byte[16 << 20];
+        new Random(7).nextBytes(data);
+        Path disk = Files.write(folder.resolve("disk"), data);
+        Path copy = Files.write(folder.resolve("copy"), new byte[data.length]);
+        try (StorageDaemon daemon = StorageDaemon.start(
+                        folder,
+                        StorageDaemon.OURS,
+                        "--blockdev=driver=file,node-name=disk,filename=disk",
+                        "--blockdev=driver=raw,node-name=copy,file.driver=file,file.filename=copy");
+                Monitor monitor = daemon.monitor();
+                Fault refused = Fault.inject(daemon.process().pid(), copy, "sync_file_range", "error=ENOSYS")) {
+            monitor.execute("blockdev-backup", """
+                {"job-id": "j", "device": "disk", "target": "copy", "sync": "full"}""");
+            refused.awaitHit();
+            await().atMost(Duration.ofMinutes(1))
+                    .until(() -> monitor.execute("query-jobs", "{}").isEmpty());
+        }
+        assertEquals(-1, Files.mismatch(disk, copy));
+    }
+}
