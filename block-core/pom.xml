@@ -4,7 +4,7 @@
   <parent>
     <groupId>dev.lockstep</groupId>
     <artifactId>lockstep-parent</artifactId>
-    <version>0.1.0-SNAPSHOT</version>
+    <version>0.2.0-SNAPSHOT</version>
   </parent>
   <artifactId>block-core</artifactId>
   <description>The block graph: devices, formats, bitmaps, jobs. No network, no JSON.</description>

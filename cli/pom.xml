@@ -4,7 +4,7 @@
   <parent>
     <groupId>dev.lockstep</groupId>
     <artifactId>lockstep-parent</artifactId>
-    <version>0.1.0-SNAPSHOT</version>
+    <version>0.2.0-SNAPSHOT</version>
   </parent>
   <artifactId>cli</artifactId>
   <description>The command line: the program.</description>
@@ -92,11 +92,24 @@
         </executions>
       </plugin>
       <plugin>
-        <!-- The launcher rebuilds when a source is newer than this stamp. -->
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-antrun-plugin</artifactId>
         <executions>
           <execution>
+            <!-- A jar of another version, left by an earlier build, would be on the class path too. -->
+            <id>empty-lib</id>
+            <phase>prepare-package</phase>
+            <goals>
+              <goal>run</goal>
+            </goals>
+            <configuration>
+              <target>
+                <delete dir="${project.build.directory}/lib" />
+              </target>
+            </configuration>
+          </execution>
+          <execution>
+            <!-- The launcher rebuilds when a source is newer than this stamp. -->
             <phase>package</phase>
             <goals>
               <goal>run</goal>

@@ -4,7 +4,7 @@
   <parent>
     <groupId>dev.lockstep</groupId>
     <artifactId>lockstep-parent</artifactId>
-    <version>0.1.0-SNAPSHOT</version>
+    <version>0.2.0-SNAPSHOT</version>
   </parent>
   <artifactId>nbd-server</artifactId>
   <description>The NBD protocol: server, client, and the block device whose bytes are remote.</description>

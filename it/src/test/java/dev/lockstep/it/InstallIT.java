@@ -45,7 +45,9 @@ class InstallIT {
     @BeforeAll
     static void clone_and_package() throws IOException {
         shell(clone, "git clone -q 'file://%s' .".formatted(Lockstep.ROOT));
+        shell(clone, "mkdir -p cli/target/lib; : >cli/target/lib/block-core-0.1.0-SNAPSHOT.jar");
         assertTrue(shell(clone, "./lockstep demo").contains("nothing was lost that was promised"));
+        shell(clone, "test ! -e cli/target/lib/block-core-0.1.0-SNAPSHOT.jar");
         shell(clone, blocks("install", "sh").getFirst());
     }
 
@@ -128,7 +130,7 @@ class InstallIT {
             mkdir -p $home/colo/target
             cp -a "$released"/colo/target/{lockstep.jar,lib,native} $home/colo/target
             sed '1a export JAVA_HOME=/usr/lib/lockstep/runtime LOCKSTEP_NO_BUILD=1' "$released/lockstep" >$home/lockstep
-            sed -i 's/^Version: .*/Version: 0.0/' old/DEBIAN/control
+            sed -i 's/^Version: .*/Version: 0.1.0/' old/DEBIAN/control
             dpkg-deb -Znone --root-owner-group -b old dist/old.deb""".formatted(Debian13.RIGS));
         String a = " --monitor unix:/run/lockstep/a.mon";
         String peer = " --secondary nbd://127.0.0.1:10809/vm1 --secondary-monitor 127.0.0.1:4444";
