@@ -19,6 +19,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Random;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -77,6 +78,21 @@ class AgentIT {
                 Cut _ = mark("later");
             }
             assertEquals(7, read("V1@later").get(DISK_BYTES / 2));
+        }
+    }
+
+    @Test
+    void past_the_page_cache_writes_of_any_length_are_protected() throws Exception {
+        shell("dd if=/dev/urandom of=a.raw bs=%d count=1 iflag=fullblock oflag=direct".formatted(DISK_BYTES));
+        try (Lockstep _ = startHub();
+                Lockstep agent = startAgent("--nocache")) {
+            awaitProtected();
+            Guest.run(agent.uri(), "write -P 1 4k 1M", "write -P 2 513 7", "write -z 2M 5000");
+            Cut _ = mark("later");
+            shell("test $(fincore -nbo RES a.raw) = 0");
+            ByteBuffer kept = read("V1@later");
+            assertEquals(2, kept.get(513));
+            assertEquals(ByteBuffer.wrap(Files.readAllBytes(folder.resolve("a.raw"))), kept);
         }
     }
 
@@ -204,8 +220,8 @@ class AgentIT {
                 "unix:" + folder.resolve("hub.mon"));
     }
 
-    private Lockstep startAgent() {
-        return Lockstep.start(
+    private Lockstep startAgent(String... more) {
+        Stream<String> usual = Stream.of(
                 "agent",
                 "--name",
                 "vm1",
@@ -217,6 +233,7 @@ class AgentIT {
                 "unix:" + folder.resolve("vm1"),
                 "--monitor",
                 "unix:" + folder.resolve("vm1.mon"));
+        return Lockstep.start(Stream.concat(usual, Stream.of(more)).toArray(String[]::new));
     }
 
     /// Gives the present moment a name, once the hub gets every write.
