@@ -14,11 +14,6 @@ import org.jspecify.annotations.Nullable;
 /// A node as a disk that commands in text are about.
 record NodeDisk(Graph graph, NodeCommands nodes, Node node, Gate gate) implements Disk {
     @Override
-    public String name() {
-        return node.name();
-    }
-
-    @Override
     public boolean isLayered() {
         return Formats.isLayered(NewOverlayImage.formatOf(graph, node));
     }

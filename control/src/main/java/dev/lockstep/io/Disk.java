@@ -10,9 +10,6 @@ import org.jspecify.annotations.Nullable;
 
 /// An open disk.
 public interface Disk extends Closeable {
-    /// What its user called it.
-    String name();
-
     /// What its requests go through.
     Gate gate();
 

@@ -114,11 +114,6 @@ public final class NativeLibrary {
         }
     }
 
-    /// Whether it has a function of this name: older versions have fewer.
-    public boolean has(String name) {
-        return symbols.find(name).isPresent();
-    }
-
     /// A function of this name.
     public Function find(String name, Returns returns) throws BlockException {
         return new Function(

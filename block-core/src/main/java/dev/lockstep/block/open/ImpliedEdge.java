@@ -133,10 +133,6 @@ public final class ImpliedEdge {
         return role == Role.EXTENT ? ImageName.asSaved(path) : path;
     }
 
-    Role role() {
-        return role;
-    }
-
     /// Where children are opened from now on.
     ///
     /// @param file the parent's file, or empty if it has none

@@ -94,11 +94,6 @@ final class OpenDisk implements Disk {
         return open(name, all, other);
     }
 
-    @Override
-    public String name() {
-        return name;
-    }
-
     DiskOptions options() {
         return options;
     }

@@ -66,15 +66,4 @@ final class CommitProgress {
             lock.unlock();
         }
     }
-
-    /// Why the last round failed, or null.
-    @Nullable
-    BlockException failure() {
-        lock.lock();
-        try {
-            return failure;
-        } finally {
-            lock.unlock();
-        }
-    }
 }

@@ -163,10 +163,6 @@ final class OpenSegment implements Segment, Closeable {
         put(new JournalEntry(Kind.CONFIRMED, sequence, written, 0));
     }
 
-    long confirmed() {
-        return confirmed;
-    }
-
     @Override
     public int runs() {
         return runCount;
