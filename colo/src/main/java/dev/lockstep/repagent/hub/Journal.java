@@ -1,6 +1,7 @@
 package dev.lockstep.repagent.hub;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Extent.Kind;
 import dev.lockstep.block.format.HostFile;
@@ -115,12 +116,16 @@ final class Journal implements Closeable {
                 at += holes;
                 continue;
             }
-            int count = (int) Math.min(to - at, most);
-            ByteBuffer old = ByteBuffer.allocate(count * SavedRun.CLUSTER_BYTES);
-            if (!image.readNow(SavedRun.offset(at), old)) {
-                image.read(SavedRun.offset(at), old);
+            int count = (int) Math.min(to - at, CopyBuffers.BYTES / SavedRun.CLUSTER_BYTES);
+            ByteBuffer old = CopyBuffers.take().limit(count * SavedRun.CLUSTER_BYTES);
+            try {
+                if (!image.readNow(SavedRun.offset(at), old)) {
+                    image.read(SavedRun.offset(at), old);
+                }
+                tail().save(at, old.flip());
+            } finally {
+                CopyBuffers.giveBack(old);
             }
-            tail().save(at, old.flip());
             at += count;
         }
     }

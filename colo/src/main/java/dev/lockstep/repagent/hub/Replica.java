@@ -2,6 +2,7 @@ package dev.lockstep.repagent.hub;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.format.HostFile;
 import java.io.IOException;
@@ -90,6 +91,7 @@ final class Replica {
 
     private void save(List<VolumeChange> changes) throws IOException {
         if (journal.hasMoments()) {
+            readAhead(changes);
             for (VolumeChange change : changes) {
                 HostFile image = images.get(change.volume());
                 journal.save(change.volume(), image, change.offset(), change.length());
@@ -98,15 +100,28 @@ final class Replica {
         }
     }
 
+    /// Has the drive fetch the old bytes of small changes all at once: a read that will not wait for a page still
+    /// has the kernel begin with it.
+    private void readAhead(List<VolumeChange> changes) throws BlockException {
+        ByteBuffer probe = CopyBuffers.take();
+        try {
+            for (VolumeChange change : changes) {
+                if (change.length() < CopyBuffers.BYTES) {
+                    boolean _ = images.get(change.volume())
+                            .readNow(change.offset(), probe.clear().limit(1));
+                }
+            }
+        } finally {
+            CopyBuffers.giveBack(probe);
+        }
+    }
+
     private void write(List<VolumeChange> changes) throws IOException {
         Set<HostFile> written = new HashSet<>();
         for (VolumeChange change : changes) {
             HostFile image = images.get(change.volume());
             if (change.data().hasRemaining()) {
-                ByteBuffer data = change.data().duplicate();
-                if (!image.writeNow(change.offset(), data)) {
-                    image.write(change.offset(), data);
-                }
+                write(image, change.offset(), change.data());
             } else {
                 image.zero(change.offset(), change.length(), WriteFlag.UNMAP);
             }
@@ -114,6 +129,22 @@ final class Replica {
         }
         for (HostFile image : written) {
             image.sync();
+        }
+    }
+
+    /// Through a direct buffer: a file takes no other without handing it to another thread.
+    private static void write(HostFile image, long offset, ByteBuffer data) throws BlockException {
+        ByteBuffer piece = CopyBuffers.take();
+        try {
+            for (int at = 0; at < data.remaining(); at += piece.limit()) {
+                int length = Math.min(piece.capacity(), data.remaining() - at);
+                piece.clear().limit(length).put(0, data, data.position() + at, length);
+                if (!image.writeNow(offset + at, piece)) {
+                    image.write(offset + at, piece);
+                }
+            }
+        } finally {
+            CopyBuffers.giveBack(piece);
         }
     }
 
