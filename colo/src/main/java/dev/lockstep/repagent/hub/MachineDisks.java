@@ -18,23 +18,23 @@ final class MachineDisks implements Closeable {
     private final HostFolder folder;
     private final Closing opened = new Closing();
     private final Journal journal;
-    private final Replica.Patience patience;
+    private final Replica.RoomWait roomWait;
     private volatile MachineRecord record;
     private volatile Replica replica;
 
-    private MachineDisks(HostFolder folder, MachineRecord record, Replica.Patience patience) throws IOException {
-        this.patience = patience;
+    private MachineDisks(HostFolder folder, MachineRecord record, Replica.RoomWait roomWait) throws IOException {
+        this.roomWait = roomWait;
         this.folder = folder;
         this.record = record;
         this.journal = opened.add(Journal.open(folder));
-        this.replica = new Replica(journal, List.of(), patience);
+        this.replica = new Replica(journal, List.of(), roomWait);
     }
 
     /// Opens what is in a folder; a machine that is not known yet has no disks.
-    static MachineDisks open(HostFolder folder, Replica.Patience patience) throws IOException {
+    static MachineDisks open(HostFolder folder, Replica.RoomWait roomWait) throws IOException {
         boolean isKnown = MachineRecord.isIn(folder.path());
         MachineRecord record = isKnown ? MachineRecord.load(folder) : MachineRecord.fresh();
-        MachineDisks disks = new MachineDisks(folder, record, patience);
+        MachineDisks disks = new MachineDisks(folder, record, roomWait);
         boolean done = false;
         try {
             disks.openImages(record.volumes());
@@ -126,7 +126,7 @@ final class MachineDisks implements Closeable {
             // A process that was killed may have left bytes that a power cut takes away yet.
             images.get(number).sync();
         }
-        replica = new Replica(journal, List.copyOf(images), patience);
+        replica = new Replica(journal, List.copyOf(images), roomWait);
     }
 
     @Override

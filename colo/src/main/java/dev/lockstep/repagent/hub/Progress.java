@@ -16,7 +16,7 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// What was last heard of a machine, for who asks. Any thread may use it.
-final class Progress implements Replica.Patience {
+final class Progress implements Replica.RoomWait {
     private static final Logger LOG = LoggerFactory.getLogger(Progress.class);
     private static final long RETRY_NANOS = 1_000_000_000L;
 
@@ -114,16 +114,16 @@ final class Progress implements Replica.Patience {
     }
 
     /// Has an agent mark a moment, and waits for it.
-    Message.Point await(String name, boolean quiesce, AgentLink link, Duration patience)
+    Message.Point await(String name, boolean quiesce, AgentLink link, Duration roomWait)
             throws IOException, InterruptedException {
         BlockingQueue<Message.Point> answer = new ArrayBlockingQueue<>(1);
         marks.put(name, answer);
         try {
             link.mark(name, quiesce);
-            Message.Point point = answer.poll(patience.toSeconds(), TimeUnit.SECONDS);
+            Message.Point point = answer.poll(roomWait.toSeconds(), TimeUnit.SECONDS);
             if (point == null) {
                 throw new IOException("the agent did not answer within %d s; try again when it is protected"
-                        .formatted(patience.toSeconds()));
+                        .formatted(roomWait.toSeconds()));
             }
             return point;
         } finally {

@@ -19,18 +19,18 @@ import java.util.Set;
 final class Replica {
     private final Journal journal;
     private final List<HostFile> images;
-    private final Patience patience;
+    private final RoomWait roomWait;
 
     /// @param images of the volumes, each as long as its volume
-    Replica(Journal journal, List<HostFile> images, Patience patience) {
+    Replica(Journal journal, List<HostFile> images, RoomWait roomWait) {
         this.journal = journal;
         this.images = images;
-        this.patience = patience;
+        this.roomWait = roomWait;
     }
 
     /// What is done when there is no room and only one moment is left.
     @FunctionalInterface
-    interface Patience {
+    interface RoomWait {
         /// Waits before it is tried again.
         ///
         /// @throws IOException if it is not to be tried again
@@ -83,9 +83,9 @@ final class Replica {
             // That needs room too.
         }
         if (isFreed) {
-            patience.spared();
+            roomWait.spared();
         } else {
-            patience.await(noRoom);
+            roomWait.await(noRoom);
         }
     }
 
