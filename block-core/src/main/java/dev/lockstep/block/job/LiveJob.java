@@ -270,7 +270,7 @@ public final class LiveJob {
 
     /// Says that the job may be completed.
     void becomesReady() {
-        if (status() == RUNNING) {
+        if (status() == RUNNING && !isCancelled()) {
             state.move(READY);
             listener.ready(this);
         }

@@ -265,6 +265,19 @@ class LiveJobTest {
         assertTrue(job.isCancelled());
     }
 
+    @Test
+    void a_mirror_is_not_ready_before_its_target_is_flushed() throws Exception {
+        FaultDevice.Rule held = target.add(Fault.hold().on(Operation.FLUSH));
+        LiveJob job = job(Kinds.MIRROR, waiting());
+        job.start();
+        await().atMost(SOON).until(() -> held.hits() > 0);
+        assertEquals(Status.RUNNING, job.status());
+        held.remove();
+        awaitStatus(job, Status.READY);
+        job.cancel(true);
+        job.awaitEnd();
+    }
+
     /// Tells a job everything at one moment of its life; only what fits is taken.
     @ParameterizedTest
     @EnumSource(names = {"RUNNING", "PAUSED", "READY", "STANDBY", "PENDING", "CONCLUDED"})
