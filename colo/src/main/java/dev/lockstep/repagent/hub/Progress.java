@@ -114,16 +114,16 @@ final class Progress implements Replica.RoomWait {
     }
 
     /// Has an agent mark a moment, and waits for it.
-    Message.Point await(String name, boolean quiesce, AgentLink link, Duration roomWait)
+    Message.Point await(String name, boolean quiesce, AgentLink link, Duration patience)
             throws IOException, InterruptedException {
         BlockingQueue<Message.Point> answer = new ArrayBlockingQueue<>(1);
         marks.put(name, answer);
         try {
             link.mark(name, quiesce);
-            Message.Point point = answer.poll(roomWait.toSeconds(), TimeUnit.SECONDS);
+            Message.Point point = answer.poll(patience.toSeconds(), TimeUnit.SECONDS);
             if (point == null) {
                 throw new IOException("the agent did not answer within %d s; try again when it is protected"
-                        .formatted(roomWait.toSeconds()));
+                        .formatted(patience.toSeconds()));
             }
             return point;
         } finally {
