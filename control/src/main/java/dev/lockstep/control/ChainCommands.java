@@ -26,6 +26,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.Set;
+import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /// Begins jobs that make chains of images shorter while guests use them.
@@ -160,8 +161,7 @@ final class ChainCommands {
         ThawedWork<StreamWork> work = ThawedWork.of(
                 freeze,
                 () -> new StreamWork(options, streamed, base != null, () -> {
-                    Node last = graph.node(lowest);
-                    try (Change _ = rested(last == null ? image(name) : last)) {
+                    try (Change _ = rested(() -> graph.node(lowest) == null ? name : lowest)) {
                         relink(name, below(lowest), asked.backingFile());
                         freeze.run();
                     }
@@ -252,7 +252,7 @@ final class ChainCommands {
         busy.add(chain.nodes().getFirst());
         Node first = chain.nodes().getFirst();
         Relink relink = () -> {
-            try (Change _ = rested(highest)) {
+            try (Change _ = rested(highest::name)) {
                 for (Node above = above(highest); above != null; above = above(highest)) {
                     relink(above.name(), base, asked.backingFile());
                 }
@@ -382,13 +382,13 @@ final class ChainCommands {
 
     /// Keeps others from changing a chain from an image upwards, as jobs do when they end. All is
     /// copied by now: requests that hang are waited for as long as they take, and others let through
-    /// meanwhile.
-    private Change rested(Node image) throws BlockException {
+    /// meanwhile. Another job that ends first may reopen the image, so it is looked up each time.
+    private Change rested(Supplier<String> name) throws BlockException {
         while (true) {
             try {
-                return graph.change(Daemon.PATIENCE, image);
+                return graph.change(Daemon.PATIENCE, image(name.get()));
             } catch (BlockException e) {
-                if (e.kind() != Kind.TIMEOUT) {
+                if (e.kind() != Kind.TIMEOUT && e.kind() != Kind.GONE) {
                     throw e;
                 }
             }
@@ -396,7 +396,7 @@ final class ChainCommands {
     }
 
     private void link(Node image, @Nullable Node base, @Nullable String backingFile) throws BlockException {
-        try (Change change = rested(image)) {
+        try (Change change = rested(image::name)) {
             Options before = present(image);
             Option below = base == null ? new Option.Nothing() : new Option.Text(base.name());
             if (image.bare() instanceof Layer layer) {

@@ -139,7 +139,7 @@ class ChainCommandsTest {
         }
     }
 
-    @RepeatedTest(4)
+    @RepeatedTest(40)
     void a_fill_and_a_merge_below_it_that_end_together_leave_one_chain() throws Exception {
         Path base = Files.write(folder.resolve("base"), new byte[1 << 20]);
         try (Monitored daemon = new Monitored(folder)) {
@@ -160,6 +160,7 @@ class ChainCommandsTest {
             awaitEvents(daemon, "BLOCK_JOB_PENDING", 2);
             run(daemon, "job-finalize", "{'id': 'merge'}");
             run(daemon, "job-finalize", "{'id': 'fill'}");
+            awaitEvents(daemon, "BLOCK_JOB_COMPLETED", 2);
             awaitNoJob(daemon);
             assertFalse(daemon.events().stream().anyMatch(event -> event.data().has("error")));
             for (JsonNode node : daemon.run("query-named-block-nodes", "{}")) {

@@ -242,7 +242,8 @@ public final class Graph {
     ///
     /// @param patience how long all of it may wait
     /// @throws BlockException with `TIMEOUT` if that was too short: it names the node that did not
-    ///     come to rest, and all is as it was before
+    ///     come to rest, and all is as it was before. With `GONE` if a node has left the graph, as
+    ///     one does that the awaited change reopens
     public Change change(Duration patience, Node... touched) throws BlockException {
         assert RequestScope.outside() : "a request changes the graph";
         AccessCheck.checkTouched(edges.all(), Set.of(touched));
@@ -267,7 +268,7 @@ public final class Graph {
         try {
             return change(FOREVER, node);
         } catch (BlockException e) {
-            throw new IllegalStateException(e);
+            throw new IllegalArgumentException(e.getMessage(), e);
         }
     }
 
@@ -455,7 +456,12 @@ public final class Graph {
         lock.lock();
         try {
             changes.awaitOthers(() -> edges.above(touched), deadline);
-            touched.forEach(this::checkPresent);
+            for (Node node : touched) {
+                if (!nodes.contains(node)) {
+                    throw new BlockException(
+                            Kind.GONE, "node '%s' was reopened or removed meanwhile: try again".formatted(node.name()));
+                }
+            }
             Set<Node> reserved = edges.above(touched);
             Set<Gate> held = new HashSet<>();
             for (Use use : edges.all()) {

@@ -80,6 +80,14 @@ class ChangeTest {
     }
 
     @Test
+    void a_change_of_a_node_that_has_left_the_graph_may_be_tried_again() throws Exception {
+        Node disk = open("driver=memory", "node-name=disk", "size=1M");
+        graph.remove(disk);
+        BlockException e = assertThrows(BlockException.class, () -> graph.change(Duration.ofSeconds(1), disk));
+        assertEquals(Kind.GONE, e.kind());
+    }
+
+    @Test
     void a_writer_that_another_user_does_not_allow_is_refused_with_both_names() throws Exception {
         Node disk = open("driver=memory", "node-name=disk", "size=1M");
         Access alone = new Access(false, Access.Sharing.NOBODY);
