@@ -123,6 +123,11 @@ final class AgentLink {
         ended.await();
     }
 
+    /// Whether nothing more is taken from the agent.
+    boolean hasEnded() {
+        return ended.getCount() == 0;
+    }
+
     /// Asks for a moment now.
     void mark(String name, boolean quiesce) throws IOException {
         channel.write(new Message.Mark(quiesce, name));

@@ -20,6 +20,9 @@ final class Progress implements Replica.RoomWait {
     private static final Logger LOG = LoggerFactory.getLogger(Progress.class);
     private static final long RETRY_NANOS = 1_000_000_000L;
 
+    /// How often who waits for a mark looks whether the agent is still there.
+    private static final long LOOK_MILLIS = 100;
+
     /// So long a status tells that moments had to go.
     private static final Duration SPARED_SHOWN = Duration.ofHours(1);
 
@@ -120,12 +123,18 @@ final class Progress implements Replica.RoomWait {
         marks.put(name, answer);
         try {
             link.mark(name, quiesce);
-            Message.Point point = answer.poll(patience.toSeconds(), TimeUnit.SECONDS);
-            if (point == null) {
-                throw new IOException("the agent did not answer within %d s; try again when it is protected"
-                        .formatted(patience.toSeconds()));
+            for (long end = System.nanoTime() + patience.toNanos(); end - System.nanoTime() > 0; ) {
+                // What came before the end is told of by then.
+                boolean ended = link.hasEnded();
+                Message.Point point = answer.poll(LOOK_MILLIS, TimeUnit.MILLISECONDS);
+                if (point != null) {
+                    return point;
+                } else if (ended) {
+                    throw new IOException("the agent hung up before it answered; try again when it is protected");
+                }
             }
-            return point;
+            throw new IOException("the agent did not answer within %d s; try again when it is protected"
+                    .formatted(patience.toSeconds()));
         } finally {
             marks.remove(name);
         }

@@ -13,6 +13,8 @@ import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Wire;
 import dev.lockstep.repagent.hub.MachineRecord.Volume;
+import java.io.IOException;
+import java.time.Duration;
 import java.util.List;
 import java.util.Set;
 import org.junit.jupiter.api.Test;
@@ -40,5 +42,26 @@ class AgentLinkTest {
                 List.of(new Volume("V1", BYTES)),
                 Set.of(0));
         assertEquals(Kind.IO, assertThrows(BlockException.class, link::run).kind());
+    }
+
+    @Test
+    void a_mark_does_not_wait_for_an_agent_that_has_gone() throws Exception {
+        Wire agent = new Wire();
+        try (MessageChannel sent = new MessageChannel(agent)) {
+            sent.write(new Message.AgentShutdown());
+            sent.flush();
+        }
+        RecordedFolder folder = new RecordedFolder(List.of(new byte[BYTES]), file -> file);
+        Progress progress = new Progress("vm1");
+        AgentLink link = new AgentLink(
+                "vm1",
+                progress,
+                new MessageChannel(agent.heard()),
+                new Replica(Journal.open(folder), List.of(HostFile.ofData(new Gate(folder.open("image-0")))), _ -> {}),
+                List.of(new Volume("V1", BYTES)),
+                Set.of(0));
+        link.run();
+        IOException e = assertThrows(IOException.class, () -> progress.await("m", false, link, Duration.ofMinutes(1)));
+        assertEquals("the agent hung up before it answered; try again when it is protected", e.getMessage());
     }
 }
