@@ -68,7 +68,9 @@ final class BackupAction implements TransactionAction {
             throw new QmpException("Source and target cannot be the same");
         }
         copies = List.of(target);
-        return new BackupWork(options, source, target, asked.compress(), asked.discardSource());
+        Long least = asked.xPerf() == null ? null : asked.xPerf().minClusterSize();
+        return new BackupWork(
+                options, source, target, asked.compress(), asked.discardSource(), least == null ? 0 : least);
     }
 
     @Override

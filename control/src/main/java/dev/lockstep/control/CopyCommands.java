@@ -110,7 +110,9 @@ final class CopyCommands {
             @Argument("How long they are, at most.") @Nullable
             Long maxChunk,
 
-            @Argument("Taken and without effect.") @Nullable Long minClusterSize) {}
+            @Argument("How many bytes are copied at once at least, a power of two; it counts from 64 KiB to 256 KiB.")
+            @Nullable
+            Long minClusterSize) {}
 
     /// What backups take, wherever the copy goes.
     record Backup(

@@ -11,6 +11,7 @@ import dev.lockstep.block.job.LiveJob.Status;
 import dev.lockstep.block.job.LiveListener;
 import dev.lockstep.block.job.LiveWork;
 import dev.lockstep.block.job.OnError;
+import dev.lockstep.control.CopyCommands.CopyMode;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
@@ -82,6 +83,19 @@ final class JobCommands implements LiveListener {
             @Argument("How many bytes it may read a second; 0 for no limit.")
             long speed) {}
 
+    /// The kinds of jobs that can be changed.
+    enum Changeable {
+        MIRROR
+    }
+
+    /// Arguments of `block-job-change`.
+    record Changing(
+            @Argument("The job.") String id,
+            @Argument("Its kind.") Changeable type,
+
+            @Argument("The mode from now on; there is no way back to `background`.")
+            CopyMode copyMode) {}
+
     /// Something that is asked of a job.
     private interface Wish {
         void of(LiveJob job) throws BlockException;
@@ -124,6 +138,11 @@ final class JobCommands implements LiveListener {
                 "Limits how fast a job reads.",
                 Speed.class,
                 asked -> findOlder(asked.device()).setSpeed(checkSpeed(asked.speed()))));
+        all.add(Command.action(
+                "block-job-change",
+                "Has the guest's writes wait for the target of a running mirror, so that it converges under any load.",
+                Changing.class,
+                asked -> findOlder(asked.id()).setWriteBlocking(asked.copyMode() == CopyMode.WRITE_BLOCKING)));
         all.add(Command.query("query-jobs", "Tells of all jobs.", _ -> infos(JobCommands::info, _ -> true)));
         all.add(Command.query(
                 "query-block-jobs",

@@ -4,6 +4,7 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
@@ -22,7 +23,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Backups and snapshots that give up what was copied.
+/// Backups and snapshots that give up what was copied, or keep only a part.
 class DiscardSourceTest {
     private static final int UNIT = 64 << 10;
     private static final int SIZE = 64 * UNIT + 512;
@@ -111,6 +112,43 @@ class DiscardSourceTest {
         awaitJobs(0);
         assertArrayEquals(before, file("copy"));
         assertArrayEquals(expected, file("disk"));
+    }
+
+    @Test
+    void a_filter_with_a_bitmap_keeps_and_shows_only_what_that_marked() throws Exception {
+        run("block-dirty-bitmap-add", "{'node': 'disk', 'name': 'since', 'granularity': 512}");
+        write(5 * UNIT, 512);
+        System.arraycopy(ones(512), 0, before, 5 * UNIT, 512);
+        guest.close();
+        run("block-export-del", "{'id': 'disk', 'mode': 'hard'}");
+        await().until(() -> daemon.run("query-block-exports", "{}").isEmpty());
+        String filter = """
+            {'driver': 'copy-before-write', 'node-name': 'moment', 'file': 'disk', 'target': 'old',
+             'min-cluster-size': %d, 'bitmap': {'node': '%s', 'name': 'since'}}\
+            """;
+        assertTrue(daemon.refusal("blockdev-add", filter.formatted(3, "disk")).contains("power of 2"));
+        assertTrue(daemon.refusal("blockdev-add", filter.formatted(0, "none")).contains("no node 'none'"));
+        assertTrue(daemon.refusal("blockdev-add", filter.formatted(0, "old")).contains("'since'"));
+        run("blockdev-add", filter.formatted(2 * UNIT, "disk"));
+        run("blockdev-add", "{'driver': 'snapshot-access', 'node-name': 'then', 'file': 'moment', 'discard': 'unmap'}");
+        guest = export("moment");
+        for (int at = 0; at < 8 * UNIT; at += UNIT) {
+            write(at, UNIT);
+        }
+        byte[] kept = new byte[SIZE];
+        System.arraycopy(before, 4 * UNIT, kept, 4 * UNIT, 2 * UNIT);
+        assertArrayEquals(kept, file("old"));
+        try (RemoteDevice reader = export("then")) {
+            assertEquals(ByteBuffer.wrap(before, 5 * UNIT, UNIT), read(reader, 5 * UNIT));
+            assertThrows(BlockException.class, () -> read(reader, 6 * UNIT));
+        }
+    }
+
+    @Test
+    void a_backup_copies_as_much_before_a_write_as_it_was_told() throws Exception {
+        snapshot("old", "'sync': 'none', 'x-perf': {'min-cluster-size': %d}".formatted(4 * UNIT));
+        write(UNIT, 512);
+        assertArrayEquals(Arrays.copyOf(Arrays.copyOf(before, 4 * UNIT), SIZE), file("old"));
     }
 
     private void snapshot(String target, String arguments) throws Exception {

@@ -42,6 +42,38 @@ class MirrorTest extends WrittenDisk {
                 daemon.run("query-block-exports", "{}").at("/0/node-name").asText());
     }
 
+    /// Once the job rests, only the guest's own writes can have reached the target.
+    @Test
+    void a_mirror_that_falls_behind_is_changed_to_have_the_guest_wait() throws Exception {
+        Guest guest = new Guest();
+        run("blockdev-mirror", "{'device': 'disk', 'target': 'target', 'sync': 'full', 'speed': 1}");
+        String change = "{'id': 'disk', 'type': 'mirror', 'copy-mode': '%s'}";
+        run("block-job-change", change.formatted("background"));
+        run("block-job-change", change.formatted("write-blocking"));
+        assertTrue(daemon.refusal("block-job-change", change.formatted("background"))
+                .contains("not implemented"));
+        run("block-job-set-speed", "{'device': 'disk', 'speed': 0}");
+        await().atMost(SOON)
+                .until(() -> daemon.run("query-block-jobs", "{}")
+                        .at("/0/actively-synced")
+                        .asBoolean());
+        guest.stop();
+        awaitJobs("ready");
+        await().atMost(SOON).until(() -> Arrays.equals(expected, Files.readAllBytes(folder.resolve("target"))));
+        run("job-pause", "{'id': 'disk'}");
+        awaitJobs("standby");
+        write(0);
+        assertArrayEquals(expected, Files.readAllBytes(folder.resolve("target")));
+    }
+
+    @Test
+    void a_backup_cannot_be_changed() throws Exception {
+        run("blockdev-backup", "{'device': 'disk', 'target': 'target', 'sync': 'none'}");
+        assertEquals(
+                "Job type does not support change",
+                daemon.refusal("block-job-change", "{'id': 'disk', 'type': 'mirror', 'copy-mode': 'write-blocking'}"));
+    }
+
     /// The copy has clusters of 64 KiB, of which each write fills a part.
     @ParameterizedTest
     @ValueSource(strings = {"top", "none"})

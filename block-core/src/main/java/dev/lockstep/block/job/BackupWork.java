@@ -90,13 +90,16 @@ public final class BackupWork implements LiveWork {
     /// @param compress whether the target keeps the data compressed
     /// @param discardSource whether what is on the target is discarded on the source, if that can
     ///     be changed
+    /// @param leastUnit as for [CopyBeforeWrite#clusterBytes(long)]
     /// @throws BlockException if the nodes differ in length, or one is not free for this
-    public BackupWork(LiveOptions options, Node source, Node target, boolean compress, boolean discardSource)
+    public BackupWork(
+            LiveOptions options, Node source, Node target, boolean compress, boolean discardSource, long leastUnit)
             throws BlockException {
         this.options = options;
+        int least = CopyBeforeWrite.clusterBytes(leastUnit);
         writing = options.graph().connect(target, options.user(), Access.shared(false));
         filledFromBelow = target.children().containsKey("backing");
-        unit = Math.clamp(JobFilter.unit(writing), CLUSTER_BYTES, CopyBuffers.BYTES);
+        unit = Math.clamp(JobFilter.unit(writing), least, CopyBuffers.BYTES);
         boolean discards = discardSource && !source.device().capabilities().readOnly();
         BufferOverlay[] made = new BufferOverlay[1];
         CopyBeforeWrite[] filter = new CopyBeforeWrite[1];

@@ -55,6 +55,7 @@ public final class LiveJob {
         PAUSE,
         RESUME,
         SET_SPEED,
+        CHANGE,
         COMPLETE,
         FINALIZE,
         DISMISS;
@@ -62,7 +63,7 @@ public final class LiveJob {
         boolean fits(Status status) {
             return switch (this) {
                 case CANCEL -> status.compareTo(PENDING) <= 0;
-                case PAUSE, RESUME, SET_SPEED -> status.compareTo(STANDBY) <= 0;
+                case PAUSE, RESUME, SET_SPEED, CHANGE -> status.compareTo(STANDBY) <= 0;
                 case COMPLETE -> status == READY || status == STANDBY;
                 case FINALIZE -> status == PENDING;
                 case DISMISS -> status == CONCLUDED;
@@ -186,6 +187,12 @@ public final class LiveJob {
     /// Limits its speed, 0 for no limit.
     public void setSpeed(long bytesPerSecond) throws BlockException {
         state.limit(bytesPerSecond);
+    }
+
+    /// Says whether a guest's writes wait for the target from now on.
+    public void setWriteBlocking(boolean wanted) throws BlockException {
+        state.tell(Verb.CHANGE);
+        work.setWriteBlocking(wanted);
     }
 
     /// Ends one that is ready, with all that its work does to the graph.

@@ -28,6 +28,13 @@ public interface LiveWork {
         return false;
     }
 
+    /// Says whether a guest's writes wait for the target from now on. Any thread may.
+    ///
+    /// @throws BlockException if this work cannot be changed so
+    default void setWriteBlocking(boolean wanted) throws BlockException {
+        throw new BlockException(BlockException.Kind.INVALID, "Job type does not support change");
+    }
+
     /// The job was given up: requests to its target need not wait for a peer that is lost.
     default void stopWaiting() {}
 

@@ -26,6 +26,9 @@ final class MirrorFilter extends FilterDevice {
     /// Where writes go too; null while they are only noted.
     private volatile @Nullable Gate mirror;
 
+    /// Whether none is to be written to ever again.
+    private volatile boolean over;
+
     /// What is copied whole, also if only a part of it was written.
     private volatile long unit = 1;
 
@@ -67,15 +70,28 @@ final class MirrorFilter extends FilterDevice {
         return mirror != null && nothing.equals(copied) && dirty.bytes() == 0;
     }
 
-    /// Has writes go to a mirror too, before there are any; or to none from now on.
+    /// Whether writes go to a mirror too.
+    boolean writesThrough() {
+        return mirror != null;
+    }
+
+    /// Has writes go to a mirror too, unless [#stopWriting] comes before or meanwhile. None is in
+    /// flight.
     ///
     /// @param shallow whether the mirror gets something below it in the end
-    void writeTo(@Nullable Gate target, boolean shallow) {
-        if (target != null) {
-            unit = JobFilter.unit(target);
-            wholeUnits = shallow;
-        }
+    void writeTo(Gate target, boolean shallow) {
+        unit = JobFilter.unit(target);
+        wholeUnits = shallow;
         mirror = target;
+        if (over) {
+            mirror = null;
+        }
+    }
+
+    /// Returns when no write goes to a mirror any more.
+    void stopWriting() {
+        over = true;
+        mirror = null;
         ranges.exclusive(0, size()).close();
     }
 

@@ -170,6 +170,19 @@ public final class MirrorWork implements LiveWork {
     }
 
     @Override
+    public void setWriteBlocking(boolean wanted) throws BlockException {
+        if (wanted == filter.writesThrough()) {
+            return;
+        }
+        if (!wanted) {
+            throw new BlockException(Kind.INVALID, "Change to copy mode 'background' is not implemented");
+        }
+        try (Change _ = options.graph().change(options.patience(), inserted.node())) {
+            filter.writeTo(writing, mirror.shallow());
+        }
+    }
+
+    @Override
     public void stopWaiting() {
         options.stopWaiting(options.graph().target(writing), inserted.below());
     }
@@ -188,7 +201,7 @@ public final class MirrorWork implements LiveWork {
         LiveJob running = Objects.requireNonNull(job);
         // A change lets nobody through to the target, so that a write under way to it would never
         // end.
-        filter.writeTo(null, false);
+        filter.stopWriting();
         boolean pivots = !running.keepsGraph();
         Node replaced = mirror.replaced();
         Node other = replaced == null ? source : replaced;
@@ -216,24 +229,26 @@ public final class MirrorWork implements LiveWork {
     }
 
     /// Has the guest wait for the end. Requests that take longer than it should wait are left to
-    /// end first.
+    /// end first, and so is a change that reopens the target.
     private Change change(Node other) throws BlockException {
         while (true) {
+            Node target = target();
             try {
-                return options.graph().change(options.patience(), inserted.node(), target(), other);
+                return options.graph().change(options.patience(), inserted.node(), target, other);
             } catch (BlockException e) {
-                if (e.kind() != Kind.TIMEOUT) {
+                if (e.kind() == Kind.TIMEOUT) {
+                    LOG.warn("node '{}': a mirror cannot end before its requests do", source.name());
+                    catchUp(CopyControl.NONE);
+                } else if (target.equals(target())) {
                     throw e;
                 }
-                LOG.warn("node '{}': a mirror cannot end before its requests do", source.name());
-                catchUp(CopyControl.NONE);
             }
         }
     }
 
     @Override
     public void abort() {
-        filter.writeTo(null, false);
+        filter.stopWriting();
         try {
             inserted.remove(options.patience());
         } catch (BlockException e) {

@@ -96,6 +96,11 @@ public final class Edge {
         return node == null ? "" : node.name();
     }
 
+    /// The node of a name in the same graph, or null.
+    public @Nullable Node nodeBeside(String name) {
+        return within == null ? null : within.node(name);
+    }
+
     /// The file at the bottom of it, as it was given; empty if there is none.
     public String filename() {
         Node node = within == null ? null : within.target(gate());

@@ -137,7 +137,7 @@ class BusyDiskTest {
     @RepeatedTest(2)
     void a_backup_has_none_that_came_after_its_beginning() throws Exception {
         byte[] before = expected.clone();
-        BackupWork work = new BackupWork(options(), disk, copy, false, false);
+        BackupWork work = new BackupWork(options(), disk, copy, false, false, 0);
         try (Change change = graph.change(SOON, work.touched().toArray(Node[]::new))) {
             work.begin(change);
             change.commit();

@@ -56,6 +56,7 @@ class LiveJobTest {
 
     private final Graph graph = new Graph();
     private final byte[] expected = new byte[SIZE];
+    private final Silent heard = new Silent();
     private FaultDevice source;
     private FaultDevice target;
     private Duration patience = SOON;
@@ -104,7 +105,7 @@ class LiveJobTest {
             case BACKUP -> {
                 copy = node("copy", target, Map.of());
                 guest = graph.connect(disk, "guest", Access.shared(false));
-                BackupWork backup = new BackupWork(options, disk, copy, false, false);
+                BackupWork backup = new BackupWork(options, disk, copy, false, false, 0);
                 try (Change change = graph.change(SOON, backup.touched().toArray(Node[]::new))) {
                     backup.begin(change);
                     change.commit();
@@ -127,7 +128,7 @@ class LiveJobTest {
                 yield new MergeWork(options, above, copy, () -> {});
             }
         };
-        return new LiveJob("j", kind.name(), terms, work, new Silent());
+        return new LiveJob("j", kind.name(), terms, work, heard);
     }
 
     private LiveOptions options() {
@@ -266,16 +267,16 @@ class LiveJobTest {
     }
 
     @Test
-    void a_mirror_is_not_ready_before_its_target_is_flushed() throws Exception {
+    void a_mirror_that_is_cancelled_before_its_target_is_flushed_was_never_ready() throws Exception {
         FaultDevice.Rule held = target.add(Fault.hold().on(Operation.FLUSH));
         LiveJob job = job(Kinds.MIRROR, waiting());
         job.start();
         await().atMost(SOON).until(() -> held.hits() > 0);
         assertEquals(Status.RUNNING, job.status());
-        held.remove();
-        awaitStatus(job, Status.READY);
         job.cancel(true);
+        held.remove();
         job.awaitEnd();
+        assertFalse(heard.ready);
     }
 
     /// Tells a job everything at one moment of its life; only what fits is taken.
@@ -289,7 +290,7 @@ class LiveJobTest {
     }
 
     private void orders_are_taken_when_they_fit(Kinds kind, Status moment) throws Exception {
-        for (Verb verb : EnumSet.complementOf(EnumSet.of(Verb.SET_SPEED))) {
+        for (Verb verb : EnumSet.complementOf(EnumSet.of(Verb.SET_SPEED, Verb.CHANGE))) {
             make();
             LiveJob job = job(kind, waiting());
             FaultDevice.Rule held = source.add(Fault.hold().on(Operation.READ));
@@ -393,7 +394,7 @@ class LiveJobTest {
         disk = node("disk", source, Map.of());
         copy = node("copy", new ClosesBadly(target), Map.of());
         graph.leaveToUsers(copy);
-        BackupWork work = new BackupWork(options(), disk, copy, false, false);
+        BackupWork work = new BackupWork(options(), disk, copy, false, false, 0);
         List<Boolean> told = new CopyOnWriteArrayList<>();
         work.copyOnly(new ClusterBitmap(SIZE / UNIT), UNIT);
         work.tell(told::add);

@@ -2,6 +2,7 @@ package dev.lockstep.block.filter.copybeforewrite;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.filter.FilterDevice;
@@ -52,6 +53,28 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
         changed = new ClusterBitmap(Math.ceilDiv(before.size(), (long) before.clusterBytes()));
         discarded = new ClusterBitmap(changed.size());
         left = () -> before.size() - before.heldBytes();
+    }
+
+    /// How much to preserve at once: 64 KiB, as QEMU has it, or what is asked for, up to 256 KiB.
+    ///
+    /// @param least a power of two, or 0
+    public static int clusterBytes(long least) throws BlockException {
+        if (least < 0 || Long.bitCount(least) > 1) {
+            throw new BlockException(Kind.INVALID, "min-cluster-size needs to be a power of 2");
+        }
+        return Math.clamp(least, 64 << 10, CopyBuffers.BYTES);
+    }
+
+    /// Keeps only the clusters in which something is marked. Called before the first request.
+    ///
+    /// @param granularity how many bytes a bit stands for
+    void keepOnly(ClusterBitmap marked, long granularity) {
+        ClusterBitmap kept = new ClusterBitmap(discarded.size());
+        kept.cover(marked, granularity, clusterBytes(), size());
+        for (long from = kept.nextClear(0), to; from < kept.size(); from = kept.nextClear(to)) {
+            to = kept.nextSet(from);
+            long _ = discarded.set(from, to);
+        }
     }
 
     /// Has somebody else say how many bytes are still to be copied: otherwise it is all that was

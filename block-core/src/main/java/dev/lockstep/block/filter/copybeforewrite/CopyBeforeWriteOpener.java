@@ -1,19 +1,19 @@
 package dev.lockstep.block.filter.copybeforewrite;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Edge;
 import dev.lockstep.block.open.NodeOptions;
 import dev.lockstep.block.open.Opener;
+import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.ByteBudget;
 import java.time.Duration;
 
 /// The driver `copy-before-write`. The package's description has its options.
 public final class CopyBeforeWriteOpener {
-    /// What is preserved at once, as QEMU has it.
-    private static final int CLUSTER_BYTES = 64 << 10;
-
     private CopyBeforeWriteOpener() {}
 
     /// Reads the options.
@@ -22,6 +22,10 @@ public final class CopyBeforeWriteOpener {
         Edge target = options.child("target");
         OnCbwError onError = options.choice("on-cbw-error", OnCbwError.class, OnCbwError.BREAK_GUEST_WRITE);
         Duration timeout = Duration.ofSeconds(options.number("cbw-timeout", 0, Integer.MAX_VALUE, 0));
+        int clusterBytes = CopyBeforeWrite.clusterBytes(options.bytes("min-cluster-size", 0));
+        OptionReader only = options.has("bitmap") ? options.group("bitmap") : null;
+        String node = only == null ? "" : only.text("node");
+        String name = only == null ? "" : only.text("name");
         return () -> {
             Gate disk = file.gate();
             if (target.gate().size() != disk.size()) {
@@ -29,8 +33,19 @@ public final class CopyBeforeWriteOpener {
                         .formatted(target.gate().description(), target.gate().size(), disk.size()));
             }
             BufferOverlay before = new BufferOverlay(
-                    "old bytes of " + disk.description(), disk, target.gate(), CLUSTER_BYTES, ByteBudget.unlimited());
-            return new CopyBeforeWrite(disk, before, onError, timeout);
+                    "old bytes of " + disk.description(), disk, target.gate(), clusterBytes, ByteBudget.unlimited());
+            CopyBeforeWrite filter = new CopyBeforeWrite(disk, before, onError, timeout);
+            if (only != null) {
+                Node marked = file.nodeBeside(node);
+                if (marked == null || marked.device().size() != disk.size()) {
+                    throw options.invalid(
+                            "there is no node '%s' of the disk's length: name the one that has bitmap '%s'"
+                                    .formatted(node, name));
+                }
+                DirtyBitmap bitmap = marked.bitmaps().existing(name);
+                filter.keepOnly(bitmap.bits(), bitmap.granularity());
+            }
+            return filter;
         };
     }
 }
