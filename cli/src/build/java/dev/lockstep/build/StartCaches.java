@@ -16,7 +16,7 @@ import java.util.concurrent.locks.LockSupport;
 /// Keeps what the JVM has loaded and linked for the commands, so that the next start finds it done.
 ///
 /// Each family of commands is rehearsed in a process of its own and gets a cache of its own: the
-/// server, the tools for images and NBD, the sides of a pair, the daemon, and what asks their
+/// server, the tools with NBD and without, the sides of a pair, the daemon, and what asks their
 /// monitors. All classes of a cache are loaded at every start, needed or not.
 ///
 /// The build runs this file as it stands, when the program is complete: `java StartCaches.java
@@ -42,10 +42,16 @@ final class StartCaches {
             "copy copy " + DISK,
             "copy -p " + DISK + " null:",
             "copy " + DISK + " " + DISK,
+            "img convert -f raw -O qcow2 " + DISK + " fetched",
+            "img convert -f qcow2 -O raw fetched copied",
+            "img info " + DISK,
+            "io -f raw -c write_-q_0_64k -c read_-q_0_64k " + DISK);
+
+    private static final List<String> IMAGES = List.of(
             "img convert -U -m 16 -W -f raw -O raw disk raw",
             "img convert -c -f raw -O qcow2 raw made",
             "img create -f qcow2 image 4M",
-            "img convert -f raw -O qcow2 " + DISK + " image",
+            "img convert -f raw -O qcow2 raw image",
             "img convert -f qcow2 -O raw image copied",
             "img measure -O qcow2 image",
             "img check image",
@@ -114,6 +120,7 @@ final class StartCaches {
         Process secondary = start("pair", List.of(SECONDARY));
         if (listens(server, "socket")) {
             keep("tools", start("tools", TOOLS));
+            keep("images", start("images", IMAGES));
         }
         if (listens(secondary, "monitor") && listens(daemon, "qmp")) {
             keep("monitor", start("monitor", MONITOR));

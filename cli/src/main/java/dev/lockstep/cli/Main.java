@@ -1,5 +1,6 @@
 package dev.lockstep.cli;
 
+import dev.lockstep.block.posix.Libc;
 import dev.lockstep.cli.colo.ColoCommand;
 import dev.lockstep.cli.common.CalledAs;
 import dev.lockstep.cli.common.Converters;
@@ -91,6 +92,10 @@ public final class Main implements Callable<Integer> {
         String[] arguments = CalledAs.PROCESS.commandLine(typed);
         CalledAs.PROCESS.speak();
         EarlyEnd.expect(arguments);
+        if (arguments.length > 0 && arguments[0].equals("img")) {
+            // Binds the C library while the command line is read, as a server's thread for signals does.
+            Thread _ = Thread.ofPlatform().daemon().start(() -> Libc.function("open"));
+        }
         int status = execute(arguments);
         EarlyEnd.over();
         if (System.out.checkError() && status == 0 && !EarlyEnd.isServer(arguments)) {

@@ -10,6 +10,8 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Set;
+import java.util.TreeSet;
 import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -88,6 +90,22 @@ class StorageDaemonIT {
             assertEquals(theirs.get(line), ours.get(line));
         }
         assertEquals(theirs.size(), ours.size());
+    }
+
+    @Test
+    void of_the_commands_of_qemu_10_only_those_for_a_guest_are_absent() throws Exception {
+        Set<String> absent = commands(Debian13.program(THEIRS));
+        absent.removeAll(commands(OURS));
+        assertEquals(
+                "blockdev-set-active chardev-add chardev-change chardev-remove chardev-send-break ringbuf-read ringbuf-write",
+                String.join(" ", absent));
+    }
+
+    private Set<String> commands(String program) throws Exception {
+        try (StorageDaemon daemon = StorageDaemon.start(folder, program);
+                Monitor monitor = daemon.monitor()) {
+            return new TreeSet<>(monitor.execute("query-commands", "{}").findValuesAsText("name"));
+        }
     }
 
     /// What each command came to: an answer, or an error's class.

@@ -40,11 +40,11 @@ final class Edges {
 
     /// Where a new root of a node leads: to the filters that have to see what it writes, if it allows that.
     Node entry(Node node, Access access) {
-        if (access.servedBy(null).equals(Access.shared(false))) {
-            for (Use use : of(node)) {
-                if (use.parent() != null && use.access().sharing() == Sharing.INSERTED) {
-                    return entry(use.parent(), access);
-                }
+        for (Use use : of(node)) {
+            if (use.parent() != null
+                    && use.access().sharing() == Sharing.INSERTED
+                    && access.servedBy(null).equals(Access.shared(false))) {
+                return entry(use.parent(), access);
             }
         }
         return node;
