@@ -9,6 +9,7 @@ import dev.lockstep.block.bitmap.DirtyBitmaps;
 import dev.lockstep.block.graph.Change;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
@@ -89,7 +90,8 @@ final class BitmapActions {
                         ActionKind.Type.BLOCK_DIRTY_BITMAP_ADD,
                         "Makes a bitmap that records what is written from now on.",
                         Addition.class,
-                        asked -> new Editing(names, asked.node(), List.of(), bitmaps -> add(bitmaps, asked))),
+                        asked -> new Editing(
+                                names, asked.node(), asked.name(), List.of(), bitmaps -> add(bitmaps, asked))),
                 named(ActionKind.Type.BLOCK_DIRTY_BITMAP_REMOVE, "Removes a bitmap.", DirtyBitmaps::remove),
                 named(
                         ActionKind.Type.BLOCK_DIRTY_BITMAP_CLEAR,
@@ -107,7 +109,12 @@ final class BitmapActions {
                         ActionKind.Type.BLOCK_DIRTY_BITMAP_MERGE,
                         "Marks in a bitmap what is marked in others.",
                         Merge.class,
-                        asked -> new Editing(names, asked.node(), asked.bitmaps(), bitmaps -> merge(bitmaps, asked))));
+                        asked -> new Editing(
+                                names,
+                                asked.node(),
+                                asked.target(),
+                                asked.bitmaps(),
+                                bitmaps -> merge(bitmaps, asked))));
     }
 
     private static void add(DirtyBitmaps bitmaps, Addition asked) throws BlockException {
@@ -133,7 +140,7 @@ final class BitmapActions {
                 type,
                 summary,
                 Named.class,
-                asked -> new Editing(names, asked.node(), List.of(), bitmaps -> {
+                asked -> new Editing(names, asked.node(), asked.name(), List.of(), bitmaps -> {
                     DirtyBitmap _ = BitmapName.of(bitmaps, asked.name());
                     edit.run(bitmaps, asked.name());
                 }));
@@ -196,7 +203,8 @@ final class BitmapActions {
     /// Edits one bitmap.
     ///
     /// @param sources what else must not change meanwhile
-    private record Editing(Names names, String node, List<BitmapName> sources, Edit edit) implements TransactionAction {
+    private record Editing(Names names, String node, String name, List<BitmapName> sources, Edit edit)
+            implements TransactionAction {
         @Override
         public List<Node> prepare() throws IOException {
             Node own = names.node(node, node);
@@ -209,10 +217,22 @@ final class BitmapActions {
 
         @Override
         public void apply(Change change) throws IOException {
-            DirtyBitmaps bitmaps = names.node(node, node).bitmaps();
+            Node own = names.node(node, node);
+            DirtyBitmaps bitmaps = own.bitmaps();
+            boolean kept = isPersistent(bitmaps);
             Runnable undoing = bitmaps.undoing();
             change.orElse(undoing::run);
             edit.run(bitmaps);
+            if (own.device().capabilities().readOnly() && (kept || isPersistent(bitmaps))) {
+                throw new QmpException(
+                        "Node '%s' is read-only and cannot keep a change of bitmap '%s': give it read-only=false with blockdev-reopen"
+                                .formatted(own.name(), name));
+            }
+        }
+
+        private boolean isPersistent(DirtyBitmaps bitmaps) {
+            DirtyBitmap bitmap = bitmaps.find(name);
+            return bitmap != null && bitmap.isPersistent();
         }
 
         @Override

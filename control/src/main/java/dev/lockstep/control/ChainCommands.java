@@ -21,6 +21,7 @@ import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.control.JobArguments.Failures;
 import dev.lockstep.image.NewOverlayImage;
+import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.QmpException;
 import java.util.ArrayList;
 import java.util.List;
@@ -222,7 +223,10 @@ final class ChainCommands {
     private void commit(Commit asked) throws QmpException, BlockException {
         notBoth("base", asked.base(), "base-node", asked.baseNode());
         notBoth("top", asked.top(), "top-node", asked.topNode());
-        Node disk = names.device(asked.device());
+        Node disk = names.deviceOrNull(asked.device());
+        if (disk == null) {
+            throw new QmpException(ErrorClass.DEVICE_NOT_FOUND, "Device '%s' not found".formatted(asked.device()));
+        }
         ImageChain chain = ImageChain.of(graph, disk);
         List<Node> images = chain.images();
         Node top = chain.imageAt(image(chain, asked.topNode(), asked.top(), images.getFirst()));
@@ -250,7 +254,8 @@ final class ChainCommands {
         Node highest = chain.images().get(images.indexOf(top));
         List<Node> busy = new ArrayList<>(chain.between(highest, base));
         busy.add(chain.nodes().getFirst());
-        Node first = chain.nodes().getFirst();
+        // Filters above the node that was named stay.
+        Node first = image(chain, asked.topNode(), null, chain.nodes().getFirst());
         Relink relink = () -> {
             try (Change _ = rested(highest::name)) {
                 for (Node above = above(highest); above != null; above = above(highest)) {

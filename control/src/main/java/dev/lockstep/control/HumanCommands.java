@@ -17,8 +17,9 @@ import org.jspecify.annotations.Nullable;
 
 /// Lines for QEMU's other monitor, of which there is one here: `qemu-io NODE "COMMAND"`.
 final class HumanCommands {
-    /// `-d` says that a device is named, which is found anyway.
-    private static final Pattern IO = Pattern.compile("\\s*qemu-io\\s+(?:-d\\s+)?(\\S+)\\s+(?:\"(.*)\"|(.*?))\\s*");
+    /// `-d` says that a device is named, which is found anyway, also by its path.
+    private static final Pattern IO =
+            Pattern.compile("\\s*qemu-io\\s+(?:-d\\s+)?(?:/machine/peripheral/)?(\\S+)\\s+(?:\"(.*)\"|(.*?))\\s*");
 
     private final Names names;
     private final NodeCommands nodes;

@@ -5,6 +5,10 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.InvalidPathException;
+import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
@@ -64,12 +68,24 @@ record ImageChain(List<Node> nodes) {
                         .formatted(name, nodes.getFirst().name())));
     }
 
-    /// The image of a file name.
+    /// The image of a file name: as it was opened, or as the image above it may have recorded it.
     Node ofFile(String file) throws QmpException {
-        return images().stream()
-                .filter(node -> node.filename().equals(file))
-                .findFirst()
-                .orElseThrow(() -> new QmpException("Can't find '%s' in the backing chain of '%s'"
-                        .formatted(file, nodes.getFirst().name())));
+        Node above = null;
+        for (Node image : images()) {
+            if (image.filename().equals(file) || (above != null && leadsTo(above, file, image))) {
+                return image;
+            }
+            above = image;
+        }
+        throw new QmpException("Can't find '%s' in the backing chain of '%s'"
+                .formatted(file, nodes.getFirst().name()));
+    }
+
+    private static boolean leadsTo(Node from, String file, Node image) {
+        try {
+            return Files.isSameFile(Path.of(from.filename()).resolveSibling(file), Path.of(image.filename()));
+        } catch (IOException | InvalidPathException _) {
+            return false;
+        }
     }
 }

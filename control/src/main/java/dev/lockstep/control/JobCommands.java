@@ -111,17 +111,18 @@ final class JobCommands implements LiveListener {
         wish(all, "pause", "Lets a job rest.", LiveJob::pause);
         wish(all, "resume", "Lets a job that rests go on.", LiveJob::resume);
         wish(all, "complete", "Ends a job that is ready.", LiveJob::complete);
-        for (String prefix : List.of("job-", "block-job-")) {
+        for (boolean older : List.of(false, true)) {
+            String prefix = older ? "block-job-" : "job-";
             all.add(Command.action(
                     prefix + "finalize",
                     "Lets a job that waits for that change the graph.",
                     Named.class,
-                    named -> find(named.id()).finish()));
+                    named -> (older ? findOlder(named.id()) : find(named.id())).finish()));
             all.add(Command.action(
                     prefix + "dismiss",
                     "Forgets a job that has ended.",
                     Named.class,
-                    named -> find(named.id()).dismiss()));
+                    named -> (older ? findOlder(named.id()) : find(named.id())).dismiss()));
         }
         all.add(Command.action(
                 "job-cancel",

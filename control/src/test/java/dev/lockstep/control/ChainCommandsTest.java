@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Host;
 import java.io.IOException;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -73,6 +74,57 @@ class ChainCommandsTest {
                 """);
             awaitStatus(daemon, "concluded");
             assertEquals("", job(daemon).path("error").asText());
+        }
+    }
+
+    @Test
+    void images_are_found_by_the_relative_names_that_their_overlays_have() throws Exception {
+        Host.run("qemu-img", "create", "-f", "qcow2", folder.resolve("low").toString(), "1M");
+        Path inner = Files.createDirectory(folder.resolve("inner"));
+        Host.run("qemu-img", "create", "-f", "qcow2", "-F", "qcow2", "-b", "../low", inner + "/mid");
+        Host.run("qemu-img", "create", "-f", "qcow2", "-F", "qcow2", "-b", "mid", inner + "/top");
+        try (Monitored daemon = new Monitored(folder)) {
+            run(daemon, "blockdev-add", """
+                {'driver': 'qcow2', 'node-name': 'top', 'file': {'driver': 'file', 'filename': '%s/top'},
+                 'backing': {'node-name': 'mid'}}\
+                """.formatted(inner));
+            run(
+                    daemon,
+                    "change-backing-file",
+                    "{'device': 'top', 'image-node-name': 'mid', 'backing-file': './../low'}");
+            run(
+                    daemon,
+                    "block-commit",
+                    "{'job-id': 'j', 'device': 'top', 'top': 'mid', 'base': '../low', 'auto-dismiss': false}");
+            awaitStatus(daemon, "concluded");
+            assertEquals("", job(daemon).path("error").asText());
+        }
+        assertTrue(Files.readString(inner.resolve("mid"), StandardCharsets.ISO_8859_1)
+                .contains("./../low"));
+        Files.delete(inner.resolve("mid"));
+        Host.run("qemu-io", "-c", "read 0 1M", inner + "/top");
+    }
+
+    @Test
+    void a_filter_above_the_image_that_is_committed_stays() throws Exception {
+        Path base = Files.write(folder.resolve("base"), new byte[1 << 20]);
+        try (Monitored daemon = new Monitored(folder)) {
+            chain(daemon, base, "top");
+            run(daemon, "blockdev-add", """
+                {'driver': 'copy-on-read', 'node-name': 'filter', 'file': {'driver': 'qcow2', 'node-name': 'top',
+                 'file': {'driver': 'file', 'filename': '%s'}}}\
+                """.formatted(folder.resolve("top")));
+            run(daemon, "block-export-add", "{'type': 'nbd', 'id': 'e', 'node-name': 'filter', 'writable': true}");
+            run(daemon, "block-commit", "{'job-id': 'j', 'device': 'filter', 'top-node': 'top'}");
+            awaitStatus(daemon, "ready");
+            run(daemon, "job-complete", "{'id': 'j'}");
+            awaitNoJob(daemon);
+            assertEquals(
+                    "filter",
+                    daemon.run("query-block-exports", "{}").at("/0/node-name").asText());
+            assertFalse(daemon.run("query-named-block-nodes", "{}")
+                    .findValuesAsText("node-name")
+                    .contains("top"));
         }
     }
 

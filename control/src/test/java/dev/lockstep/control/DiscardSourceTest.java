@@ -126,7 +126,7 @@ class DiscardSourceTest {
             {'driver': 'copy-before-write', 'node-name': 'moment', 'file': 'disk', 'target': 'old',
              'min-cluster-size': %d, 'bitmap': {'node': '%s', 'name': 'since'}}\
             """;
-        assertTrue(daemon.refusal("blockdev-add", filter.formatted(3, "disk")).contains("power of 2"));
+        assertTrue(daemon.refusal("blockdev-add", filter.formatted(3, "disk")).contains("power of two"));
         assertTrue(daemon.refusal("blockdev-add", filter.formatted(0, "none")).contains("no node 'none'"));
         assertTrue(daemon.refusal("blockdev-add", filter.formatted(0, "old")).contains("'since'"));
         run("blockdev-add", filter.formatted(2 * UNIT, "disk"));

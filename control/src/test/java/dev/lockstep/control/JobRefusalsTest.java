@@ -2,9 +2,12 @@ package dev.lockstep.control;
 
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.qmp.ErrorClass;
+import dev.lockstep.qmp.QmpException;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
@@ -53,6 +56,31 @@ class JobRefusalsTest extends WrittenDisk {
     void a_mirror_of_an_image_that_another_job_opens_anew() throws Exception {
         run("block-stream", "{'job-id': 'j', 'device': 'disk', 'auto-finalize': false}");
         refused("blockdev-mirror", COPY, "is busy");
+    }
+
+    @Test
+    void what_is_not_there_has_the_error_class_that_programs_ask_for() {
+        assertEquals(ErrorClass.DEVICE_NOT_FOUND, classOf("block-commit", "{'device': 'none'}"));
+        assertEquals(ErrorClass.DEVICE_NOT_ACTIVE, classOf("block-job-dismiss", "{'id': 'none'}"));
+        assertEquals(ErrorClass.DEVICE_NOT_ACTIVE, classOf("block-job-finalize", "{'id': 'none'}"));
+        assertEquals(ErrorClass.GENERIC_ERROR, classOf("job-dismiss", "{'id': 'none'}"));
+    }
+
+    private ErrorClass classOf(String command, String arguments) {
+        return assertThrows(QmpException.class, () -> run(command, arguments)).errorClass();
+    }
+
+    @Test
+    void a_change_of_a_bitmap_that_a_read_only_image_would_lose() throws Exception {
+        run("block-dirty-bitmap-add", "{'node': 'top', 'name': 'kept', 'persistent': true}");
+        run("blockdev-snapshot-sync", "{'device': 'disk', 'snapshot-file': '%s'}".formatted(file("above")));
+        for (String verb : new String[] {"remove", "clear", "disable"}) {
+            refused("block-dirty-bitmap-" + verb, "'node': 'top', 'name': 'kept'", "read-only");
+        }
+        refused("block-dirty-bitmap-add", "'node': 'top', 'name': 'new', 'persistent': true", "read-only");
+        run("block-dirty-bitmap-add", "{'node': 'top', 'name': 'new'}");
+        run("block-dirty-bitmap-merge", "{'node': 'top', 'target': 'new', 'bitmaps': ['kept']}");
+        refused("block-dirty-bitmap-merge", "'node': 'top', 'target': 'kept', 'bitmaps': ['new']", "read-only");
     }
 
     private void refused(String command, String arguments, String reason) throws Exception {

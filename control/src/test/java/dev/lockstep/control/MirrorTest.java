@@ -51,7 +51,7 @@ class MirrorTest extends WrittenDisk {
         run("block-job-change", change.formatted("background"));
         run("block-job-change", change.formatted("write-blocking"));
         assertTrue(daemon.refusal("block-job-change", change.formatted("background"))
-                .contains("not implemented"));
+                .contains("cannot go back"));
         run("block-job-set-speed", "{'device': 'disk', 'speed': 0}");
         await().atMost(SOON)
                 .until(() -> daemon.run("query-block-jobs", "{}")
@@ -67,10 +67,26 @@ class MirrorTest extends WrittenDisk {
     }
 
     @Test
+    void a_mirror_whose_target_cannot_be_flushed_rests_if_that_is_wanted() throws Exception {
+        run("blockdev-add", """
+            {'driver': 'blkdebug', 'node-name': 'full', 'image': 'target',
+             'inject-error': [{'event': 'none', 'iotype': 'flush', 'errno': 28, 'once': true}]}\
+            """);
+        run("blockdev-mirror", "{'device': 'disk', 'target': 'full', 'sync': 'full', 'on-target-error': 'enospc'}");
+        awaitJobs("paused");
+        assertEquals(
+                "nospace",
+                daemon.run("query-block-jobs", "{}").at("/0/io-status").asText());
+        run("job-resume", "{'id': 'disk'}");
+        awaitJobs("ready");
+        assertArrayEquals(expected, Files.readAllBytes(folder.resolve("target")));
+    }
+
+    @Test
     void a_backup_cannot_be_changed() throws Exception {
         run("blockdev-backup", "{'device': 'disk', 'target': 'target', 'sync': 'none'}");
         assertEquals(
-                "Job type does not support change",
+                "this job has no copy mode: only mirrors can be changed",
                 daemon.refusal("block-job-change", "{'id': 'disk', 'type': 'mirror', 'copy-mode': 'write-blocking'}"));
     }
 

@@ -32,7 +32,7 @@ public interface LiveWork {
     ///
     /// @throws BlockException if this work cannot be changed so
     default void setWriteBlocking(boolean wanted) throws BlockException {
-        throw new BlockException(BlockException.Kind.INVALID, "Job type does not support change");
+        throw new BlockException(BlockException.Kind.INVALID, "this job has no copy mode: only mirrors can be changed");
     }
 
     /// The job was given up: requests to its target need not wait for a peer that is lost.

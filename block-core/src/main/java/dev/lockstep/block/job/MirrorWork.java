@@ -104,7 +104,7 @@ public final class MirrorWork implements LiveWork {
             }
             long left = filter.dirty().bytes();
             if (left <= REST_BYTES && !ready) {
-                writing.flush();
+                flush(control);
                 ready = true;
                 running.becomesReady();
             }
@@ -113,7 +113,21 @@ public final class MirrorWork implements LiveWork {
             }
             ends = running.endsWithin(left > 0 ? 1 : IDLE_MILLIS);
         }
-        writing.flush();
+        flush(control);
+    }
+
+    /// A failure counts as that of a write to the target.
+    private void flush(CopyControl control) throws BlockException {
+        while (true) {
+            try {
+                writing.flush();
+                return;
+            } catch (BlockException e) {
+                if (!control.repeats(Side.TARGET, e)) {
+                    throw e;
+                }
+            }
+        }
     }
 
     /// The other node, which may have been opened again meanwhile.
@@ -175,7 +189,9 @@ public final class MirrorWork implements LiveWork {
             return;
         }
         if (!wanted) {
-            throw new BlockException(Kind.INVALID, "Change to copy mode 'background' is not implemented");
+            throw new BlockException(
+                    Kind.INVALID,
+                    "%s cannot go back to 'background': cancel it and begin another".formatted(options.user()));
         }
         try (Change _ = options.graph().change(options.patience(), inserted.node())) {
             filter.writeTo(writing, mirror.shallow());

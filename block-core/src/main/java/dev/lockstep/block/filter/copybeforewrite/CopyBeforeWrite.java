@@ -60,7 +60,7 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
     /// @param least a power of two, or 0
     public static int clusterBytes(long least) throws BlockException {
         if (least < 0 || Long.bitCount(least) > 1) {
-            throw new BlockException(Kind.INVALID, "min-cluster-size needs to be a power of 2");
+            throw new BlockException(Kind.INVALID, "'min-cluster-size' is %d: give a power of two".formatted(least));
         }
         return Math.clamp(least, 64 << 10, CopyBuffers.BYTES);
     }
