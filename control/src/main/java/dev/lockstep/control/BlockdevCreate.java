@@ -4,6 +4,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.format.DiskFormat;
 import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Access.Sharing;
@@ -12,6 +13,7 @@ import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.luks.LuksLock;
 import dev.lockstep.block.luks.LuksVolume;
+import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.open.Options;
@@ -23,6 +25,7 @@ import dev.lockstep.block.qed.QedCreator;
 import dev.lockstep.image.JsonOptions;
 import dev.lockstep.image.NewLock;
 import dev.lockstep.image.NewOverlayImage;
+import dev.lockstep.image.OneFileImage;
 import dev.lockstep.image.StoredFile;
 import dev.lockstep.image.UserObjects;
 import dev.lockstep.qmp.Json;
@@ -52,7 +55,13 @@ final class BlockdevCreate {
         RBD,
         LUKS,
         QCOW2,
-        QED
+        QED,
+        PARALLELS,
+        QCOW,
+        VDI,
+        VHDX,
+        VMDK,
+        VPC
     }
 
     /// Versions of qcow2.
@@ -125,6 +134,30 @@ final class BlockdevCreate {
 
             @Argument("QED: how many clusters a table has.") @Nullable
             Long tableSize,
+
+            @Argument("VHD, VHDX and VMDK: as for `img create`, but only those of one file.") @Nullable
+            String subformat,
+
+            @Argument("VHD: whether the length is kept though it has no geometry.") @Nullable
+            Boolean forceSize,
+
+            @Argument("VHDX: in bytes.") @Nullable Long logSize,
+            @Argument("VHDX: in bytes.") @Nullable Long blockSize,
+
+            @Argument("VHDX: taken and without effect.") @Nullable
+            Boolean blockStateZero,
+
+            @Argument("VMDK: `ide` unless it is given.") @Nullable
+            String adapterType,
+
+            @Argument("VMDK: the version of the hardware.") @Nullable
+            String hwversion,
+
+            @Argument("VMDK: the version of the guest's tools.") @Nullable
+            String toolsversion,
+
+            @Argument("VMDK: whether tables can say that a grain is zeroes.") @Nullable
+            Boolean zeroedGrain,
 
             @Argument("qcow2: how it is encrypted: `format` is `luks`, with the options of LUKS.") @Nullable
             JsonNode encrypt,
@@ -200,6 +233,31 @@ final class BlockdevCreate {
                     backingFmt);
         }
 
+        /// What is given for a [DiskFormat], by the names of its settings.
+        private Map<String, String> settings() {
+            Map<String, Object> given = new LinkedHashMap<>();
+            given.put("backing_file", backingFile);
+            given.put("cluster_size", clusterSize);
+            given.put("encrypt", encrypt);
+            given.put(
+                    driver == Format.VDI ? "static" : "preallocation",
+                    preallocation == null ? null : preallocation != Preallocation.OFF);
+            given.put("subformat", subformat);
+            given.put("force_size", forceSize);
+            given.put("log_size", logSize);
+            given.put("block_size", blockSize);
+            given.put("block_state_zero", blockStateZero);
+            given.put("adapter_type", adapterType);
+            given.put("hwversion", hwversion);
+            given.put("toolsversion", toolsversion);
+            given.put("zeroed_grain", zeroedGrain);
+            given.values().removeIf(Objects::isNull);
+            Map<String, String> settings = new LinkedHashMap<>();
+            given.forEach((name, value) ->
+                    settings.put(name, value instanceof Boolean on ? (on ? "on" : "off") : value.toString()));
+            return settings;
+        }
+
         /// How it is opened if it is a file, or null.
         private @Nullable Options holder() {
             String name = driver.name().toLowerCase(Locale.ROOT);
@@ -247,6 +305,9 @@ final class BlockdevCreate {
     }
 
     private void make(NewImage image) throws IOException {
+        if (image.size() < 0) {
+            throw new QmpException("'size' is %d: give a length from 0".formatted(image.size()));
+        }
         Options holder = image.isFile() ? image.holder() : null;
         if (holder != null) {
             makeFile(image, holder);
@@ -264,7 +325,11 @@ final class BlockdevCreate {
         Gate data = null;
         try {
             data = dataFile == null ? null : connect(dataFile);
-            if (image.driver() == Format.QED) {
+            DiskFormat format = Formats.find(JobCommands.name(image.driver()));
+            if (format != null) {
+                String name = Objects.requireNonNull(graph.target(file)).filename();
+                new OneFileImage(file, name).create(format, image.size(), image.settings());
+            } else if (image.driver() == Format.QED) {
                 QedCreator.create(file, image.qed());
             } else if (image.driver() == Format.LUKS) {
                 boolean _ = FreshFile.empty(file, SECTOR_BYTES);

@@ -13,11 +13,15 @@ import dev.lockstep.image.ImageText;
 import dev.lockstep.image.NewOverlayImage;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
+import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /// Opens the images that `drive-mirror` and `drive-backup` copy to. They close with their last
 /// user.
 record TargetImages(Names names, NodeCommands nodes) {
+    /// What QEMU takes for a format too: the bytes as they are.
+    private static final Set<String> PROTOCOLS = Set.of("file", "host_device", "nbd", "gluster", "rbd");
+
     /// Where a copy goes.
     record Place(
             @Argument("The image to copy to, by its file name.")
@@ -67,7 +71,7 @@ record TargetImages(Names names, NodeCommands nodes) {
         };
         boolean made = place.mode() == NewImageMode.ABSOLUTE_PATHS;
         Options file = ImageText.parse(place.target());
-        String format = place.format();
+        String format = place.format() != null && PROTOCOLS.contains(place.format()) ? "raw" : place.format();
         if (made) {
             format = format == null ? NewOverlayImage.formatOf(names.graph(), source) : format;
             NewOverlayImage.make(

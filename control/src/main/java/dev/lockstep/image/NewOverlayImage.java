@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.filter.probe.ImageFormat;
+import dev.lockstep.block.format.DiskFormat;
 import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
@@ -20,6 +21,8 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.Map;
+import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 
 /// Makes images that take the writes to a disk that is in use, or a copy of it.
@@ -81,12 +84,14 @@ public final class NewOverlayImage {
     /// @param below what lies below it; null for nothing
     /// @throws BlockException if there are no such images
     public static void make(Options image, String format, long bytes, @Nullable Below below) throws IOException {
-        if (!(format.equals("qcow2") || format.equals("qed") || format.equals("raw"))
-                || (below != null && format.equals("raw"))) {
+        DiskFormat other = Formats.find(format);
+        boolean alone = other != null || format.equals("raw");
+        if (!(format.equals("qcow2") || format.equals("qed") || (alone && below == null))) {
             throw new BlockException(
                     Kind.UNSUPPORTED,
                     below == null
-                            ? "a new image is a raw, qcow2 or qed one, not one of the format '%s'".formatted(format)
+                            ? "no image of the format '%s' is made here: make it first, and take it as it is (mode=existing)"
+                                    .formatted(format)
                             : "an overlay is a qcow2 or a qed image, not one of the format '%s'".formatted(format));
         }
         Options file = file(image);
@@ -111,10 +116,16 @@ public final class NewOverlayImage {
                                     dev.lockstep.block.qed.CreateOptions.TABLE_SIZE_DEFAULT,
                                     name,
                                     nameFormat));
-                default -> {
+                case "raw" -> {
                     boolean _ = FreshFile.empty(gate, 0);
                     FreshFile.setLength(gate, bytes);
                 }
+                default ->
+                    new OneFileImage(gate, opened.image().filename())
+                            .create(
+                                    Objects.requireNonNull(other),
+                                    bytes,
+                                    format.equals("vpc") ? Map.of("force_size", "on") : Map.of());
             }
         }
     }

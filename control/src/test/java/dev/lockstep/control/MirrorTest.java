@@ -82,6 +82,28 @@ class MirrorTest extends WrittenDisk {
         assertArrayEquals(expected, Files.readAllBytes(folder.resolve("target")));
     }
 
+    @ParameterizedTest
+    @ValueSource(strings = {"parallels", "qcow", "vdi", "vhdx", "vmdk", "vpc", "file"})
+    void a_mirror_makes_its_target_in_any_format(String format) throws Exception {
+        run(
+                "drive-mirror",
+                "{'device': 'disk', 'target': '%s', 'format': '%s', 'sync': 'full'}".formatted(file("copy"), format));
+        awaitJobs("ready");
+        run("block-job-cancel", "{'device': 'disk'}");
+        awaitForgotten();
+        Host.run("qemu-img", "compare", "-U", "-f", "raw", "-F", format, file("source"), file("copy"));
+    }
+
+    @Test
+    void a_mirror_goes_to_a_target_whose_format_is_called_nbd() throws Exception {
+        run("block-export-add", "{'type': 'nbd', 'id': 'far', 'node-name': 'target', 'writable': true}");
+        run("drive-mirror", """
+            {'device': 'disk', 'target': 'nbd:unix:%s:exportname=target', 'format': 'nbd', 'mode': 'existing', 'sync': 'full'}\
+            """.formatted(file("nbd.sock")));
+        awaitJobs("ready");
+        assertArrayEquals(expected, Files.readAllBytes(folder.resolve("target")));
+    }
+
     @Test
     void a_backup_cannot_be_changed() throws Exception {
         run("blockdev-backup", "{'device': 'disk', 'target': 'target', 'sync': 'none'}");

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Host;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import java.io.IOException;
@@ -17,6 +18,8 @@ import java.util.List;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 
 /// Nodes as the monitor adds them, opens them anew and uses them.
 class NodesTest {
@@ -126,6 +129,36 @@ class NodesTest {
             JsonNode _ =
                     daemon.run("blockdev-create", "{'job-id': 'j', 'options': %s}".formatted(options.formatted(image)));
             assertTrue(outcome(daemon).path("error").asText().contains("lock"));
+        }
+    }
+
+    @ParameterizedTest
+    @CsvSource(delimiter = '|', quoteCharacter = '"', textBlock = """
+        parallels | 'cluster-size': 65536                            | (4194304 bytes)
+        qcow      | 'backing-file': 'below'                          | backing file: below
+        vdi       | 'preallocation': 'metadata'                      | file format: vdi
+        vhdx      | 'block-size': 2097152, 'log-size': 2097152       | cluster_size: 2097152
+        vmdk      | 'subformat': 'streamOptimized', 'hwversion': '6' | create type: streamOptimized
+        vmdk      | 'backing-file': 'below'                          | backing file: below
+        vpc       | 'force-size': true                               | (4194304 bytes)
+        """)
+    void images_of_other_hypervisors_are_made(String format, String options, String told) throws Exception {
+        Host.run("qemu-img", "create", "-f", "vmdk", folder.resolve("below").toString(), "4M");
+        String image = "{'driver': '%s', 'size': %d, %s, 'file': {'driver': 'file', 'filename': '%s'}}";
+        try (Monitored daemon = new Monitored(folder)) {
+            create(daemon, image.formatted(format, 4 << 20, options, file));
+            String info = Host.run("qemu-img", "info", "-f", format, file.toString());
+            assertTrue(info.contains(told), info);
+            for (String wrong : List.of(
+                    image.formatted(format, 1L << 62, options, file),
+                    image.formatted(format, -512, options, file),
+                    image.formatted(format, 512, "'encrypt': {}", file),
+                    image.formatted(format, 512, "'subformat': 'monolithicFlat'", file))) {
+                JsonNode _ = daemon.run("blockdev-create", "{'job-id': 'j', 'options': %s}".formatted(wrong));
+                String error = outcome(daemon).path("error").asText();
+                assertTrue(!error.isEmpty() && !error.contains("internal"), wrong + error);
+                JsonNode _ = daemon.run("job-dismiss", "{'id': 'j'}");
+            }
         }
     }
 
