@@ -136,11 +136,14 @@ final class BitmapActions {
     }
 
     private ActionKind<Named> named(ActionKind.Type type, String summary, NamedEdit edit) {
+        // Whether one records matters only once its node is written to, and is stored then.
+        boolean stored =
+                type != ActionKind.Type.BLOCK_DIRTY_BITMAP_ENABLE && type != ActionKind.Type.BLOCK_DIRTY_BITMAP_DISABLE;
         return new ActionKind<>(
                 type,
                 summary,
                 Named.class,
-                asked -> new Editing(names, asked.node(), asked.name(), List.of(), bitmaps -> {
+                asked -> new Editing(names, asked.node(), stored ? asked.name() : "", List.of(), bitmaps -> {
                     DirtyBitmap _ = BitmapName.of(bitmaps, asked.name());
                     edit.run(bitmaps, asked.name());
                 }));
@@ -202,6 +205,7 @@ final class BitmapActions {
 
     /// Edits one bitmap.
     ///
+    /// @param name the bitmap, if its node has to store the change; else empty
     /// @param sources what else must not change meanwhile
     private record Editing(Names names, String node, String name, List<BitmapName> sources, Edit edit)
             implements TransactionAction {

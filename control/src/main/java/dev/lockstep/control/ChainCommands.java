@@ -32,8 +32,6 @@ import org.jspecify.annotations.Nullable;
 
 /// Begins jobs that make chains of images shorter while guests use them.
 final class ChainCommands {
-    private static final Relink NOTHING = () -> {};
-
     private final Names names;
     private final Graph graph;
     private final NodeCommands nodes;
@@ -150,15 +148,10 @@ final class ChainCommands {
         List<Node> images = new ImageChain(copied).images();
         LiveOptions options = options(id, images.size(), asked.filterNodeName());
         Options _ = nodes.present(image);
-        boolean frozen = image.device().capabilities().readOnly();
-        if (frozen) {
-            makeWritable(image);
-            image = names.device(asked.device());
-        }
         String lowest = images.getLast().name();
         String name = image.name();
-        Node streamed = image;
-        Relink freeze = frozen ? () -> freeze(name) : NOTHING;
+        Relink freeze = makeWritable(image);
+        Node streamed = names.device(asked.device());
         ThawedWork<StreamWork> work = ThawedWork.of(
                 freeze,
                 () -> new StreamWork(options, streamed, base != null, () -> {
@@ -179,18 +172,11 @@ final class ChainCommands {
         }
     }
 
-    private void makeWritable(Node image) throws QmpException {
+    private Relink makeWritable(Node image) throws QmpException {
         try {
-            reopen(image, false);
+            return thaw(image);
         } catch (BlockException e) {
             throw new QmpException("Block node is read-only");
-        }
-    }
-
-    private void freeze(String name) throws BlockException {
-        Node image = graph.node(name);
-        if (image != null) {
-            reopen(image, true);
         }
     }
 
@@ -238,19 +224,15 @@ final class ChainCommands {
         boolean active = top.equals(images.getFirst());
         requireFree(chain.between(active ? disk : top, bottom), asked.device());
         if (active) {
-            checkActive(asked, disk, bottom);
+            checkActive(asked, disk);
         } else {
             requireFree(List.of(images.get(images.indexOf(top) - 1)), asked.device());
         }
         String id = jobs.id(asked.job(), asked.device(), names);
         LiveOptions options = options(id, layers, asked.filterNodeName());
-        boolean frozen = bottom.device().capabilities().readOnly();
-        if (frozen) {
-            reopen(bottom, false);
-            chain = ImageChain.of(graph, names.device(asked.device()));
-        }
+        Relink freeze = thaw(bottom);
+        chain = ImageChain.of(graph, names.device(asked.device()));
         Node base = chain.images().get(images.indexOf(bottom));
-        Relink freeze = frozen ? () -> freeze(base.name()) : NOTHING;
         Node highest = chain.images().get(images.indexOf(top));
         List<Node> busy = new ArrayList<>(chain.between(highest, base));
         busy.add(chain.nodes().getFirst());
@@ -267,13 +249,13 @@ final class ChainCommands {
         LiveWork work = ThawedWork.of(
                 freeze,
                 () -> active
-                        ? new MirrorWork(options, first, grown(base, disk), MirrorOptions.BACKGROUND)
-                        : new MergeWork(options, highest, base, relink));
+                        ? new MirrorWork(options, first, grown(base, first), MirrorOptions.BACKGROUND)
+                        : new MergeWork(options, highest, grown(base, highest), relink));
         jobs.start(id, "commit", asked.job().terms(new Failures(asked.onError(), asked.onError()), null), work, busy);
     }
 
     /// The base takes the disk's place, and no image's header is changed.
-    private void checkActive(Commit asked, Node disk, Node base) throws QmpException {
+    private void checkActive(Commit asked, Node disk) throws QmpException {
         Node above = above(disk);
         if (above != null) {
             throw new QmpException("Node '%s' lies below '%s': give it as 'top-node', and the highest image as 'device'"
@@ -281,9 +263,6 @@ final class ChainCommands {
         } else if (asked.backingFile() != null) {
             throw new QmpException(
                     "No image lies above '%s' that could take 'backing-file': leave it out".formatted(disk.name()));
-        } else if (base.device().size() > disk.device().size()) {
-            throw new QmpException("Node '%s' is shorter than its base '%s': give it %d bytes with block_resize first"
-                    .formatted(disk.name(), base.name(), base.device().size()));
         }
     }
 
@@ -309,32 +288,33 @@ final class ChainCommands {
         return CopyCommands.options(graph, id, layers, LiveOptions.Requests.IN_CHAINS, filterName);
     }
 
-    /// Opens an image and its file again so that they can be written to, or cannot any more.
-    private void reopen(Node image, boolean readOnly) throws BlockException {
-        List<Node> order = new ArrayList<>(List.of(image));
+    /// Opens an image that is only read again for writing, and its file if that needs it.
+    ///
+    /// @return what makes those read-only again, as far as they are still there
+    private Relink thaw(Node image) throws BlockException {
+        if (!image.device().capabilities().readOnly()) {
+            return () -> {};
+        }
         Gate edge = image.children().get("file");
         Node file = edge == null ? null : graph.target(edge);
-        if (file != null && !graph.isLeftToUsers(file)) {
-            order.add(readOnly ? 1 : 0, file);
-        }
-        try (Change change = graph.change(Daemon.PATIENCE, order.toArray(Node[]::new))) {
+        boolean both = file != null
+                && !graph.isLeftToUsers(file)
+                && file.device().capabilities().readOnly();
+        List<String> thawed = both ? List.of(Objects.requireNonNull(file).name(), image.name()) : List.of(image.name());
+        reopen(thawed, false);
+        return () -> reopen(thawed.reversed(), true);
+    }
+
+    private void reopen(List<String> called, boolean readOnly) throws BlockException {
+        Node[] order = called.stream().map(graph::node).filter(Objects::nonNull).toArray(Node[]::new);
+        try (Change change = graph.change(Daemon.PATIENCE, order)) {
             for (Node node : order) {
-                Node _ = reopen(change, node, readOnly);
+                Options before = present(node);
+                Options after = before.without("auto-read-only").with("read-only", new Option.Truth(readOnly));
+                NodeCommands.checkFile(nodes.reopen(change, node, before, after), after);
             }
             change.commit();
         }
-    }
-
-    private Node reopen(Change change, Node node, boolean readOnly) throws BlockException {
-        Options before = present(node);
-        Options after = before.without("auto-read-only").with("read-only", new Option.Truth(readOnly));
-        Node again = nodes.reopen(change, node, before, after);
-        Gate file = again.children().get("file");
-        if (!readOnly && file != null && file.capabilities().readOnly()) {
-            throw new BlockException(
-                    Kind.READ_ONLY, "node '%s' has a file that is opened read-only".formatted(node.name()));
-        }
-        return again;
     }
 
     /// With which options an image could be opened as it is, while what lies below it stays open.
@@ -347,7 +327,7 @@ final class ChainCommands {
         }
     }
 
-    /// A base that is shorter than the disk becomes as long.
+    /// A base that is shorter than what is committed becomes as long.
     private Node grown(Node base, Node disk) throws BlockException {
         if (base.device().size() < disk.device().size()) {
             Gate edge = graph.connect(base, "block-commit", Access.shared(false));
@@ -372,16 +352,11 @@ final class ChainCommands {
 
     /// An image that is only read is opened for writing meanwhile: its header changes.
     private void relink(String name, @Nullable Node base, @Nullable String backingFile) throws BlockException {
-        boolean frozen = image(name).device().capabilities().readOnly();
-        if (frozen) {
-            reopen(image(name), false);
-        }
+        Relink freeze = thaw(image(name));
         try {
             link(image(name), base, backingFile);
         } finally {
-            if (frozen) {
-                freeze(name);
-            }
+            freeze.run();
         }
     }
 

@@ -237,8 +237,23 @@ final class NodeCommands {
                 Options before = present(step.node(), plan.kept());
                 steps.add(new Change.Reopening(step.node(), () -> open(step.wanted()), () -> open(before)));
             }
-            List<Node> _ = change.reopen(steps);
+            List<Node> again = change.reopen(steps);
+            for (int at = 0; at < again.size(); at++) {
+                checkFile(again.get(at), plan.steps().get(at).wanted());
+            }
             change.commit();
+        }
+    }
+
+    /// Fails if options ask for a node that can be written to, and its file cannot.
+    static void checkFile(Node node, Options asked) throws BlockException {
+        Gate file = node.children().get("file");
+        if (new Option.Truth(false).equals(asked.find("read-only"))
+                && file != null
+                && file.capabilities().readOnly()) {
+            throw new BlockException(
+                    Kind.READ_ONLY,
+                    "node '%s' has a file that is opened read-only: reopen that too".formatted(node.name()));
         }
     }
 

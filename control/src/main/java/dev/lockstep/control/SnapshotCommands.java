@@ -4,7 +4,6 @@ import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.format.Layer;
 import dev.lockstep.block.graph.Change;
-import dev.lockstep.block.graph.EdgeReport;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.qcow2.layout.SnapshotEntry;
@@ -136,13 +135,14 @@ final class SnapshotCommands {
     private void changeBacking(BackingChange asked) throws QmpException, BlockException {
         Node top = names.node(asked.device(), asked.device());
         Node image = names.node(asked.imageNodeName());
-        if (!isInChain(top, image)) {
+        if (!ImageChain.of(names.graph(), top).nodes().contains(image)) {
             throw new QmpException("'%s' and image file are not in the same chain".formatted(asked.device()));
         }
-        Node backing = below(image);
+        Node backing = ImageChain.below(names.graph(), image);
         if (backing == null || !(image.bare() instanceof Layer)) {
             throw new QmpException("not allowing backing file change on an image without a backing file");
         }
+        nodes.requireFree(image);
         String format = NewOverlayImage.formatOf(names.graph(), backing);
         try (Change change = names.graph().change(Daemon.PATIENCE, image)) {
             boolean frozen = image.device().capabilities().readOnly();
@@ -157,21 +157,5 @@ final class SnapshotCommands {
             }
             change.commit();
         }
-    }
-
-    private boolean isInChain(Node top, Node wanted) {
-        Node node = top;
-        while (node != null && !node.equals(wanted)) {
-            node = below(node);
-        }
-        return node != null;
-    }
-
-    private @Nullable Node below(Node node) {
-        return names.graph().edges().stream()
-                .filter(edge -> node.equals(edge.parent()) && edge.role().equals("backing"))
-                .map(EdgeReport::target)
-                .findFirst()
-                .orElse(null);
     }
 }

@@ -38,8 +38,6 @@ class JobRefusalsTest extends WrittenDisk {
         refused("blockdev-backup", COPY + ", 'x-perf': {'max-workers': 0}", "allows no request");
         refused("blockdev-backup", "'device': 'disk', 'sync': 'full', 'target': 'mid'", "read-only");
         assertArrayEquals(expected, seen());
-        run("block_resize", "{'node-name': 'top', 'size': 1048576}");
-        refused("block-commit", "'device': 'disk'", "block_resize");
     }
 
     @Test
@@ -56,6 +54,7 @@ class JobRefusalsTest extends WrittenDisk {
     void a_mirror_of_an_image_that_another_job_opens_anew() throws Exception {
         run("block-stream", "{'job-id': 'j', 'device': 'disk', 'auto-finalize': false}");
         refused("blockdev-mirror", COPY, "is busy");
+        refused("change-backing-file", "'device': 'disk', 'image-node-name': 'mid', 'backing-file': 'x'", "is busy");
     }
 
     @Test
@@ -74,10 +73,11 @@ class JobRefusalsTest extends WrittenDisk {
     void a_change_of_a_bitmap_that_a_read_only_image_would_lose() throws Exception {
         run("block-dirty-bitmap-add", "{'node': 'top', 'name': 'kept', 'persistent': true}");
         run("blockdev-snapshot-sync", "{'device': 'disk', 'snapshot-file': '%s'}".formatted(file("above")));
-        for (String verb : new String[] {"remove", "clear", "disable"}) {
+        for (String verb : new String[] {"remove", "clear"}) {
             refused("block-dirty-bitmap-" + verb, "'node': 'top', 'name': 'kept'", "read-only");
         }
         refused("block-dirty-bitmap-add", "'node': 'top', 'name': 'new', 'persistent': true", "read-only");
+        run("block-dirty-bitmap-disable", "{'node': 'top', 'name': 'kept'}");
         run("block-dirty-bitmap-add", "{'node': 'top', 'name': 'new'}");
         run("block-dirty-bitmap-merge", "{'node': 'top', 'target': 'new', 'bitmaps': ['kept']}");
         refused("block-dirty-bitmap-merge", "'node': 'top', 'target': 'kept', 'bitmaps': ['new']", "read-only");

@@ -378,6 +378,11 @@ public final class Change implements AutoCloseable {
     /// Has everything above the nodes learn their length, after one was resized.
     public void remeasure() {
         roots.forEach(Gate::remeasure);
+        // An image has a length of its own, and does not ask for that of the one below.
+        reserved.stream()
+                .map(node -> node.children().get("backing"))
+                .filter(Objects::nonNull)
+                .forEach(Gate::remeasure);
     }
 
     /// Has something that was done to the nodes' contents taken back too, in its turn, unless all

@@ -1,6 +1,7 @@
 package dev.lockstep.block.job;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.copy.CopyControl;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.filter.FilterDevice;
@@ -43,7 +44,21 @@ public final class MergeWork implements LiveWork {
         CopyOptions copying = options.copying(CommitJob.OPTIONS);
         CopyControl control = job.control(new WriteBehind(options.graph(), writing));
         job.run(CommitJob.copy(reading, options.layers(), writing, copying, control), reading.size());
+        // Beyond the end of the top a longer image above it has seen zeroes, not the base.
+        long seen = Math.min(writing.size(), longestAbove());
+        if (seen > reading.size()) {
+            writing.zero(reading.size(), seen - reading.size(), WriteFlag.UNMAP);
+        }
         writing.flush();
+    }
+
+    private long longestAbove() {
+        return options.graph().nodes().stream()
+                .filter(node -> node.children().containsKey("backing")
+                        && options.graph().isAbove(node, inserted.node()))
+                .mapToLong(node -> node.device().size())
+                .max()
+                .orElse(0);
     }
 
     @Override

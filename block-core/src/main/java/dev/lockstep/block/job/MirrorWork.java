@@ -85,7 +85,9 @@ public final class MirrorWork implements LiveWork {
     @Override
     public void run(LiveJob running) throws BlockException {
         job = running;
-        if (source.device().size() != target().device().size()) {
+        long spare = target().device().size() - size();
+        // The base of a commit may be longer.
+        if (spare < 0 || (spare > 0 && !options.graph().isAbove(source, target()))) {
             throw new BlockException(Kind.INVALID, "Source and target image have different sizes");
         }
         CopyControl control = running.control(new WriteBehind(options.graph(), writing));
@@ -226,6 +228,12 @@ public final class MirrorWork implements LiveWork {
             // Nobody else is let through, and the edges of this job are shut with the others.
             copyDirty(change.gate(source), change.gate(target), CopyControl.NONE);
             target.device().flush();
+            if (pivots && target.device().size() > size()) {
+                // Its users get the length of what takes its place, which the filter cannot have.
+                change.replace(inserted.node(), source);
+                change.gate(source).resize(target.device().size());
+                change.remeasure();
+            }
             Node complete = pivots ? mirror.completion().of(change, target) : target;
             change.replace(inserted.node(), pivots && replaced == null ? complete : source);
             if (pivots && replaced == null) {

@@ -1,0 +1,143 @@
+package dev.lockstep.control;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.Host;
+import dev.lockstep.nbd.client.RemoteDevice;
+import java.nio.ByteBuffer;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.Arrays;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+
+/// Chains as libvirt opens them: each image and each file a node of its own.
+class CommitTest {
+    private static final int MIB = 1 << 20;
+
+    @TempDir
+    private Path folder;
+
+    private Monitored daemon;
+
+    @BeforeEach
+    void start() throws Exception {
+        daemon = new Monitored(folder);
+    }
+
+    @AfterEach
+    void end() throws Exception {
+        daemon.close();
+    }
+
+    /// @param lengths of the images in MiB, from the lowest
+    @ParameterizedTest
+    @CsvSource({"'2 4 4'", "'4 2 4'", "'4 4 2'", "'4 2 2'", "'2 4 2'", "'2 2 4'"})
+    void the_guest_sees_the_same_whatever_the_lengths_of_the_images(String lengths) throws Exception {
+        for (String job : new String[] {
+            "block-commit 'top-node': 'b'", "block-commit 'top-node': 'c'", "block-stream 'on-error': 'report'"
+        }) {
+            open(lengths, "'auto-read-only': true");
+            ByteBuffer before = seen();
+            finish(job.split(" ", 2)[0], job.split(" ", 2)[1]);
+            ByteBuffer after = seen();
+            assertEquals(before, after.slice(0, before.limit()), job);
+            int longest = Math.max(before.limit(), Integer.parseInt(lengths.substring(0, 1)) * MIB);
+            assertEquals(job.endsWith("'c'") ? longest : before.limit(), after.limit(), job);
+            daemon.close();
+            daemon = new Monitored(folder);
+        }
+    }
+
+    @Test
+    void a_base_can_be_reopened_for_writing_after_a_commit() throws Exception {
+        open("2 2 2", "'auto-read-only': true");
+        finish("block-commit", "'top-node': 'b'");
+        run("blockdev-reopen", "{'options': [%s]}".formatted(image("a", false, "null")));
+        run("block-dirty-bitmap-add", "{'node': 'a', 'name': 'checkpoint', 'persistent': true}");
+        run("blockdev-reopen", "{'options': [%s]}".formatted(image("a", true, "null")));
+        assertTrue(Host.run("qemu-img", "info", "-U", file("a")).contains("checkpoint"));
+    }
+
+    @Test
+    void an_image_whose_file_is_read_only_takes_a_commit_and_is_not_reopened_for_writing_alone() throws Exception {
+        open("2 2 2", "'read-only': true");
+        finish("block-commit", "'top-node': 'b'");
+        String refusal = daemon.refusal("blockdev-reopen", "{'options': [%s]}".formatted(image("a", false, "null")));
+        assertTrue(refusal.contains("reopen that too"), refusal);
+    }
+
+    /// Opens `c` above `b` above `a`, of which each has data of its own, and exports it.
+    ///
+    /// @param lowest options of the file of `a`
+    private void open(String lengths, String lowest) throws Exception {
+        int[] mib = Arrays.stream(lengths.split(" ", -1))
+                .mapToInt(Integer::parseInt)
+                .toArray();
+        for (int layer = 0; layer < 3; layer++) {
+            String name = "abc".substring(layer, layer + 1);
+            String below = layer == 0 ? "" : "abc".substring(layer - 1, layer);
+            Host.run("qemu-img create -f qcow2 %s%s %dM"
+                    .formatted(layer == 0 ? "" : "-F qcow2 -b " + below + " ", file(name), mib[layer])
+                    .split(" "));
+            Host.run(
+                    "qemu-io",
+                    "-c",
+                    "write -P %d 0 %d".formatted(layer + 1, mib[layer] * MIB >> 2 * layer),
+                    file(name));
+            run(
+                    "blockdev-add",
+                    "{'driver': 'file', 'node-name': '%s-file', 'filename': '%s', %s}"
+                            .formatted(name, file(name), layer == 0 ? lowest : "'auto-read-only': true"));
+            run("blockdev-add", image(name, layer < 2, layer == 0 ? "null" : "'" + below + "'"));
+        }
+        run("block-export-add", "{'type': 'nbd', 'id': 'e', 'node-name': 'c', 'writable': true}");
+    }
+
+    private static String image(String name, boolean readOnly, String backing) {
+        return "{'driver': 'qcow2', 'node-name': '%s', 'file': '%s-file', 'read-only': %s, 'backing': %s}"
+                .formatted(name, name, readOnly, backing);
+    }
+
+    /// Runs a job down to `a`.
+    private void finish(String command, String arguments) throws Exception {
+        run(
+                command,
+                "{'job-id': 'j', 'device': 'c', 'base-node': 'a', 'auto-dismiss': false, %s}".formatted(arguments));
+        if (arguments.endsWith("'c'")) {
+            JsonNode _ = awaitJob("ready");
+            run("job-complete", "{'id': 'j'}");
+        }
+        assertEquals("", awaitJob("concluded").path("error").asText());
+    }
+
+    private JsonNode awaitJob(String status) {
+        return await().atMost(Duration.ofMinutes(1))
+                .until(
+                        () -> daemon.run("query-jobs", "{}").path(0),
+                        job -> job.path("status").asText().equals(status));
+    }
+
+    private ByteBuffer seen() throws Exception {
+        try (RemoteDevice guest = daemon.connect("c")) {
+            ByteBuffer bytes = ByteBuffer.allocate((int) guest.size());
+            guest.read(0, bytes);
+            return bytes.flip();
+        }
+    }
+
+    private String file(String name) {
+        return folder.resolve(name).toString();
+    }
+
+    private void run(String command, String arguments) throws Exception {
+        JsonNode _ = daemon.run(command, arguments);
+    }
+}
