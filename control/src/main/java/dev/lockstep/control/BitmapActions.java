@@ -3,6 +3,7 @@ package dev.lockstep.control;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.bitmap.Bitmapped;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.bitmap.DirtyBitmaps;
@@ -227,7 +228,9 @@ final class BitmapActions {
             Runnable undoing = bitmaps.undoing();
             change.orElse(undoing::run);
             edit.run(bitmaps);
-            if (own.device().capabilities().readOnly() && (kept || isPersistent(bitmaps))) {
+            if (own.bare() instanceof Bitmapped
+                    && own.device().capabilities().readOnly()
+                    && (kept || isPersistent(bitmaps))) {
                 throw new QmpException(
                         "Node '%s' is read-only and cannot keep a change of bitmap '%s': give it read-only=false with blockdev-reopen"
                                 .formatted(own.name(), name));

@@ -26,7 +26,6 @@ import dev.lockstep.qmp.QmpException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
-import java.util.Set;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
@@ -309,21 +308,11 @@ final class ChainCommands {
         Node[] order = called.stream().map(graph::node).filter(Objects::nonNull).toArray(Node[]::new);
         try (Change change = graph.change(Daemon.PATIENCE, order)) {
             for (Node node : order) {
-                Options before = present(node);
+                Options before = nodes.presentAlone(node);
                 Options after = before.without("auto-read-only").with("read-only", new Option.Truth(readOnly));
                 NodeCommands.checkFile(nodes.reopen(change, node, before, after), after);
             }
             change.commit();
-        }
-    }
-
-    /// With which options an image could be opened as it is, while what lies below it stays open.
-    private Options present(Node node) throws BlockException {
-        Node below = ImageChain.below(graph, node);
-        try {
-            return nodes.present(node, below == null ? Set.of() : Set.of(below));
-        } catch (QmpException e) {
-            throw new BlockException(Kind.INVALID, e.description(), e);
         }
     }
 
@@ -377,7 +366,7 @@ final class ChainCommands {
 
     private void link(Node image, @Nullable Node base, @Nullable String backingFile) throws BlockException {
         try (Change change = rested(image::name)) {
-            Options before = present(image);
+            Options before = nodes.presentAlone(image);
             Option below = base == null ? new Option.Nothing() : new Option.Text(base.name());
             if (image.bare() instanceof Layer layer) {
                 String file = backingFile == null && base != null ? base.filename() : backingFile;

@@ -118,6 +118,16 @@ final class NodeCommands {
         return present(node, Set.of());
     }
 
+    /// The same for an image, while what lies below it stays open.
+    Options presentAlone(Node image) throws BlockException {
+        Node below = ImageChain.below(graph, image);
+        try {
+            return present(image, below == null ? Set.of() : Set.of(below));
+        } catch (QmpException e) {
+            throw new BlockException(Kind.INVALID, e.description(), e);
+        }
+    }
+
     /// @param kept nodes that stay open meanwhile though they belong to their users
     Options present(Node node, Set<Node> kept) throws QmpException {
         Options found = opened.get(node.name());
@@ -275,13 +285,13 @@ final class NodeCommands {
     /// too then. It stays as it is if that cannot be.
     void cover(Node image) {
         try {
-            Options before = present(image);
+            Options before = presentAlone(image);
             Options after = before.without("auto-read-only").with("read-only", new Option.Truth(true));
             try (Change change = graph.change(Daemon.PATIENCE, image)) {
                 Node _ = reopen(change, image, before, after);
                 change.commit();
             }
-        } catch (QmpException | BlockException e) {
+        } catch (BlockException e) {
             LOG.debug("{} stays writable: {}", image.name(), e.getMessage());
         }
     }

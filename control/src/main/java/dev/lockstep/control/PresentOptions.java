@@ -29,7 +29,7 @@ record PresentOptions(Graph graph, Function<Node, Options> described, Set<Node> 
             if (child != null && dot >= 0) {
                 lists.computeIfAbsent(role.substring(0, dot), _ -> new LinkedHashMap<>())
                         .put(role, child(child));
-            } else if (child != null && (said != null || kept.contains(child) || !graph.isLeftToUsers(child))) {
+            } else if (child != null && (said != null || staysOpen(child))) {
                 present.put(role, child(child));
             }
         });
@@ -51,8 +51,12 @@ record PresentOptions(Graph graph, Function<Node, Options> described, Set<Node> 
     /// again.
     private Option child(Node child) {
         Options own = described.apply(child);
-        return graph.isLeftToUsers(child) && !kept.contains(child) && !own.isEmpty()
-                ? of(child, own)
-                : new Option.Text(child.name());
+        return staysOpen(child) || own.isEmpty() ? new Option.Text(child.name()) : of(child, own);
+    }
+
+    private boolean staysOpen(Node child) {
+        return kept.contains(child)
+                || !graph.isLeftToUsers(child)
+                || graph.users(child).size() > 1;
     }
 }

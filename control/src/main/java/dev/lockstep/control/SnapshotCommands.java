@@ -11,7 +11,6 @@ import dev.lockstep.image.NewOverlayImage;
 import dev.lockstep.image.QcowFacts;
 import dev.lockstep.qmp.QmpException;
 import java.util.List;
-import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /// Snapshots: overlays that take the writes from now on, and those inside qcow2 images.
@@ -147,8 +146,7 @@ final class SnapshotCommands {
         try (Change change = names.graph().change(Daemon.PATIENCE, image)) {
             boolean frozen = image.device().capabilities().readOnly();
             // What the image lies on stays the same, whatever its header says from now on.
-            Options options =
-                    frozen ? nodes.present(image, Set.of(backing)).with("backing", backing.name()) : Options.EMPTY;
+            Options options = frozen ? nodes.presentAlone(image) : Options.EMPTY;
             Options writable = options.without("read-only").without("auto-read-only");
             Node open = frozen ? nodes.reopen(change, image, options, writable) : image;
             ((Layer) open.bare()).changeBacking(asked.backingFile(), format);

@@ -74,6 +74,24 @@ class CommitTest {
         assertTrue(refusal.contains("reopen that too"), refusal);
     }
 
+    @Test
+    void the_bitmaps_beside_a_raw_base_record_a_commit() throws Exception {
+        Host.run("qemu-img", "create", "-f", "raw", file("a"), "2M");
+        Host.run("qemu-img", "create", "-f", "qcow2", "-F", "raw", "-b", "a", file("c"));
+        Host.run("qemu-io", "-c", "write 0 64k", file("c"));
+        String node = "{'driver': '%s', 'node-name': '%s', %s 'file': {'driver': 'file', 'filename': '%s'}}";
+        run("blockdev-add", node.formatted("raw", "a", "", file("a")));
+        run("block-dirty-bitmap-add", "{'node': 'a', 'name': 'since', 'persistent': true}");
+        run("blockdev-del", "{'node-name': 'a'}");
+        run("blockdev-add", node.formatted("qcow2", "c", "'backing': {'node-name': 'a'},", file("c")));
+        finish("block-commit", "'top-node': 'c'");
+        run("blockdev-del", "{'node-name': 'c'}");
+        run("blockdev-add", node.formatted("raw", "a", "", file("a")));
+        assertEquals(
+                64 << 10,
+                daemon.run("query-named-block-nodes", "{}").findPath("count").asInt());
+    }
+
     /// Opens `c` above `b` above `a`, of which each has data of its own, and exports it.
     ///
     /// @param lowest options of the file of `a`

@@ -108,7 +108,8 @@ public final class ImpliedEdge {
         }
         try {
             Plan plan = reading.implied(role, parentFile, fullName(name), format, with, inherited);
-            Gate made = owner.connect(plan, new Access(role == Role.BACKING || inherited.readOnly(), role.sharing()));
+            boolean backing = role == Role.BACKING;
+            Gate made = owner.connect(plan, new Access(backing || inherited.readOnly(), role.sharing()), backing);
             opened.put(role == Role.EXTENT ? role.key + "." + opened.size() : role.key, made);
             return made;
         } catch (BlockException e) {

@@ -112,8 +112,14 @@ public final class Opened implements AutoCloseable {
     }
 
     /// Opens a child that an image names, and leads an edge to it.
-    Gate connect(Plan plan, Access access) throws BlockException {
-        return graph.connect(add(plan), "the image above it", "child", access);
+    ///
+    /// @param isImage whether it is one, which a raw one is as a mere file
+    Gate connect(Plan plan, Access access, boolean isImage) throws BlockException {
+        Node child = add(plan);
+        if (isImage && child.driver().equals("file")) {
+            child.keepBitmaps();
+        }
+        return graph.connect(child, "the image above it", "child", access);
     }
 
     /// A failure to open a child, told for its parent: once, by the parent that is next to it.

@@ -1,0 +1,314 @@
+package dev.lockstep.control;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.Host;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.qmp.QmpException;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Random;
+import java.util.stream.LongStream;
+import org.jspecify.annotations.Nullable;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.MethodSource;
+
+/// Snapshots, resizes and jobs follow each other at random on images of mixed kinds. The guest
+/// always sees what it wrote, and so does qemu-img in the files. `-Dlockstep.seed=N` begins with that
+/// history; `-Dlockstep.rounds=N` runs so many.
+@SuppressWarnings("NullAway.Init")
+class RandomJobsTest {
+    private static final int STEPS = 25;
+    private static final int MIB = 1 << 20;
+
+    /// Formats that can be overlays, with options of qemu-img.
+    private static final List<String> KINDS = List.of(
+            "qcow2 cluster_size=65536",
+            "qcow2 cluster_size=4096",
+            "qcow2 cluster_size=1048576",
+            "qcow2 compat=0.10",
+            "qcow2 extended_l2=on",
+            "qed cluster_size=65536");
+
+    @TempDir
+    private Path folder;
+
+    private record Image(String file, String format, String kind) {}
+
+    /// From the lowest.
+    private final List<Image> chain = new ArrayList<>();
+
+    private final List<String> story = new ArrayList<>();
+    private Random random;
+    private Monitored daemon;
+    private @Nullable Image opened;
+    private byte[] expected = new byte[2 * MIB];
+    private int made;
+
+    static LongStream seeds() {
+        return LongStream.iterate(Long.getLong("lockstep.seed", System.nanoTime()), seed -> seed + 1)
+                .limit(Integer.getInteger("lockstep.rounds", 4));
+    }
+
+    @ParameterizedTest(name = "-Dlockstep.seed={0}")
+    @MethodSource("seeds")
+    void the_disk_stays_the_same(long seed) throws Exception {
+        random = new Random(seed);
+        chain.add(make(null, true));
+        open();
+        try {
+            for (int step = 0; step < STEPS; step++) {
+                write();
+                step();
+                assertArrayEquals(expected, seen());
+            }
+            reopen();
+        } catch (Exception | AssertionError e) {
+            throw new AssertionError("seed %d: %s after %s".formatted(seed, e, story), e);
+        } finally {
+            daemon.close();
+        }
+    }
+
+    private void step() throws Exception {
+        int top = chain.size() - 1;
+        switch (random.nextInt(top == 0 ? 6 : 10)) {
+            case 0, 1, 2 -> snapshot();
+            case 3 -> resize();
+            case 4 -> mirror(top > 0 && random.nextBoolean());
+            case 5 -> {
+                if (random.nextBoolean()) {
+                    backup();
+                } else {
+                    increments();
+                }
+            }
+            case 6 -> reopen();
+            case 7 -> stream(random.nextInt(top + 1) - 1);
+            default -> {
+                int highest = 1 + random.nextInt(top);
+                commit(random.nextInt(highest), highest);
+            }
+        }
+    }
+
+    private void snapshot() throws Exception {
+        Image overlay = make(chain.getLast(), false);
+        run(
+                "blockdev-snapshot-sync",
+                "'device': 'e', 'snapshot-file': '%s', 'format': '%s', 'mode': 'existing'"
+                        .formatted(overlay.file(), overlay.format()));
+        chain.add(overlay);
+    }
+
+    private void resize() throws Exception {
+        int size = (1 + random.nextInt(6)) * MIB / 2 + 512 * random.nextInt(3);
+        if (size > expected.length || !chain.getLast().format().equals("qed")) {
+            run("block_resize", "'device': 'e', 'size': " + size);
+            expected = Arrays.copyOf(expected, size);
+        }
+    }
+
+    private void mirror(boolean shallow) throws Exception {
+        Image target = make(shallow ? chain.get(chain.size() - 2) : null, !shallow);
+        String mode = random.nextBoolean() ? "background" : "write-blocking";
+        job(
+                "drive-mirror",
+                into(target) + ", 'sync': '%s', 'copy-mode': '%s'".formatted(shallow ? "top" : "full", mode),
+                true);
+        chain.subList(shallow ? chain.size() - 1 : 0, chain.size()).clear();
+        chain.add(target);
+        // The target has opened the images below it for itself.
+        close();
+    }
+
+    private void backup() throws Exception {
+        boolean shallow = chain.size() > 1 && random.nextBoolean();
+        Image target = make(shallow ? chain.get(chain.size() - 2) : null, !shallow);
+        byte[] moment = expected.clone();
+        job("drive-backup", into(target) + ", 'sync': '%s'".formatted(shallow ? "top" : "full"), false);
+        assertArrayEquals(moment, stored(target));
+    }
+
+    /// A full backup, and increments with the daemon's end or a job between them.
+    private void increments() throws Exception {
+        String bitmap = "since" + made;
+        boolean persistent = !chain.getLast().kind().contains("0.10");
+        run(
+                "block-dirty-bitmap-add",
+                "'node': 'e', 'name': '%s', 'granularity': %d, 'persistent': %s"
+                        .formatted(bitmap, 512 << random.nextInt(12), persistent));
+        Image last = null;
+        for (int day = 0; day < 3; day++) {
+            String sync = last == null ? "'full', 'bitmap-mode': 'on-success'" : "'incremental'";
+            last = make(last, last == null);
+            byte[] moment = expected.clone();
+            job("drive-backup", into(last) + ", 'bitmap': '%s', 'sync': %s".formatted(bitmap, sync), false);
+            assertArrayEquals(moment, stored(last));
+            if (persistent && random.nextBoolean()) {
+                reopen();
+            } else if (chain.size() > 2) {
+                commit(0, chain.size() - 2);
+            } else if (chain.size() > 1) {
+                stream(-1);
+            }
+        }
+    }
+
+    private static String into(Image target) {
+        return "'target': '%s', 'format': '%s', 'mode': 'existing'".formatted(target.file(), target.format());
+    }
+
+    /// @param base -1 for none
+    private void stream(int base) throws Exception {
+        job(
+                "block-stream",
+                base < 0
+                        ? "'on-error': 'report'"
+                        : "'base': '%s'".formatted(chain.get(base).file()),
+                false);
+        chain.subList(base + 1, chain.size() - 1).clear();
+    }
+
+    private void commit(int base, int top) throws Exception {
+        boolean active = top == chain.size() - 1;
+        if (!chain.contains(opened)) {
+            // It may lie on the base.
+            close();
+        }
+        job(
+                "block-commit",
+                "'base': '%s', 'top': '%s'"
+                        .formatted(chain.get(base).file(), chain.get(top).file()),
+                active);
+        chain.subList(base + 1, top + 1).clear();
+        byte[] now = seen();
+        if (active && now.length > expected.length) {
+            System.arraycopy(expected, 0, now, 0, expected.length);
+            expected = now;
+        }
+    }
+
+    /// The guest writes while the job has hardly begun, while it copies, and when it is ready.
+    private void job(String command, String arguments, boolean completed) throws Exception {
+        run(
+                command,
+                "'job-id': 'j', 'device': 'e', 'speed': 1, 'auto-dismiss': false, 'auto-finalize': false, "
+                        + arguments);
+        write();
+        if (status().equals("running")) {
+            try {
+                run("block-job-set-speed", "'device': 'j', 'speed': 0");
+            } catch (QmpException _) {
+                // It had next to nothing to copy.
+            }
+        }
+        write();
+        if (completed) {
+            awaitStatus("ready");
+            run("block-job-set-speed", "'device': 'j', 'speed': 0");
+            write();
+            run("job-complete", "'id': 'j'");
+        }
+        awaitStatus("pending");
+        write();
+        run("job-finalize", "'id': 'j'");
+        awaitStatus("concluded");
+        run("job-dismiss", "'id': 'j'");
+    }
+
+    /// Closes the image that was opened by name, which the guest no longer uses.
+    private void close() throws Exception {
+        if (opened != null) {
+            run("blockdev-del", "'node-name': 'top'");
+            opened = null;
+        }
+    }
+
+    private void awaitStatus(String wanted) {
+        await().pollInterval(Duration.ofMillis(2)).atMost(Duration.ofMinutes(1)).until(() -> status().equals(wanted));
+    }
+
+    private String status() throws Exception {
+        JsonNode job = daemon.run("query-jobs", "{}").path(0);
+        assertEquals("", job.path("error").asText());
+        return job.path("status").asText();
+    }
+
+    private void reopen() throws Exception {
+        story.add("reopen");
+        daemon.close();
+        assertArrayEquals(expected, stored(chain.getLast()));
+        open();
+    }
+
+    private void open() throws Exception {
+        daemon = new Monitored(folder);
+        Image top = chain.getLast();
+        opened = top;
+        run(
+                "blockdev-add",
+                "'driver': '%s', 'node-name': 'top', 'discard': 'unmap', 'file': {'driver': 'file', 'filename': '%s'}"
+                        .formatted(top.format(), top.file()));
+        run("block-export-add", "'type': 'nbd', 'id': 'e', 'node-name': 'top', 'writable': true");
+    }
+
+    private Image make(@Nullable Image below, boolean mayBeRaw) throws Exception {
+        String[] kind = (mayBeRaw && random.nextInt(3) == 0
+                        ? "raw preallocation=off"
+                        : KINDS.get(random.nextInt(KINDS.size())))
+                .split(" ", 2);
+        Image image = new Image(folder.resolve("image" + made++).toString(), kind[0], kind[1]);
+        String backing = below == null ? "" : ",backing_file=%s,backing_fmt=%s".formatted(below.file(), below.format());
+        story.add(kind[0] + " " + kind[1]);
+        Host.run(
+                "qemu-img", "create", "-u", "-f", kind[0], "-o", kind[1] + backing, image.file(), "" + expected.length);
+        return image;
+    }
+
+    private byte[] stored(Image image) throws Exception {
+        Path copy = folder.resolve("copy");
+        Host.run("qemu-img", "convert", "-U", "-f", image.format(), image.file(), copy.toString());
+        return Files.readAllBytes(copy);
+    }
+
+    private void write() throws Exception {
+        try (RemoteDevice guest = daemon.connect("top")) {
+            for (int count = random.nextInt(4); count > 0; count--) {
+                int offset = random.nextInt(expected.length);
+                int length = 1 + random.nextInt(Math.min(expected.length - offset, 1 << (9 + random.nextInt(12))));
+                byte value = (byte) (random.nextInt(3) == 0 ? 0 : 1 + random.nextInt(255));
+                Arrays.fill(expected, offset, offset + length, value);
+                if (value == 0) {
+                    guest.zero(offset, length, random.nextBoolean() ? WriteFlag.UNMAP : WriteFlag.NONE);
+                } else {
+                    guest.write(
+                            offset, ByteBuffer.wrap(expected, offset, length).slice(), WriteFlag.NONE);
+                }
+            }
+        }
+    }
+
+    private byte[] seen() throws Exception {
+        try (RemoteDevice guest = daemon.connect("top")) {
+            ByteBuffer bytes = ByteBuffer.allocate((int) guest.size());
+            guest.read(0, bytes);
+            return bytes.array();
+        }
+    }
+
+    private void run(String command, String arguments) throws Exception {
+        story.add(command + " " + arguments.replace(folder + "/", ""));
+        JsonNode _ = daemon.run(command, "{" + arguments + "}");
+    }
+}
