@@ -108,7 +108,7 @@ class CommitTest {
             Host.run(
                     "qemu-io",
                     "-c",
-                    "write -P %d 0 %d".formatted(layer + 1, mib[layer] * MIB >> 2 * layer),
+                    "write -P %d 0 %d".formatted(layer + 1, (mib[layer] * MIB) >> (2 * layer)),
                     file(name));
             run(
                     "blockdev-add",

@@ -486,6 +486,7 @@ class LiveJobTest {
             case FINALIZE -> job.finish();
             case DISMISS -> job.dismiss();
             case SET_SPEED -> job.setSpeed(1);
+            case CHANGE -> job.setWriteBlocking(true);
         }
     }
 }
