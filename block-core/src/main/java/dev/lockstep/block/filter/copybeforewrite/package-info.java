@@ -36,8 +36,9 @@
 ///
 ///     file            the disk
 ///     target          where old bytes go; what it holds before does not matter
-///     bitmap          node and name of a dirty bitmap: only what it marks now is kept, and can be read
-///     min-cluster-size  how much is kept at once, from 64 KiB to 256 KiB
+///     bitmap          node and name of a dirty bitmap: only what that marks now is kept and shown
+///     min-cluster-size
+///                     how much is kept at once, from 64 KiB to 256 KiB
 ///     on-cbw-error    break-guest-write, or break-snapshot, where a write goes on although its old
 ///                     bytes are lost and with them the snapshot
 ///     cbw-timeout     after how many seconds a copy counts as failed; 0, which is no limit
