@@ -1,6 +1,7 @@
 package dev.lockstep.it;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.nio.file.Files;
@@ -32,6 +33,8 @@ class PackageIT {
         String demo = run("demo");
         assertTrue(demo.contains("nothing was lost that was promised"), demo);
         assertTrue(run("nbd", "--run", "readlink /proc/$PPID/exe", "null-co://").contains("runtime"));
+        // Each class that the runtime lacks is looked for in all jars, which slows the start.
+        assertFalse(Files.readString(folder.resolve("exceptions")).contains("ClassNotFoundException"));
         Path page = folder.resolve("usr/share/man/man1/lockstep-colo-node.1.gz");
         String manual = Peer.run("gzip", "-dc", page.toString()).output();
         assertTrue(manual.contains("\\-\\-peer\\-monitor"), manual);
@@ -47,6 +50,9 @@ class PackageIT {
         ProcessBuilder builder = new ProcessBuilder(command);
         builder.environment().clear();
         builder.environment().putAll(Map.of("PATH", "/usr/bin:/bin", "HOME", folder.toString()));
+        if (arguments[0].equals("nbd")) {
+            builder.environment().put("LOCKSTEP_JAVA_OPTS", "-Xlog:exceptions:file=" + folder.resolve("exceptions"));
+        }
         return Peer.run(builder, Lockstep.RUN_LIMIT).expectSuccess().output();
     }
 }
