@@ -32,6 +32,9 @@ import org.slf4j.LoggerFactory;
 
 /// Nodes come, go, and are opened anew.
 final class NodeCommands {
+    /// Options whose value may be the name of a node that images and filters lie on.
+    private static final Set<String> CHILDREN = Set.of("file", "backing", "image", "children");
+
     private static final Pattern NAME = Pattern.compile("[A-Za-z][A-Za-z0-9._-]{0,30}");
 
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.daemon");
@@ -118,9 +121,10 @@ final class NodeCommands {
         return present(node, Set.of());
     }
 
-    /// The same for an image, while what lies below it stays open.
+    /// The same for an image, or filters with the image that they show, while what lies below that
+    /// stays open.
     Options presentAlone(Node image) throws BlockException {
-        Node below = ImageChain.below(graph, image);
+        Node below = ImageChain.below(graph, ImageChain.of(graph, image).imageAt(image));
         try {
             return present(image, below == null ? Set.of() : Set.of(below));
         } catch (QmpException e) {
@@ -269,16 +273,25 @@ final class NodeCommands {
 
     /// Opens a node with other options, as a step of a change.
     Node reopen(Change change, Node node, Options before, Options options) throws BlockException {
-        for (Options named : List.of(before, options)) {
-            for (String role : List.of("file", "backing")) {
-                // It may be left to its users, and there is a moment without one.
-                Node child = named.find(role) instanceof Option.Text(String name) ? graph.node(name) : null;
+        keepNamed(change, before);
+        keepNamed(change, options);
+        return change.reopen(node, () -> open(options), () -> open(before));
+    }
+
+    /// A child that options name may be left to its users, and there is a moment without one.
+    private void keepNamed(Change change, Options options) throws BlockException {
+        for (Map.Entry<String, Option> each : options.values().entrySet()) {
+            for (Option value : each.getValue() instanceof Option.Items(var items) ? items : List.of(each.getValue())) {
+                Node child = value instanceof Option.Text(String name) && CHILDREN.contains(each.getKey())
+                        ? graph.node(name)
+                        : null;
                 if (child != null) {
                     change.keep(child);
+                } else if (value instanceof Options inner) {
+                    keepNamed(change, inner);
                 }
             }
         }
-        return change.reopen(node, () -> open(options), () -> open(before));
     }
 
     /// Opens an image that an overlay covers again, to read it alone: other programs may read it

@@ -92,6 +92,21 @@ class CommitTest {
                 daemon.run("query-named-block-nodes", "{}").findPath("count").asInt());
     }
 
+    @Test
+    void a_snapshot_above_a_filter_leaves_the_image_below_that_to_other_readers() throws Exception {
+        Host.run("qemu-img", "create", "-f", "qcow2", file("a"), "1M");
+        Host.run("qemu-io", "-c", "write -P 7 0 1M", file("a"));
+        Host.run("qemu-img", "create", "-f", "qcow2", "-F", "qcow2", "-b", "a", file("b"));
+        run("blockdev-add", """
+            {'driver': 'copy-on-read', 'node-name': 'c',
+             'file': {'driver': 'qcow2', 'file': {'driver': 'file', 'filename': '%s'}}}\
+            """.formatted(file("b")));
+        run("block-export-add", "{'type': 'nbd', 'id': 'e', 'node-name': 'c', 'writable': true}");
+        run("blockdev-snapshot-sync", "{'device': 'e', 'snapshot-file': '%s'}".formatted(file("top")));
+        Host.run("qemu-io", "-r", "-c", "read -P 7 0 1M", file("b"));
+        assertEquals(7, seen().get(0));
+    }
+
     /// Opens `c` above `b` above `a`, of which each has data of its own, and exports it.
     ///
     /// @param lowest options of the file of `a`
