@@ -35,7 +35,7 @@ final class KernelGuest implements AutoCloseable {
         this.process = process;
         this.messages = messages;
         this.shell = process.outputWriter(StandardCharsets.UTF_8);
-        Thread.ofVirtual().start(this::drain);
+        Thread.ofPlatform().daemon().start(this::drain);
     }
 
     /// Returns once the guest's shell listens.
