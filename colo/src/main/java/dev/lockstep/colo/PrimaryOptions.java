@@ -2,12 +2,14 @@ package dev.lockstep.colo;
 
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.machine.Checkpoints;
+import dev.lockstep.colo.machine.OnFullBuffers;
 import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 
 /// How a primary is started.
@@ -58,5 +60,77 @@ public record PrimaryOptions(
                             .formatted(secondary.export(), name));
         }
         OptionRules.checkTimeout(ioTimeout);
+    }
+
+    /// Creates the options of a primary with one disk, no arbiter and no automatic resync.
+    ///
+    /// @deprecated use the form that takes [Disks]
+    @Deprecated
+    @SuppressWarnings("InlineMeSuggester")
+    public PrimaryOptions(
+            String name,
+            Path disk,
+            @Nullable String format,
+            NbdUri secondary,
+            Address secondaryMonitor,
+            Address export,
+            Address monitor,
+            Path state,
+            SyncMode sync,
+            OnPeerLoss onPeerLoss,
+            Duration ioTimeout,
+            Optional<Duration> checkpointEvery,
+            boolean force,
+            boolean insecure,
+            PairTls tls) {
+        this(
+                name,
+                Disks.lone(disk, format),
+                secondary,
+                secondaryMonitor,
+                export,
+                monitor,
+                state,
+                sync,
+                onPeerLoss,
+                false,
+                ioTimeout,
+                new Checkpoints(checkpointEvery, OnFullBuffers.END),
+                null,
+                force,
+                insecure,
+                tls);
+    }
+
+    /// Returns the longest time between automatic checkpoints, or empty if there is no limit.
+    ///
+    /// @deprecated use [#checkpoints]
+    @Deprecated
+    public Optional<Duration> checkpointEvery() {
+        return checkpoints.every();
+    }
+
+    /// Returns the file of the first disk.
+    ///
+    /// @deprecated use [#disks]
+    @Deprecated
+    public Path disk() {
+        return Path.of(disks.all().getFirst().image());
+    }
+
+    /// Returns the format of the first disk, or null if it is probed.
+    ///
+    /// @deprecated use [#disks]
+    @Deprecated
+    public @Nullable String format() {
+        return disks.all().getFirst().format();
+    }
+
+    /// Returns the default state file of a disk.
+    ///
+    /// @deprecated use [Disks#defaultState]
+    @Deprecated
+    public static Path defaultState(Path disk) {
+        return disk.resolveSibling(disk.getFileName() + ".lockstep");
     }
 }

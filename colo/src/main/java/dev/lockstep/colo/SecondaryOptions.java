@@ -169,4 +169,66 @@ public record SecondaryOptions(
             case Buffers.Folder _, Buffers.Durable _ -> FOLDER_LIMIT_BYTES_DEFAULT;
         };
     }
+
+    /// Creates the options of a secondary with one disk, no arbiter and no automatic role selection.
+    ///
+    /// @deprecated use the form that takes [Disks]
+    @Deprecated
+    @SuppressWarnings("InlineMeSuggester")
+    public SecondaryOptions(
+            String name,
+            Path disk,
+            @Nullable String format,
+            Buffers buffers,
+            Address listen,
+            Address export,
+            Address monitor,
+            Path state,
+            long bufferLimitBytes,
+            boolean force,
+            boolean insecure,
+            PairTls tls) {
+        this(
+                name,
+                Disks.lone(disk, format),
+                buffers,
+                listen,
+                export,
+                monitor,
+                state,
+                bufferLimitBytes,
+                OnPeerLoss.CONTINUE,
+                PrimaryOptions.IO_TIMEOUT_DEFAULT,
+                Checkpoints.WHEN_ASKED,
+                null,
+                null,
+                null,
+                force,
+                insecure,
+                tls);
+    }
+
+    /// Returns the file of the first disk.
+    ///
+    /// @deprecated use [#disks]
+    @Deprecated
+    public Path disk() {
+        return Path.of(disks.all().getFirst().image());
+    }
+
+    /// Returns the format of the first disk, or null if it is probed.
+    ///
+    /// @deprecated use [#disks]
+    @Deprecated
+    public @Nullable String format() {
+        return disks.all().getFirst().format();
+    }
+
+    /// Returns the default state file of a disk.
+    ///
+    /// @deprecated use [Disks#defaultState]
+    @Deprecated
+    public static Path defaultState(Path disk) {
+        return disk.resolveSibling(disk.getFileName() + ".lockstep");
+    }
 }
