@@ -13,6 +13,7 @@
     <module>nbd-server</module>
     <module>nbd-junit</module>
     <module>control</module>
+    <module>repagent</module>
     <module>colo</module>
     <module>cli</module>
     <module>it</module>
@@ -94,6 +95,11 @@
       <dependency>
         <groupId>dev.lockstep</groupId>
         <artifactId>control</artifactId>
+        <version>${project.version}</version>
+      </dependency>
+      <dependency>
+        <groupId>dev.lockstep</groupId>
+        <artifactId>repagent</artifactId>
         <version>${project.version}</version>
       </dependency>
       <dependency>

@@ -21,12 +21,7 @@ public final class OptionRules {
 
     /// Refuses an address that anybody can reach and nothing protects.
     public static void checkPrivate(String option, Address address, boolean insecure) {
-        if (!insecure && !address.isLoopback()) {
-            throw new IllegalArgumentException(("%s %s can be reached from other hosts, and neither encryption nor"
-                            + " authentication protects it: give a loopback address or"
-                            + " credentials for TLS, or say --insecure")
-                    .formatted(option, address));
-        }
+        PairTls.checkPrivate(option, address, insecure);
     }
 
     static void checkTimeout(Duration timeout) {

@@ -28,10 +28,11 @@ class HouseRulesTest {
 
     private static JavaClasses classes(String folder) {
         return new ClassFileImporter()
-                .importPaths(Stream.of("block-core", "nbd-server", "nbd-junit", "control", "colo", "cli", "it")
-                        .map(module -> ROOT.resolve(module).resolve(folder))
-                        .filter(Files::exists)
-                        .toList());
+                .importPaths(
+                        Stream.of("block-core", "nbd-server", "nbd-junit", "control", "repagent", "colo", "cli", "it")
+                                .map(module -> ROOT.resolve(module).resolve(folder))
+                                .filter(Files::exists)
+                                .toList());
     }
 
     @Test

@@ -9,6 +9,7 @@ import dev.lockstep.nbd.tls.TlsCredentials;
 import dev.lockstep.nbd.tls.TlsCredentials.Endpoint;
 import java.io.IOException;
 import java.nio.file.Path;
+import org.jspecify.annotations.NullMarked;
 import org.jspecify.annotations.Nullable;
 
 /// How the sides of a pair, and those who ask them, speak TLS: everything on TCP does, nothing on a
@@ -18,6 +19,7 @@ import org.jspecify.annotations.Nullable;
 /// @param server what a side shows to those who connect to it; null is no TLS
 /// @param client what a side shows to its peer; null exactly if `server` is
 /// @param hostname what the peer's certificate is made out to; null is the host connected to
+@NullMarked
 public record PairTls(
         @Nullable TlsCredentials server,
         @Nullable TlsCredentials client,
@@ -42,6 +44,16 @@ public record PairTls(
                 TlsCredentials.pskFile(file, Endpoint.SERVER, username),
                 TlsCredentials.pskFile(file, Endpoint.CLIENT, username),
                 null);
+    }
+
+    /// Rejects an unprotected address that other hosts can reach, unless `insecure` is set.
+    public static void checkPrivate(String option, Address address, boolean insecure) {
+        if (!insecure && !address.isLoopback()) {
+            throw new IllegalArgumentException(("%s %s can be reached from other hosts, and neither encryption nor"
+                            + " authentication protects it: give a loopback address or"
+                            + " credentials for TLS, or say --insecure")
+                    .formatted(option, address));
+        }
     }
 
     /// Whether there is TLS at all.

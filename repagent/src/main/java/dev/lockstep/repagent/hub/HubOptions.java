@@ -1,6 +1,5 @@
 package dev.lockstep.repagent.hub;
 
-import dev.lockstep.colo.OptionRules;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
 import java.nio.file.Path;
@@ -23,9 +22,9 @@ public record HubOptions(
     /// @throws IllegalArgumentException with one sentence
     public HubOptions checked(boolean insecure) {
         boolean isOpen = insecure || tls.isOn();
-        OptionRules.checkPrivate("--listen", agents, isOpen);
-        OptionRules.checkPrivate("--export", exports, isOpen);
-        OptionRules.checkPrivate("--monitor", monitor, isOpen);
+        PairTls.checkPrivate("--listen", agents, isOpen);
+        PairTls.checkPrivate("--export", exports, isOpen);
+        PairTls.checkPrivate("--monitor", monitor, isOpen);
         return this;
     }
 }

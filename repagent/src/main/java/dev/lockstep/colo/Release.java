@@ -3,8 +3,10 @@ package dev.lockstep.colo;
 import dev.lockstep.qmp.QmpServer;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
+import org.jspecify.annotations.NullMarked;
 
 /// Which release of Lockstep this is, from the jar's manifest.
+@NullMarked
 public final class Release {
     private static final Pattern NUMBERS = Pattern.compile("(\\d+)\\.(\\d+)\\.(\\d+).*");
 

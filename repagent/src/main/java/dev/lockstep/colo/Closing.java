@@ -3,8 +3,10 @@ package dev.lockstep.colo;
 import java.io.IOException;
 import java.util.Deque;
 import java.util.concurrent.ConcurrentLinkedDeque;
+import org.jspecify.annotations.NullMarked;
 
 /// What a side has opened, to be closed in the opposite order, each thing once.
+@NullMarked
 public final class Closing implements AutoCloseable {
     private final Deque<AutoCloseable> opened = new ConcurrentLinkedDeque<>();
 
