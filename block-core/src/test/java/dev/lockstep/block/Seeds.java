@@ -1,15 +1,23 @@
 package dev.lockstep.block;
 
-/// Where the seed of a randomised test comes from. A failing test prints its seed; running it again
-/// with the environment variable or property `LOCKSTEP_SEED` set to that seed replays its choices.
+/// The seed of every randomised test: the system property `lockstep.seed`, or 1.
+///
+/// `./verify --soak` chooses a new seed and prints it. [Rounds] supplies the number of iterations.
 public final class Seeds {
+    private static final String PROPERTY = "lockstep.seed";
+
     private Seeds() {}
 
-    /// Returns a fresh seed, or the one to replay, and prints it.
+    /// Returns the seed of this run.
+    public static long get() {
+        return Long.parseLong(System.getProperty(PROPERTY, "1"));
+    }
+
+    /// Returns the seed of this run, and prints it with the name of the test unless it is the default.
     public static long next(String test) {
-        String replay = System.getProperty("LOCKSTEP_SEED", System.getenv("LOCKSTEP_SEED"));
-        long seed = replay == null ? System.nanoTime() : Long.parseLong(replay);
-        System.out.printf("%s: LOCKSTEP_SEED=%d%n", test, seed);
-        return seed;
+        if (System.getProperty(PROPERTY) != null) {
+            System.out.printf("%s: -D%s=%d%n", test, PROPERTY, get());
+        }
+        return get();
     }
 }

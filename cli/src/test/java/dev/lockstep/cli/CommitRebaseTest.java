@@ -7,6 +7,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -16,6 +18,7 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Random;
+import java.util.function.IntPredicate;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
@@ -23,8 +26,8 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// `lockstep img commit` and `rebase` beside `qemu-img`, on two copies of a random chain.
+@NeedsPeers
 class CommitRebaseTest {
-    private static final Duration LIMIT = Duration.ofSeconds(Integer.getInteger("lockstep.proof.seconds", 5));
 
     @TempDir(factory = Folder.class)
     private Path folder;
@@ -114,9 +117,9 @@ class CommitRebaseTest {
     @Test
     void chains_end_as_with_qemu_img() throws Exception {
         Random seeds = new Random(Seeds.next("CommitRebaseTest"));
-        long end = System.nanoTime() + LIMIT.toNanos();
+        IntPredicate more = Rounds.atLeast(10);
         int rounds = 0;
-        for (; rounds == 0 || System.nanoTime() < end; rounds++) {
+        for (; more.test(rounds); rounds++) {
             long seed = seeds.nextLong();
             Random random = new Random(seed);
             Path ours = folder.resolve("ours" + rounds);

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
@@ -78,6 +79,7 @@ class ChainCommandsTest {
     }
 
     @Test
+    @NeedsPeers
     void images_are_found_by_the_relative_names_that_their_overlays_have() throws Exception {
         Host.run("qemu-img", "create", "-f", "qcow2", folder.resolve("low").toString(), "1M");
         Path inner = Files.createDirectory(folder.resolve("inner"));
@@ -131,6 +133,7 @@ class ChainCommandsTest {
     /// @param letsGo the image whose backing image goes while the stream waits for its end
     @ParameterizedTest
     @CsvSource({"mid, , top", "top, low, mid"})
+    @NeedsPeers
     void a_stream_ends_well_though_an_image_lets_go_of_one_below(String streamed, @Nullable String base, String letsGo)
             throws Exception {
         String disk = "null";

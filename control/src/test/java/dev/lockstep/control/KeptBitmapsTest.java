@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.nbd.client.RemoteDevice;
 import java.nio.ByteBuffer;
@@ -27,6 +28,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Persistent bitmaps: those of a raw disk lie in a file beside it, those of a qcow2 image inside.
+@NeedsPeers
 class KeptBitmapsTest {
     private static final int SIZE = 1 << 20;
     private static final int KIB = 1024;

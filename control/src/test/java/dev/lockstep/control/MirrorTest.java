@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.nbd.client.RemoteDevice;
 import java.nio.ByteBuffer;
@@ -84,6 +85,7 @@ class MirrorTest extends WrittenDisk {
 
     @ParameterizedTest
     @ValueSource(strings = {"parallels", "qcow", "vdi", "vhdx", "vmdk", "vpc", "file"})
+    @NeedsPeers
     void a_mirror_makes_its_target_in_any_format(String format) throws Exception {
         run(
                 "drive-mirror",
@@ -132,6 +134,7 @@ class MirrorTest extends WrittenDisk {
     /// Neither says of zeroes that they are its own as long as nothing is below it.
     @ParameterizedTest
     @CsvSource({"qed, cluster_size=65536", "qcow2, compat=0.10"})
+    @NeedsPeers
     void a_shallow_mirror_hides_what_lies_below_with_zeroes(String format, String options) throws Exception {
         run("blockdev-snapshot-sync", "{'device': 'disk', 'snapshot-file': '%s'}".formatted(file("top.qcow2")));
         String copy = file("copy");
@@ -216,6 +219,7 @@ class MirrorTest extends WrittenDisk {
 
     @ParameterizedTest
     @CsvSource({"mirror, ready", "backup, running"})
+    @NeedsPeers
     void nobody_writes_past_a_job_on_a_disk_that_was_only_read(String job, String status) throws Exception {
         run("block-export-add", "{'type': 'nbd', 'id': 'reader', 'node-name': 'target'}");
         run(

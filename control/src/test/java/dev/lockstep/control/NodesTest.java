@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import java.io.IOException;
@@ -142,6 +143,7 @@ class NodesTest {
         vmdk      | 'backing-file': 'below'                          | backing file: below
         vpc       | 'force-size': true                               | (4194304 bytes)
         """)
+    @NeedsPeers
     void images_of_other_hypervisors_are_made(String format, String options, String told) throws Exception {
         Host.run("qemu-img", "create", "-f", "vmdk", folder.resolve("below").toString(), "4M");
         String image = "{'driver': '%s', 'size': %d, %s, 'file': {'driver': 'file', 'filename': '%s'}}";

@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.NeedsPeers;
 import java.nio.file.Path;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -43,6 +44,7 @@ class ObjectsTest {
     }
 
     @Test
+    @NeedsPeers
     void a_node_is_read_and_written_by_hand() throws Exception {
         try (Monitored daemon = new Monitored(folder)) {
             JsonNode _ = daemon.run("blockdev-add", """

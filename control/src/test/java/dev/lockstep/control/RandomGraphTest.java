@@ -2,6 +2,7 @@ package dev.lockstep.control;
 
 import static org.junit.jupiter.api.Assertions.fail;
 
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.control.GraphHistory.Step;
 import java.io.IOException;
@@ -17,6 +18,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
+import java.util.function.IntPredicate;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -26,7 +28,6 @@ import org.junit.jupiter.api.io.TempDir;
 /// `-Dlockstep.proof.seconds=3600` does it for an hour. What fails is made short: steps that the
 /// failure can do without are left out, as far as a few attempts tell.
 class RandomGraphTest {
-    private static final Duration TIME = Duration.ofSeconds(Integer.getInteger("lockstep.proof.seconds", 5));
 
     private static final int STEPS = 25;
 
@@ -45,17 +46,17 @@ class RandomGraphTest {
     void a_graph_that_changes_loses_nothing() throws Exception {
         long seed = Seeds.next("random graph");
         Random random = new Random(seed);
-        long end = System.nanoTime() + TIME.toNanos();
-        do {
+        IntPredicate more = Rounds.atLeast(10);
+        for (int round = 0; more.test(round); round++) {
             List<Step> kinds = List.of(Step.values());
             List<Step> steps =
                     random.ints(STEPS, 0, kinds.size()).mapToObj(kinds::get).toList();
             long load = random.nextLong();
             String failure = run(steps, load);
             if (!failure.isEmpty()) {
-                fail("LOCKSTEP_SEED=%d: %s".formatted(seed, shorten(steps, load, failure)));
+                fail("-Dlockstep.seed=%d: %s".formatted(seed, shorten(steps, load, failure)));
             }
-        } while (System.nanoTime() < end);
+        }
     }
 
     private String shorten(List<Step> steps, long load, String failure) throws Exception {

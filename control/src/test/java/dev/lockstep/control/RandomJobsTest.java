@@ -6,6 +6,9 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Rounds;
+import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.qmp.QmpException;
@@ -27,6 +30,7 @@ import org.junit.jupiter.params.provider.MethodSource;
 /// always sees what it wrote, and so does qemu-img in the files. `-Dlockstep.seed=N` begins with that
 /// history; `-Dlockstep.rounds=N` runs so many.
 @SuppressWarnings("NullAway.Init")
+@NeedsPeers
 class RandomJobsTest {
     private static final int STEPS = 25;
     private static final int MIB = 1 << 20;
@@ -56,8 +60,7 @@ class RandomJobsTest {
     private int made;
 
     static LongStream seeds() {
-        return LongStream.iterate(Long.getLong("lockstep.seed", System.nanoTime()), seed -> seed + 1)
-                .limit(Integer.getInteger("lockstep.rounds", 4));
+        return LongStream.iterate(Seeds.get(), seed -> seed + 1).limit(Rounds.of("lockstep.rounds", 4));
     }
 
     @ParameterizedTest(name = "-Dlockstep.seed={0}")

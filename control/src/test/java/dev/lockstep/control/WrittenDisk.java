@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.nbd.client.RemoteDevice;
 import java.io.RandomAccessFile;
@@ -40,7 +41,7 @@ abstract class WrittenDisk {
         private volatile boolean failed;
 
         Guest() {
-            long seed = System.nanoTime();
+            long seed = Seeds.get();
             System.out.println("guest: seed " + seed);
             random = new Random(seed);
             thread = Thread.ofPlatform().start(this::write);

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.Seeds;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
@@ -189,8 +190,8 @@ class QmpServerTest {
 
     @Test
     void commands_are_found_however_they_are_cut() throws IOException {
-        long seed = Long.getLong("LOCKSTEP_SEED", System.nanoTime());
-        System.out.println("LOCKSTEP_SEED=" + seed);
+        long seed = Seeds.get();
+        System.out.println("-Dlockstep.seed=" + seed);
         Random random = new Random(seed);
         try (RawClient client = RawClient.negotiated(address)) {
             StringBuilder stream = new StringBuilder();

@@ -6,6 +6,8 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.it.History.Cut;
 import dev.lockstep.nbd.NbdUri;
@@ -24,6 +26,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// A guest that writes all the time, its agent and a hub, each of which is killed.
+@NeedsRoot
 class AgentIT {
     private static final int DISK_BYTES = 32 << 20;
     private static final String VERIFIED =
@@ -38,7 +41,7 @@ class AgentIT {
 
     @Test
     void the_hub_has_every_moment_whoever_is_killed() throws Exception {
-        long seed = System.nanoTime();
+        long seed = Seeds.get();
         System.out.println("AgentIT: seed " + seed);
         try (RandomAccessFile disk =
                 new RandomAccessFile(folder.resolve("a.raw").toFile(), "rw")) {

@@ -6,6 +6,8 @@ import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.block.Seeds;
 import dev.lockstep.colo.arbiter.Arbiter;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.arbiter.EtcdArbiter;
@@ -28,8 +30,9 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// A pair whose failover an etcd decides. [PairSituationsIT] has the faults of hosts and cables.
+@NeedsRoot
 class ArbiterIT {
-    private static final long SEED = Long.getLong("lockstep.seed", System.nanoTime());
+    private static final long SEED = Seeds.get();
     private static final Duration SOON = Duration.ofSeconds(30);
 
     private static final int SIZE = 16 << 20;

@@ -5,6 +5,8 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Seeds;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
@@ -22,6 +24,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 
 /// The backup that another program pulls in `docs/backup.md`, while a guest writes and across a
 /// restart of the daemon. [ManualIT] runs the whole page.
+@NeedsPeers
 class BackupGuideIT {
     private static final Path PAGE = Lockstep.ROOT.resolve("docs/backup.md");
     private static final Duration SOON = Duration.ofMinutes(1);
@@ -92,7 +95,7 @@ class BackupGuideIT {
     @ParameterizedTest
     @ValueSource(strings = {"raw", "qcow2"})
     void increments_that_another_program_pulls_make_the_disk_of_their_moment(String format) throws Exception {
-        long seed = System.nanoTime();
+        long seed = Seeds.get();
         System.out.println("BackupGuideIT: seed " + seed);
         NumberedBlocks guest = new NumberedBlocks(new Random(seed));
         Lockstep.runIn(folder, "img", "create", "-f", format, "disk." + format, "" + SIZE)

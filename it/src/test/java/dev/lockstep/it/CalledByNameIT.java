@@ -3,6 +3,7 @@ package dev.lockstep.it;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsPeers;
 import java.io.File;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -16,6 +17,7 @@ import org.junit.jupiter.api.io.TempDir;
 
 /// The program through links named qemu-img, qemu-nbd and qemu-io, in the hands of scripts that
 /// were written for those: the same shell command is run with QEMU's programs and with ours.
+@NeedsPeers
 class CalledByNameIT {
     private static final List<String> NAMES = List.of("qemu-img", "qemu-nbd", "qemu-io");
 

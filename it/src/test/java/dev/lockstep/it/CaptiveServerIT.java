@@ -4,6 +4,7 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 
+import dev.lockstep.block.NeedsPeers;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -15,6 +16,7 @@ import org.junit.jupiter.api.io.TempDir;
 
 /// Servers that are there for somebody else's sake, as nbdkit has them: `--run` and
 /// `--exit-with-parent`.
+@NeedsPeers
 class CaptiveServerIT {
     @TempDir
     Path folder;

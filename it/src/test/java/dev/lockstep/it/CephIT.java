@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsRoot;
 import java.io.IOException;
 import java.nio.file.Files;
 import org.junit.jupiter.api.BeforeAll;
@@ -15,6 +16,7 @@ import org.junit.jupiter.api.TestMethodOrder;
 /// Disks in a real Ceph cluster of one monitor and two OSDs, of which the last test kills one after
 /// the other.
 @TestMethodOrder(MethodOrderer.OrderAnnotation.class)
+@NeedsRoot
 class CephIT extends StoredDisks {
     @BeforeAll
     static void start() {

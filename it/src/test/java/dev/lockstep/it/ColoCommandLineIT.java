@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.NeedsPeers;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.nio.file.Files;
@@ -25,6 +26,7 @@ import org.junit.jupiter.api.parallel.ExecutionMode;
 
 /// What the commands of a pair promise their operator: options, refusals, statuses, signals.
 @Execution(ExecutionMode.CONCURRENT)
+@NeedsPeers
 class ColoCommandLineIT {
     private static final long SIZE = 1 << 20;
     private static final Duration SOON = Duration.ofSeconds(20);

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsPeers;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.file.Files;
@@ -18,6 +19,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// `lockstep copy` beside nbdcopy and qemu-img, between everything that it copies between.
+@NeedsPeers
 class CopyIT {
     private static final int SIZE = 32 << 20;
     private static final int DATA = 1 << 20;

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
+import dev.lockstep.block.NeedsPeers;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.file.Files;
@@ -18,6 +19,7 @@ import org.junit.jupiter.api.io.TempDir;
 
 /// Peers that speak extended headers: libnbd 1.22 and qemu 10 on our server, qemu-nbd 10 and nbdkit
 /// 1.42 beneath our client. The disk is larger than 4 GiB, which is what those headers are for.
+@NeedsPeers
 class Debian13IT {
     private static final long GIB = 1L << 30;
     private static final long SIZE = 9 * GIB;

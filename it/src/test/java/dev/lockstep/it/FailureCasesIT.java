@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.NeedsPeers;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -18,6 +19,7 @@ import org.junit.jupiter.api.io.TempDir;
 /// The seven failures of block replication, each made to happen in a running pair, with the outcome
 /// that block-replication.txt gives it: 1 and 5 are the guest's, 2, 3, 4 and 6 are the manager's, 7
 /// fails what the promoted side writes.
+@NeedsPeers
 class FailureCasesIT {
     private static final long SIZE = 16 << 20;
     private static final Duration SOON = Duration.ofSeconds(20);

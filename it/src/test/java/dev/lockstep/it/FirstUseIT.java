@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsPeers;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -23,6 +24,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 /// What the launcher sees to before there is anything to run: a JDK, Maven, a build. The sources
 /// are without sources here, the JVM does nothing, and everything that would install something is a
 /// script of ours.
+@NeedsPeers
 class FirstUseIT {
     private static final String TOOLCHAIN = "cli/src/build/toolchain.sh";
     private static final String WRAPPER = ".mvn/wrapper/maven-wrapper.properties";

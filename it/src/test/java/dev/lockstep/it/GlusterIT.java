@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.nbd.client.RemoteDevice;
 import java.io.IOException;
@@ -18,6 +19,7 @@ import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 
 /// Disks on a real GlusterFS, with a volume of one brick and one of three replicas.
+@NeedsRoot
 class GlusterIT extends StoredDisks {
     private static final String ADDRESS = "10.99.0.1";
 

@@ -6,6 +6,8 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
@@ -29,8 +31,9 @@ import org.junit.jupiter.params.provider.ValueSource;
 /// A pair with three disks of different formats and sizes, the last of which is no multiple of
 /// anything. Its guest writes each number to one disk after the other, so a moment shows in how far
 /// each of them is.
+@NeedsPeers
 class GroupIT {
-    private static final long SEED = Long.getLong("lockstep.seed", System.nanoTime());
+    private static final long SEED = Seeds.get();
     private static final Duration SOON = Duration.ofSeconds(30);
     private static final List<String> NAMES = List.of("vda", "vdb", "vdc");
     private static final List<Long> SIZES = List.of(8L << 20, 32L << 20, (5L << 20) + 512);

@@ -3,6 +3,7 @@ package dev.lockstep.it;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsPeers;
 import java.io.IOException;
 import java.net.URI;
 import java.nio.file.Files;
@@ -14,6 +15,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// The peers of this host's own release, as users combine them with the program.
+@NeedsPeers
 class HostPeersIT {
     private static final int SIZE = 32 << 20;
 

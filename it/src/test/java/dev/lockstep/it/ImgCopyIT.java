@@ -7,6 +7,8 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.ObjectMapper;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Seeds;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.file.Files;
@@ -23,6 +25,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 
 /// What copies images, and what tells of copies beforehand, beside qemu-img: `convert` with its
 /// rarer options, `dd`, `measure` and `bench`.
+@NeedsPeers
 class ImgCopyIT {
     private static final int SIZE = 6 << 20;
     private static final int ROUNDS = 6;
@@ -34,7 +37,7 @@ class ImgCopyIT {
     private final Random random = random();
 
     private static Random random() {
-        long seed = Long.getLong("seed", System.nanoTime());
+        long seed = Seeds.get();
         System.out.println("ImgCopyIT seed " + seed);
         return new Random(seed);
     }

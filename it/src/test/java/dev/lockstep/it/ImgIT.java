@@ -8,6 +8,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Seeds;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.file.Files;
@@ -23,6 +25,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 
 /// `lockstep img` beside qemu-img: what one makes the other understands, and both say the same of
 /// the same images.
+@NeedsPeers
 class ImgIT {
     private static final int SIZE = 8 << 20;
     private static final ObjectMapper JSON = new ObjectMapper();
@@ -269,7 +272,7 @@ class ImgIT {
                 "-t writethrough -T none"
             })
     void an_image_goes_to_qcow2_and_back_with_every_byte(String options) throws IOException {
-        long seed = System.nanoTime();
+        long seed = Seeds.get();
         System.out.println("ImgIT seed " + seed);
         makeSparse(new Random(seed), "source");
         img("convert %s -f raw -O qcow2 source ours".formatted(options)).expectSuccess();

@@ -4,6 +4,7 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsPeers;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.file.Files;
@@ -17,6 +18,7 @@ import org.junit.jupiter.api.io.TempDir;
 
 /// What the programs around virtual machines do with image tools: snapshots of disks in use,
 /// backups of what is dirty, links to where images lie, limits on memory.
+@NeedsPeers
 class ImgWorkflowIT {
     @TempDir
     private Path folder;

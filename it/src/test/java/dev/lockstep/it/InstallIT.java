@@ -4,6 +4,9 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.block.Seeds;
+import dev.lockstep.block.SoakOnly;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
@@ -16,17 +19,14 @@ import java.util.Random;
 import java.util.regex.Pattern;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.condition.EnabledIfSystemProperty;
 import org.junit.jupiter.api.io.TempDir;
 
 /// `docs/install.md` from a fresh clone of the last commit: the package on a [Host], and the library
 /// in a project of somebody else's.
-@EnabledIfSystemProperty(
-        named = "lockstep.rounds",
-        matches = ".+",
-        disabledReason = "part of the soak: it builds a clone, the release and a Debian system")
+@SoakOnly
+@NeedsRoot
 class InstallIT {
-    private static final long SEED = Long.getLong("lockstep.seed", System.nanoTime());
+    private static final long SEED = Seeds.get();
     private static final Duration SOON = Duration.ofMinutes(1);
     private static final int SIZE = 16 << 20;
 

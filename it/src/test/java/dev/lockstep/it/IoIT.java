@@ -4,6 +4,8 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Seeds;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.file.Files;
@@ -20,6 +22,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 
 /// `lockstep io` beside qemu-io: the same scripts on equal disks print the same, but for times and
 /// rates, end with the same status, and leave equal disks.
+@NeedsPeers
 class IoIT {
     private static final int SIZE = 1 << 20;
     private static final int RANDOM_COMMANDS = 60;
@@ -72,7 +75,7 @@ class IoIT {
     @Test
     void random_scripts_do_the_same_to_every_format() throws IOException {
         for (String format : List.of("raw", "qcow2", "qed")) {
-            long seed = System.nanoTime();
+            long seed = Seeds.get();
             System.out.println("IoIT seed " + seed + " for " + format);
             Random random = new Random(seed);
             List<String> commands = new ArrayList<>();

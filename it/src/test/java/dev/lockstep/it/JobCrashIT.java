@@ -3,6 +3,8 @@ package dev.lockstep.it;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Seeds;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
@@ -17,6 +19,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 
 /// A daemon is killed while a job changes a chain of images: whenever that is, the chain opens, and
 /// holds what the guest had flushed.
+@NeedsPeers
 class JobCrashIT {
     private static final int KILLS = 3;
 
@@ -37,7 +40,7 @@ class JobCrashIT {
         String arguments = "{'job-id': 'j', 'device': 'disk', 'speed': 8388608%s}"
                 .formatted(more)
                 .replace('\'', '"');
-        long seed = System.nanoTime();
+        long seed = Seeds.get();
         System.out.println("JobCrashIT: seed " + seed);
         Random random = new Random(seed);
         NumberedBlocks guest = new NumberedBlocks(random);

@@ -4,6 +4,7 @@ import static dev.lockstep.it.KernelGuest.HOST;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsRoot;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.net.URI;
@@ -15,6 +16,7 @@ import org.junit.jupiter.api.io.TempDir;
 
 /// The Linux kernel's client: ext4 on `/dev/nbd0` of an emulated guest, and what the server's file
 /// holds afterwards.
+@NeedsRoot
 class KernelClientIT {
     private static final int SIZE = 64 << 20;
     private static final int SHA256_DIGITS = 64;

@@ -5,6 +5,8 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNull;
 
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Seeds;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
@@ -22,6 +24,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 
 /// A raw disk gets an overlay while a guest writes to it, which then takes over all that the disk
 /// has. Whenever the daemon is killed on the way, every write that was answered is there.
+@NeedsPeers
 class LiveOverlayIT {
     private static final Duration SOON = Duration.ofMinutes(1);
     private static final int KILLS = 4;
@@ -46,7 +49,7 @@ class LiveOverlayIT {
     @ValueSource(strings = {"overlay", "qcow2"})
     void no_kill_loses_a_write_that_was_answered(String kind) throws Exception {
         format = kind;
-        long seed = System.nanoTime();
+        long seed = Seeds.get();
         System.out.println("LiveOverlayIT: seed " + seed);
         Random random = new Random(seed);
         Files.write(folder.resolve("disk.raw"), new byte[NumberedBlocks.BLOCKS * NumberedBlocks.BLOCK]);

@@ -4,6 +4,8 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Seeds;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -17,6 +19,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 
 /// Encrypted images, made and written by ours and by QEMU's tools in turn.
+@NeedsPeers
 class LuksIT {
     private static final int DISK_BYTES = 5 << 20;
     private static final String SECRET = "secret,id=s,data=open sesame";
@@ -37,7 +40,7 @@ class LuksIT {
         "lockstep, qcow2, 'encrypt.format=luks,encrypt.key-secret=s,encrypt.iter-time=10,cluster_size=512'"
     })
     void both_find_what_either_wrote(String maker, String format, String options) throws IOException {
-        long seed = System.nanoTime();
+        long seed = Seeds.get();
         Random random = new Random(seed);
         byte[] disk = new byte[DISK_BYTES];
         random.nextBytes(disk);

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsRoot;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -19,6 +20,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 
 /// Pastes each page of the manual into one shell, from top to bottom. `docs/testing.md` has the
 /// notation.
+@NeedsRoot
 class ManualIT {
     private static final Pattern STEP =
             Pattern.compile("(?s)(```sh\n|<!-- sh: )(?<commands>.*?)(\n```| -->)(\n\n```text\n(?<shown>.*?)```)?");

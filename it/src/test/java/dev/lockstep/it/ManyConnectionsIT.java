@@ -3,6 +3,7 @@ package dev.lockstep.it;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -31,6 +32,7 @@ import org.junit.jupiter.api.parallel.Isolated;
 /// Many clients at once, and some that mean no good: what each gets, and what they cost. The
 /// figures are printed, for BENCHMARKS.md.
 @Isolated
+@NeedsPeers
 class ManyConnectionsIT {
     private static final int IDLE = 1000;
     private static final int BUSY = 200;

@@ -4,6 +4,7 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsPeers;
 import java.io.IOException;
 import java.net.URI;
 import java.net.http.HttpClient;
@@ -22,6 +23,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// What servers tell Prometheus.
+@NeedsPeers
 class MetricsIT {
     private static final Pattern PLACE = Pattern.compile("--metrics \\S+ is (\\S+)/metrics");
     private static final Pattern NAME = Pattern.compile("\\blockstep_[a-z_]*[a-z]\\b");

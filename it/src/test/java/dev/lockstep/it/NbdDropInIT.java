@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsPeers;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -16,6 +17,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// `lockstep nbd` in the place of qemu-nbd: the same options do the same, side by side.
+@NeedsPeers
 class NbdDropInIT {
     private static final int SIZE = 1 << 20;
     private static final Duration PATIENCE = Duration.ofSeconds(30);

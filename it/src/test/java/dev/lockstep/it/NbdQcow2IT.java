@@ -4,6 +4,8 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Seeds;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -17,6 +19,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// `lockstep nbd` on qcow2 images and their chains, beside qemu-nbd on the same.
+@NeedsPeers
 class NbdQcow2IT {
     private static final int CHAINS = 4;
     private static final int LAYERS = 4;
@@ -77,7 +80,7 @@ class NbdQcow2IT {
     /// What lies beyond the end of a layer that is too short counts as that layer's.
     @Test
     void layers_of_any_length_are_told_of_as_by_qemu_nbd_and_qemu_img_map() throws IOException {
-        long seed = Long.getLong("seed", System.nanoTime());
+        long seed = Seeds.get();
         System.out.println("layers of any length: seed " + seed);
         Random random = new Random(seed);
         for (int round = 0; round < CHAINS; round++) {

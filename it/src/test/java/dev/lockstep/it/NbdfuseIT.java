@@ -4,6 +4,7 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsRoot;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.file.Files;
@@ -16,6 +17,7 @@ import org.junit.jupiter.api.io.TempDir;
 
 /// This host's ext4 on an export of ours: nbdfuse makes a file of it, and a loop device a disk of
 /// the file.
+@NeedsRoot
 class NbdfuseIT {
     private static final int SIZE = 128 << 20;
 

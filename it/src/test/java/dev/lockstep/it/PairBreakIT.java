@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.nbd.NbdUri;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -27,6 +28,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 /// Processes killed, stopped and cut off at the worst moments, and what each side says and holds
 /// afterwards.
 @Execution(ExecutionMode.CONCURRENT)
+@NeedsPeers
 class PairBreakIT {
     private static final long SIZE = 8 << 20;
     private static final Duration SOON = Duration.ofSeconds(30);

@@ -4,6 +4,7 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsPeers;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -26,6 +27,7 @@ import org.junit.jupiter.api.io.TempDir;
 /// A block `sh a` is for host A, `sh both` is the preamble of all, and `text` is what the command
 /// before it prints; one that is `ready` runs on. Comments say what the guests do meanwhile, and
 /// which host is stopped or dies.
+@NeedsPeers
 class PairGuideIT {
     private static final Path PAGE = Lockstep.ROOT.resolve("docs/replication.md");
     private static final Pattern STEP = Pattern.compile(

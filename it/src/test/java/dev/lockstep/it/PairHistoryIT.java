@@ -1,5 +1,8 @@
 package dev.lockstep.it;
 
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Rounds;
+import dev.lockstep.block.Seeds;
 import java.nio.file.Path;
 import java.util.Random;
 import java.util.stream.LongStream;
@@ -13,9 +16,10 @@ import org.junit.jupiter.params.provider.MethodSource;
 ///
 /// `-Dlockstep.seed=N` begins with that seed; `-Dlockstep.rounds=N` runs so many (the soak).
 @Execution(ExecutionMode.CONCURRENT)
+@NeedsPeers
 class PairHistoryIT {
-    private static final int ROUNDS = Integer.getInteger("lockstep.rounds", 12);
-    private static final long SEED = Long.getLong("lockstep.seed", System.nanoTime());
+    private static final int ROUNDS = Rounds.of("lockstep.rounds", 12);
+    private static final long SEED = Seeds.get();
 
     @TempDir
     Path folder;

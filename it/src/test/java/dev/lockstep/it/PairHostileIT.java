@@ -4,6 +4,8 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Seeds;
 import java.io.IOException;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
@@ -27,11 +29,12 @@ import org.junit.jupiter.api.parallel.Isolated;
 
 /// Strangers on every port of a running pair: neither the pair nor its guests may notice them.
 @Isolated
+@NeedsPeers
 class PairHostileIT {
     private static final int SIZE = 32 << 20;
     private static final int IDLE_CONNECTIONS = 200;
     private static final int HUGE_BYTES = 2 << 20;
-    private static final long SEED = Long.getLong("lockstep.seed", System.nanoTime());
+    private static final long SEED = Seeds.get();
 
     /// What a small host may give the primary's JVM for its objects.
     private static final int HEAP_MIB = 64;

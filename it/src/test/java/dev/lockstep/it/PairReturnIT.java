@@ -3,6 +3,9 @@ package dev.lockstep.it;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Rounds;
+import dev.lockstep.block.Seeds;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.io.UncheckedIOException;
@@ -21,9 +24,10 @@ import org.junit.jupiter.api.io.TempDir;
 
 /// Two sides with one command for good, of which either or both are killed at any moment, again
 /// while they copy. `-Dlockstep.seed=N` repeats a history, `-Dlockstep.rounds=N` makes it longer.
+@NeedsPeers
 class PairReturnIT {
-    private static final long SEED = Long.getLong("lockstep.seed", System.nanoTime());
-    private static final int ROUNDS = Integer.getInteger("lockstep.rounds", 2);
+    private static final long SEED = Seeds.get();
+    private static final int ROUNDS = Rounds.of("lockstep.rounds", 2);
     private static final Duration SOON = Duration.ofMinutes(1);
     private static final int SIZE = 64 << 20;
 

@@ -5,6 +5,8 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.block.Seeds;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
@@ -31,8 +33,9 @@ import org.junit.jupiter.api.io.TempDir;
 /// acknowledged. `-Dlockstep.seed=N` repeats what the guest writes.
 @TestInstance(TestInstance.Lifecycle.PER_CLASS)
 @SuppressWarnings("NullAway.Init")
+@NeedsRoot
 class PairSituationsIT {
-    private static final long SEED = Long.getLong("lockstep.seed", System.nanoTime());
+    private static final long SEED = Seeds.get();
     private static final Duration SOON = Duration.ofMinutes(1);
 
     /// The guest writes below this, to the second disk.

@@ -2,6 +2,7 @@ package dev.lockstep.it;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import dev.lockstep.block.NeedsPeers;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -12,6 +13,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// QED images in our tools and in qemu's: what one makes, writes or serves, the other understands.
+@NeedsPeers
 class QedIT {
     @TempDir
     private Path folder;

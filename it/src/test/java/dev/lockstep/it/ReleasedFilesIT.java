@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.NeedsPeers;
 import java.io.IOException;
 import java.io.InputStream;
 import java.nio.file.Files;
@@ -22,6 +23,7 @@ import org.junit.jupiter.api.io.TempDir;
 ///
 /// `released-files.zip` was written by the program of commit e9fe883: an overlay, a pair that was
 /// stopped, and the secondary of a pair that was killed between two checkpoints.
+@NeedsPeers
 class ReleasedFilesIT {
     private static final long SIZE = 1 << 20;
 

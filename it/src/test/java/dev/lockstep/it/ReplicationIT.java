@@ -6,6 +6,8 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Seeds;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
@@ -25,9 +27,10 @@ import org.junit.jupiter.params.provider.ValueSource;
 
 /// Replication by hand, as QEMU's documents walk through it: the driver `replication` on both
 /// sides, driven by monitor commands.
+@NeedsPeers
 class ReplicationIT {
     private static final int SIZE = 4 << 20;
-    private static final long SEED = Long.getLong("lockstep.seed", System.nanoTime());
+    private static final long SEED = Seeds.get();
 
     @TempDir
     private Path folder;

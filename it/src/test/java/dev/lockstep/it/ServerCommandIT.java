@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsPeers;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -17,6 +18,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// `[ COMMAND ]`: servers that our tools start and end, as nbdinfo and nbdcopy do.
+@NeedsPeers
 class ServerCommandIT {
     private static final String LOCKSTEP = Lockstep.ROOT.resolve("lockstep").toString();
     private static final int SIZE = 3 << 20;

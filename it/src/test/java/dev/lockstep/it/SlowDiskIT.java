@@ -3,6 +3,7 @@ package dev.lockstep.it;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsPeers;
 import java.nio.file.Path;
 import java.time.Duration;
 import org.junit.jupiter.api.Test;
@@ -11,6 +12,7 @@ import org.junit.jupiter.api.parallel.Isolated;
 
 /// One slow disk stalls nobody else.
 @Isolated
+@NeedsPeers
 class SlowDiskIT {
     private static final Duration DELAY = Duration.ofSeconds(2);
 

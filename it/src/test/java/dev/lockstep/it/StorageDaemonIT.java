@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.NeedsPeers;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.file.Files;
@@ -17,6 +18,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// `lockstep daemon` does what qemu-storage-daemon does, and lets its graph change under load.
+@NeedsPeers
 class StorageDaemonIT {
     private static final String OURS = StorageDaemon.OURS;
     private static final String THEIRS = "qemu-storage-daemon";

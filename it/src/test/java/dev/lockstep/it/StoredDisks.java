@@ -3,6 +3,7 @@ package dev.lockstep.it;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Seeds;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
@@ -138,7 +139,7 @@ abstract class StoredDisks {
     ///
     /// @param server a part of its command line
     static void writeThroughLossOf(String server, PeerServer disk) throws IOException {
-        long seed = System.nanoTime();
+        long seed = Seeds.get();
         System.out.println("StoredDisks: seed " + seed);
         NumberedBlocks guest = new NumberedBlocks(new Random(seed));
         try (RemoteDevice device = connect(disk)) {

@@ -3,6 +3,9 @@ package dev.lockstep.it;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Seeds;
+import dev.lockstep.block.SoakOnly;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteOptions;
 import java.nio.ByteBuffer;
@@ -11,19 +14,16 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Random;
-import org.junit.jupiter.api.condition.EnabledIfSystemProperty;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 
 /// A pair of the last release becomes one of this program, a side at a time, under a guest that
 /// writes and sees no failure.
-@EnabledIfSystemProperty(
-        named = "lockstep.rounds",
-        matches = ".+",
-        disabledReason = "part of the soak: it builds the release")
+@SoakOnly
+@NeedsPeers
 class UpgradeIT {
-    private static final long SEED = Long.getLong("lockstep.seed", System.nanoTime());
+    private static final long SEED = Seeds.get();
     private static final Duration SOON = Duration.ofMinutes(1);
     private static final int SIZE = 16 << 20;
 

@@ -3,6 +3,7 @@ package dev.lockstep.it;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import dev.lockstep.block.NeedsPeers;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -11,6 +12,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// A job has the drive write while it copies.
+@NeedsPeers
 class WriteBehindIT {
     @Test
     void the_file_below_a_target_is_written_out_early_where_that_can_be_done(@TempDir Path folder) throws Exception {

@@ -3,6 +3,7 @@ package dev.lockstep.nbd;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 
+import dev.lockstep.block.Seeds;
 import dev.lockstep.nbd.conformance.Shows;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -85,7 +86,7 @@ class OptionCodecTest {
 
     @Test
     void no_bytes_whatever_make_the_decoder_throw() {
-        long seed = Long.getLong("LOCKSTEP_SEED", System.nanoTime());
+        long seed = Seeds.get();
         System.out.println("seed " + seed);
         Random random = new Random(seed);
         for (int round = 0; round < 50_000; round++) {

@@ -9,6 +9,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import java.io.IOException;
@@ -22,6 +23,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// Full and failing disks.
+@NeedsRoot
 class FileFaultTest {
     private static final int MIB = 1 << 20;
 

@@ -9,6 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.file.FileOptions.Locking;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -35,6 +36,7 @@ class FileLockTest {
     }
 
     @Test
+    @NeedsPeers
     void qemu_refuses_a_disk_that_we_hold_for_writing() throws Exception {
         try (FileDevice device = FileDevice.open(options)) {
             assertEquals(1 << 20, device.size());
@@ -71,6 +73,7 @@ class FileLockTest {
     }
 
     @Test
+    @NeedsPeers
     void qemu_may_read_beside_our_reader_and_may_not_write() throws Exception {
         try (FileDevice device = FileDevice.open(options.asReadOnly())) {
             assertEquals(1 << 20, device.size());
@@ -80,6 +83,7 @@ class FileLockTest {
     }
 
     @Test
+    @NeedsPeers
     void we_refuse_a_disk_that_qemu_io_has_open_unless_reading_may_share_it() throws Exception {
         Process holder = Host.interactive("qemu-io", "-f", "raw", disk.toString());
         try {
@@ -99,6 +103,7 @@ class FileLockTest {
     }
 
     @Test
+    @NeedsPeers
     void we_refuse_a_disk_that_a_storage_daemon_exports_for_writing() throws Exception {
         Path socket = folder.resolve("nbd.sock");
         Process daemon = Host.start(

@@ -11,6 +11,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.WriteFlag;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -27,6 +28,7 @@ import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.api.io.TempDir;
 
 /// Block devices: the contract, and what is particular to them.
+@NeedsRoot
 class LoopDeviceTest {
     private static final int MIB = 1 << 20;
 

@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
@@ -34,6 +35,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// Images that name other images become one graph, or one sentence.
+@NeedsPeers
 class ChainTest {
     private static final long MIB = 1 << 20;
 

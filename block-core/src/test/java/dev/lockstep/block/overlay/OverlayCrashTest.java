@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.DiskModel;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.crash.CrashStates;
 import dev.lockstep.block.crash.RecordingDevice;
@@ -11,16 +12,14 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.overlay.OverlayHistory.Move;
 import java.util.Arrays;
 import java.util.Random;
+import java.util.function.IntPredicate;
 import org.junit.jupiter.api.Test;
 
 /// Whatever a power cut leaves of map, data and the disk below, the overlay opens and holds what
 /// was flushed, what is preserved, and nothing from before it was made empty.
-///
-/// The property `lockstep.proof.seconds` says for how long random histories are tried.
 class OverlayCrashTest {
     private static final int SECTOR = RecordingDevice.SECTOR_BYTES;
     private static final int CLUSTER_SECTORS = OverlayFiles.CLUSTER / SECTOR;
-    private static final long NANOS = Integer.getInteger("lockstep.proof.seconds", 20) * 1_000_000_000L / 10;
 
     /// So long are the histories of which all are tried.
     private static final int LENGTH = 3;
@@ -86,9 +85,9 @@ class OverlayCrashTest {
     @Test
     void no_crash_of_a_long_history_with_many_writers_loses_what_was_promised() throws Exception {
         Random seeds = new Random(Seeds.next("OverlayCrashTest"));
-        long end = System.nanoTime() + NANOS;
+        IntPredicate more = Rounds.atLeast(40);
         int histories = 0;
-        for (; histories < 20 || System.nanoTime() < end; histories++) {
+        for (; more.test(histories); histories++) {
             long seed = seeds.nextLong();
             try {
                 proveLong(new Random(seed), 1 + histories % 4);

@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTimeoutPreemptively;
 import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Folder;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
@@ -15,6 +16,7 @@ import java.util.Random;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
+@NeedsPeers
 class CacheTest {
     private static final int SIZE = 2 << 20;
 

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
@@ -30,6 +31,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Compressed clusters, theirs and ours, with `qemu-img` as the judge.
+@NeedsPeers
 class CompressedImageTest {
     private final Random random = new Random(Seeds.next("CompressedImageTest"));
 

@@ -9,6 +9,8 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.bitmap.DirtyBitmap;
@@ -34,6 +36,7 @@ import java.util.List;
 import java.util.Objects;
 import java.util.Random;
 import java.util.Set;
+import java.util.function.IntPredicate;
 import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -43,9 +46,9 @@ import org.junit.jupiter.api.io.TempDir;
 /// repairs.
 ///
 /// Random histories are recorded below the image, every disk that a crash may have left is judged
-/// by ours, and some by `qemu-img check`. The property `lockstep.proof.seconds` says for how long.
+/// by ours, and some by `qemu-img check`.
+@NeedsPeers
 class CrashProofTest {
-    private static final Duration LIMIT = Duration.ofSeconds(Integer.getInteger("lockstep.proof.seconds", 20));
 
     /// So that one that does not end is a failure; it takes less than a second.
     private static final Duration HISTORY_MAX = Duration.ofMinutes(2);
@@ -186,9 +189,9 @@ class CrashProofTest {
     @Test
     void no_crash_loses_what_was_flushed_or_damages_the_image() throws Exception {
         Random seeds = new Random(Seeds.next("CrashProofTest"));
-        long end = System.nanoTime() + LIMIT.toNanos();
+        IntPredicate more = Rounds.atLeast(SCENES.size());
         int histories = 0;
-        for (; histories < SCENES.size() || System.nanoTime() < end; histories++) {
+        for (; more.test(histories); histories++) {
             long seed = seeds.nextLong();
             Scene scene = SCENES.get(histories % SCENES.size());
             try {

@@ -8,6 +8,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Folder;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.qcow2.Recipe.Below;
@@ -19,6 +21,7 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Random;
+import java.util.function.IntPredicate;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -26,10 +29,8 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// The same operations by ours and by qemu-io, on two images that qemu-img made alike.
-///
-/// The property `lockstep.proof.seconds` says for how long random images are tried.
+@NeedsPeers
 class DifferentialTest {
-    private static final Duration LIMIT = Duration.ofSeconds(Integer.getInteger("lockstep.proof.seconds", 12));
 
     /// So that a round that does not end is a failure; it takes a second.
     private static final Duration ROUND_MAX = Duration.ofMinutes(2);
@@ -40,9 +41,9 @@ class DifferentialTest {
     @Test
     void random_operations_on_random_images_end_as_with_qemu_io() throws Exception {
         Random seeds = new Random(Seeds.next("DifferentialTest"));
-        long end = System.nanoTime() + LIMIT.toNanos();
+        IntPredicate more = Rounds.atLeast(20);
         int rounds = 0;
-        for (; rounds == 0 || System.nanoTime() < end; rounds++) {
+        for (; more.test(rounds); rounds++) {
             long seed = seeds.nextLong();
             Random random = new Random(seed);
             Recipe recipe = Recipe.random(random);

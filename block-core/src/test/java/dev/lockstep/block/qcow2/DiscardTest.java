@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Folder;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.RecordingDevice;
 import dev.lockstep.block.filter.FilterDevice;
@@ -26,6 +27,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 
 /// What becomes of the space of clusters that are given up: `pass-discard-request`, `-snapshot` and
 /// `-other`, and `discard-no-unref`.
+@NeedsPeers
 class DiscardTest {
     private static final int CLUSTER = 4096;
     private static final int SIZE = 64 * CLUSTER;

@@ -6,6 +6,7 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.Extent.Kind;
 import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
@@ -18,6 +19,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 
+@NeedsPeers
 class ExtentFinderTest {
     private static final int MIB = 1 << 20;
     private static final int SIZE = 200 * MIB;

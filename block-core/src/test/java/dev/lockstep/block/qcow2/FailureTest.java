@@ -10,6 +10,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Folder;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.RecordingDevice;
 import dev.lockstep.block.filter.FilterDevice;
@@ -33,6 +34,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// What an image is after the file below it has failed somewhere in the middle of a request.
+@NeedsPeers
 class FailureTest {
     private static final int SIZE = 1 << 20;
     private static final int CLUSTER = 512;

@@ -9,6 +9,8 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import java.io.ByteArrayOutputStream;
 import java.io.IOException;
@@ -21,14 +23,15 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Random;
+import java.util.function.IntPredicate;
 import java.util.zip.Deflater;
 import java.util.zip.DeflaterOutputStream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// Images that somebody made to do harm, or that a disk has damaged.
+@NeedsPeers
 class HostileImageTest {
-    private static final Duration LIMIT = Duration.ofSeconds(Integer.getInteger("lockstep.proof.seconds", 10));
 
     /// Opening and probing an image of some 100 KiB takes milliseconds and a few MiB.
     private static final Duration PROBE_MAX = Duration.ofSeconds(5);
@@ -53,10 +56,10 @@ class HostileImageTest {
     void random_damage_is_met_with_sentences() throws Exception {
         Random seeds = new Random(Seeds.next("HostileImageTest"));
         List<byte[]> images = images();
-        long end = System.nanoTime() + LIMIT.toNanos();
+        IntPredicate more = Rounds.atLeast(500);
         int probed = 0;
         int opened = 0;
-        for (; probed < 100 || System.nanoTime() < end; probed++) {
+        for (; more.test(probed); probed++) {
             long seed = seeds.nextLong();
             Random random = new Random(seed);
             int number = random.nextInt(images.size());

@@ -7,6 +7,7 @@ import com.sun.management.ThreadMXBean;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.graph.Gate;
@@ -20,6 +21,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 
 /// A large disk that is empty costs what its L1 table costs.
+@NeedsPeers
 class OpenCostTest {
     private static final Duration OPEN_MAX = Duration.ofMillis(500);
 

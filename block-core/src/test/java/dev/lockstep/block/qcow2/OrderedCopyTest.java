@@ -10,6 +10,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.copy.CopyOptions;
@@ -32,6 +33,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// Copies to images by many workers at once.
+@NeedsPeers
 class OrderedCopyTest {
     private static final int SIZE = 4 << 20;
 

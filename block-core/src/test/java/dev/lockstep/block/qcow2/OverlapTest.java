@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Folder;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.RecordingDevice;
 import dev.lockstep.block.filter.fault.Fault;
@@ -23,6 +24,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// What a slow request meets when others pass it.
+@NeedsPeers
 class OverlapTest {
     private static final int SIZE = 8 << 20;
     private static final int CLUSTER = 64 << 10;

@@ -3,6 +3,7 @@ package dev.lockstep.block.qcow2;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.graph.Gate;
@@ -14,6 +15,7 @@ import org.junit.jupiter.api.Nested;
 import org.junit.jupiter.api.io.TempDir;
 
 /// The contract for images that `qemu-img` made, in many of their forms; it checks each afterwards.
+@NeedsPeers
 class Qcow2ContractTest {
     /// Images with some creation options.
     abstract static class WithOptions extends BlockDeviceContract {

@@ -2,6 +2,7 @@ package dev.lockstep.block.qcow2;
 
 import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
@@ -15,6 +16,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// The refcount table runs over and moves, several times where clusters are small and counts wide.
+@NeedsPeers
 class RefcountGrowthTest {
     private static final int PIECE = 64 << 10;
     private static final int PIECES = 128;

@@ -10,6 +10,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.CrashStates;
@@ -36,6 +37,7 @@ import java.util.Random;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
+@NeedsPeers
 class SnapshotsTest {
     private static final Instant NOW = Instant.ofEpochSecond(1_700_000_000, 123_456_789);
     private static final int SIZE = 300 << 10;

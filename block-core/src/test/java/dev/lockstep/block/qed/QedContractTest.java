@@ -6,6 +6,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.CrashStates;
 import dev.lockstep.block.crash.RecordingDevice;
@@ -24,6 +25,7 @@ import org.junit.jupiter.api.io.TempDir;
 
 /// The contract for images whose disk may lose power. Each is checked by ours while it is open, and
 /// by qemu-img when it is closed.
+@NeedsPeers
 class QedContractTest {
     abstract static class Image extends BlockDeviceContract {
         private final Shape shape;

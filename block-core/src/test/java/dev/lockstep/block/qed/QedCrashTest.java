@@ -8,6 +8,8 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.CrashStates;
@@ -20,16 +22,16 @@ import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.time.Duration;
 import java.util.List;
 import java.util.Random;
+import java.util.function.IntPredicate;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// Whatever a power cut leaves of the sectors written since the last sync, the image opens, holds
 /// what was flushed, and has nothing worse than clusters that nobody uses.
+@NeedsPeers
 class QedCrashTest {
-    private static final Duration LIMIT = Duration.ofSeconds(Integer.getInteger("lockstep.proof.seconds", 4));
 
     private static final int STATES_MAX = 40;
     private static final int PEER_EVERY = 60;
@@ -51,9 +53,9 @@ class QedCrashTest {
     @Test
     void no_crash_loses_what_was_flushed_or_damages_the_image() throws Exception {
         Random seeds = new Random(Seeds.next("QedCrashTest"));
-        long end = System.nanoTime() + LIMIT.toNanos();
+        IntPredicate more = Rounds.atLeast(SHAPES.size());
         int histories = 0;
-        for (; histories < SHAPES.size() || System.nanoTime() < end; histories++) {
+        for (; more.test(histories); histories++) {
             long seed = seeds.nextLong();
             Shape shape = SHAPES.get(histories % SHAPES.size());
             try {

@@ -12,6 +12,7 @@ import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.CrashStates;
@@ -194,6 +195,7 @@ class QedDeviceTest {
     }
 
     @Test
+    @NeedsPeers
     void a_large_sparse_image_opens_and_is_checked_at_once() throws Exception {
         Path image = folder.resolve("large.qed");
         Host.run("qemu-img", "create", "-q", "-f", "qed", image.toString(), "60T");

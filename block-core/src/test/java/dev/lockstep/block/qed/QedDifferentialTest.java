@@ -6,6 +6,8 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
@@ -14,18 +16,18 @@ import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Random;
+import java.util.function.IntPredicate;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// The same operations by ours and by qemu-io, on images that either made.
+@NeedsPeers
 class QedDifferentialTest {
-    private static final Duration LIMIT = Duration.ofSeconds(Integer.getInteger("lockstep.proof.seconds", 4));
 
     @TempDir(factory = Folder.class)
     private Path folder;
@@ -64,9 +66,9 @@ class QedDifferentialTest {
     @Test
     void random_operations_on_random_images_end_as_with_qemu_io() throws Exception {
         Random seeds = new Random(Seeds.next("QedDifferentialTest"));
-        long end = System.nanoTime() + LIMIT.toNanos();
+        IntPredicate more = Rounds.atLeast(10);
         int rounds = 0;
-        for (; rounds == 0 || System.nanoTime() < end; rounds++) {
+        for (; more.test(rounds); rounds++) {
             long seed = seeds.nextLong();
             Random random = new Random(seed);
             Shape shape = Shape.random(random);

@@ -8,6 +8,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.CrashStates;
 import dev.lockstep.block.crash.RecordingDevice;
@@ -26,6 +27,7 @@ import org.junit.jupiter.api.Nested;
 import org.junit.jupiter.api.io.TempDir;
 
 /// The contract for images whose disk may lose power. Each is read by qemu-img when it is closed.
+@NeedsPeers
 class FormatsContractTest {
     abstract static class OfFormat extends BlockDeviceContract {
         private final Made made;

@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.filter.FilterDevice;
@@ -102,7 +103,7 @@ class PairDeviceTest {
 
     @Test
     void concurrent_overlapping_histories_leave_both_children_equal() throws Exception {
-        long seed = Long.getLong("LOCKSTEP_SEED", System.nanoTime());
+        long seed = Seeds.get();
         System.out.println("seed " + seed);
         pairUp();
         List<Request> guests = new ArrayList<>();
@@ -134,7 +135,7 @@ class PairDeviceTest {
     @Test
     void the_peer_failing_at_random_never_shows_in_the_guest_and_nothing_is_acknowledged_before_the_decision()
             throws Exception {
-        long seed = Long.getLong("LOCKSTEP_SEED", System.nanoTime());
+        long seed = Seeds.get();
         System.out.println("seed " + seed);
         for (int round = 0; round < 8; round++) {
             oneLoss(new Random(seed + round));
@@ -331,7 +332,7 @@ class PairDeviceTest {
 
     @Test
     void the_copy_under_a_writing_guest_makes_the_peer_equal_and_reports_its_progress() throws Exception {
-        long seed = Long.getLong("LOCKSTEP_SEED", System.nanoTime());
+        long seed = Seeds.get();
         System.out.println("seed " + seed);
         FaultyDisk big = new FaultyDisk("near", 20 << 20, seed);
         FaultyDisk copy = new FaultyDisk("far", 20 << 20, seed + 1);

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.CrashStates;
@@ -25,20 +26,17 @@ import java.util.Set;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
+import java.util.function.IntPredicate;
 import org.junit.jupiter.api.Test;
 
 /// A secondary with durable buffers loses power at any moment, disk, record and buffers together.
 /// Started again it holds exactly the last checkpoint, and of its own guest's writes those that
 /// were flushed; and so it does in the middle of a failover.
-///
-/// The property `lockstep.proof.seconds` says for how long.
 class StackCrashTest implements SecondaryStack.Listener {
     private static final int SECTOR = RecordingDevice.SECTOR_BYTES;
 
     /// Three clusters and a bit.
     private static final int SIZE = 3 * Layers.CLUSTER_BYTES + 3 * SECTOR;
-
-    private static final long NANOS = Integer.getInteger("lockstep.proof.seconds", 20) * 1_000_000_000L / 5;
 
     /// Between two syncs, at most.
     private static final int STATES_MAX = 6;
@@ -59,9 +57,9 @@ class StackCrashTest implements SecondaryStack.Listener {
     @Test
     void after_any_power_cut_a_secondary_holds_exactly_its_last_checkpoint() throws Exception {
         Random seeds = new Random(Seeds.next("StackCrashTest"));
-        long end = System.nanoTime() + NANOS;
+        IntPredicate more = Rounds.atLeast(6);
         int count = 0;
-        for (; count < 6 || System.nanoTime() < end; count++) {
+        for (; more.test(count); count++) {
             long seed = seeds.nextLong();
             try {
                 prove(new Random(seed), count % 2 == 0);

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Identity;
@@ -180,6 +181,7 @@ class StateFileTest {
     }
 
     @Test
+    @NeedsRoot
     void a_full_file_system_takes_every_record_after_the_first() throws IOException, InterruptedException {
         Path small = mountSmall();
         try (StateFile file = StateFile.open(small.resolve("disk.lockstep"), DISK)) {
@@ -197,6 +199,7 @@ class StateFileTest {
     }
 
     @Test
+    @NeedsRoot
     void a_full_file_system_is_reported_before_the_first_record_or_takes_it() throws IOException, InterruptedException {
         Path small = mountSmall();
         Path path = small.resolve("disk.lockstep");

@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.nbd.Degradation;
 import dev.lockstep.nbd.server.InjectedFault;
@@ -29,6 +30,7 @@ class NbdServerExtensionTest {
             .without(Degradation.NO_ZEROES);
 
     @RepeatedTest(2)
+    @NeedsPeers
     void each_test_has_a_fresh_disk(TestServer server) throws Exception {
         byte[] expected = new byte[1 << 20];
         new Random(7).nextBytes(expected);
@@ -38,18 +40,21 @@ class NbdServerExtensionTest {
     }
 
     @Test
+    @NeedsPeers
     void several_disks_have_a_uri_each(TestServer server) throws Exception {
         run("nbdcopy", server.uri().toString(), server.uri("empty").toString());
         assertArrayEquals(server.bytes(0, 1 << 20), server.bytes("empty", 0, 1 << 20));
     }
 
     @Test
+    @NeedsPeers
     void what_the_server_does_without_is_not_there(TestServer server) throws Exception {
         Output info = run("nbdinfo", server.uri().toString());
         assertTrue(info.text.contains("can_zero: false"), info.text);
     }
 
     @Test
+    @NeedsPeers
     void a_fault_is_injected_counted_and_removed(TestServer server) throws Exception {
         InjectedFault fault = server.inject("read@512k,error=EIO");
         assertTrue(qemuIo(server, "read 0 512").text.contains("read 512/512"));
@@ -61,6 +66,7 @@ class NbdServerExtensionTest {
 
     @ParameterizedTest
     @ValueSource(ints = {1, 2})
+    @NeedsPeers
     void parameters_of_others_do_not_get_in_its_way(int number, TestServer server) throws Exception {
         assertTrue(qemuIo(server, "read 0 " + number + "k").text.contains("ops; "));
     }

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.nbd.NbdProtocol;
@@ -33,6 +34,7 @@ class LostServerTest {
     Path folder;
 
     @Test
+    @NeedsPeers
     void a_killed_server_fails_what_is_in_flight_and_whatever_follows_and_tells_the_owner() throws Exception {
         ConcurrentLinkedQueue<BlockException> heard = new ConcurrentLinkedQueue<>();
         try (PeerServer server = slowServer();
@@ -50,6 +52,7 @@ class LostServerTest {
     }
 
     @Test
+    @NeedsPeers
     void a_server_that_stands_still_is_given_up_at_the_deadline() throws Exception {
         ConcurrentLinkedQueue<BlockException> heard = new ConcurrentLinkedQueue<>();
         try (PeerServer server = PeerServer.nbdkit(folder, "memory", "64M")) {
@@ -88,6 +91,7 @@ class LostServerTest {
     }
 
     @Test
+    @NeedsPeers
     void a_device_can_be_closed_whose_server_stands_still() throws Exception {
         try (PeerServer server = PeerServer.nbdkit(folder, "memory", "64M")) {
             RemoteDevice device = RemoteDevice.open(server.options());
@@ -110,6 +114,7 @@ class LostServerTest {
     }
 
     @Test
+    @NeedsPeers
     void writes_that_fill_the_socket_of_a_stopped_server_fail_too() throws Exception {
         try (PeerServer server = PeerServer.nbdkit(folder, "memory", "64M");
                 RemoteDevice device =
@@ -131,6 +136,7 @@ class LostServerTest {
     }
 
     @Test
+    @NeedsPeers
     void an_abort_fails_everything_at_once_with_its_cause_and_tells_nobody() throws Exception {
         ConcurrentLinkedQueue<BlockException> heard = new ConcurrentLinkedQueue<>();
         try (PeerServer server = slowServer();
@@ -150,6 +156,7 @@ class LostServerTest {
     }
 
     @Test
+    @NeedsPeers
     void a_closed_device_says_so() throws Exception {
         try (PeerServer server = PeerServer.nbdkit(folder, "memory", "1M")) {
             RemoteDevice device = RemoteDevice.open(server.options());

@@ -1,9 +1,11 @@
 package dev.lockstep.nbd.client;
 
+import dev.lockstep.block.NeedsPeers;
 import java.nio.file.Files;
 import java.nio.file.Path;
 
 /// The server is the NBD project's own over a raw file: simple replies, no extents.
+@NeedsPeers
 class NbdServerContractTest extends RemoteContract {
     /// Its flushes wait for the disk.
     @Override

@@ -1,7 +1,10 @@
 package dev.lockstep.nbd.client;
 
+import dev.lockstep.block.NeedsPeers;
+
 /// The server is nbdkit, which refuses whatever is not whole blocks of 512 bytes, or longer than 16
 /// KiB.
+@NeedsPeers
 class NbdkitBlocksContractTest extends RemoteContract {
     @Override
     Served serve(int size) throws Exception {

@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Pending;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
@@ -18,6 +19,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// Our client on a server whose disk is broken or slow, as nbdkit's filters make it.
+@NeedsPeers
 class NbdkitFaultsTest {
     private static final int BLOCK = 4096;
 

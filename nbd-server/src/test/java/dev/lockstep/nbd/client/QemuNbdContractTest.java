@@ -1,9 +1,11 @@
 package dev.lockstep.nbd.client;
 
+import dev.lockstep.block.NeedsPeers;
 import java.nio.file.Files;
 import java.nio.file.Path;
 
 /// The server is qemu-nbd over a raw file.
+@NeedsPeers
 class QemuNbdContractTest extends RemoteContract {
     @Override
     Served serve(int size) throws Exception {

@@ -9,7 +9,9 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Pending;
+import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
@@ -49,6 +51,7 @@ class ReconnectTest {
     Path folder;
 
     @Test
+    @NeedsPeers
     void opening_waits_for_a_server_that_starts_later() throws Exception {
         Path disk = Files.write(folder.resolve("disk"), new byte[1 << 20]);
         try (PeerServer server = PeerServer.qemuNbd(folder, disk.toString())) {
@@ -68,6 +71,7 @@ class ReconnectTest {
     }
 
     @Test
+    @NeedsPeers
     void opening_gives_up_after_its_timeout() throws Exception {
         Path disk = Files.write(folder.resolve("disk"), new byte[1 << 20]);
         try (PeerServer server = PeerServer.qemuNbd(folder, disk.toString())) {
@@ -81,6 +85,7 @@ class ReconnectTest {
     }
 
     @Test
+    @NeedsPeers
     void requests_wait_while_the_server_is_away_and_are_done_when_it_is_back() throws Exception {
         Path disk = Files.write(folder.resolve("disk"), new byte[1 << 20]);
         try (PeerServer server = PeerServer.qemuNbd(folder, disk.toString());
@@ -103,6 +108,7 @@ class ReconnectTest {
     }
 
     @Test
+    @NeedsPeers
     void requests_fail_at_once_after_the_delay_and_work_again_when_the_server_is_back() throws Exception {
         Path disk = Files.write(folder.resolve("disk"), new byte[1 << 20]);
         try (PeerServer server = PeerServer.qemuNbd(folder, disk.toString());
@@ -180,6 +186,7 @@ class ReconnectTest {
     }
 
     @Test
+    @NeedsPeers
     void a_longer_export_is_used_as_far_as_it_was_known() throws Exception {
         Path disk = Files.write(folder.resolve("disk"), new byte[1 << 20]);
         try (PeerServer server = PeerServer.qemuNbd(folder, disk.toString());
@@ -323,6 +330,7 @@ class ReconnectTest {
     }
 
     @Test
+    @NeedsPeers
     void qemu_nbd_killed_under_load_loses_nothing() throws Exception {
         Path disk = Files.write(folder.resolve("disk"), new byte[8 << 20]);
         try (PeerServer server = PeerServer.qemuNbd(folder, disk.toString())) {
@@ -331,6 +339,7 @@ class ReconnectTest {
     }
 
     @Test
+    @NeedsPeers
     void nbdkit_killed_under_load_loses_nothing() throws Exception {
         Path disk = Files.write(folder.resolve("disk"), new byte[8 << 20]);
         try (PeerServer server = PeerServer.nbdkit(folder, "file", disk.toString())) {
@@ -339,6 +348,7 @@ class ReconnectTest {
     }
 
     @Test
+    @NeedsPeers
     void nbd_server_killed_under_load_loses_nothing() throws Exception {
         Path disk = Files.write(folder.resolve("disk"), new byte[8 << 20]);
         try (PeerServer server = PeerServer.nbdServer(folder, disk, "flush = true", "fua = true")) {
@@ -377,7 +387,7 @@ class ReconnectTest {
     }
 
     private static void restartedUnderLoad(RemoteOptions options, Restart restart) throws Exception {
-        long seed = System.nanoTime();
+        long seed = Seeds.get();
         try (RemoteDevice device = RemoteDevice.open(options.withReconnectDelay(LONG))) {
             ModelLoad load = new ModelLoad(new Gate(device), 16, seed);
             for (int i = 0; i < 5; i++) {

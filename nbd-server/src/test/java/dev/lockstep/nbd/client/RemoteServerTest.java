@@ -9,6 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.nbd.HeaderStyle;
 import dev.lockstep.nbd.NbdProtocol;
@@ -31,6 +32,7 @@ class RemoteServerTest {
     Path folder;
 
     @Test
+    @NeedsPeers
     void qemu_nbd_lists_and_describes_its_export() throws Exception {
         Path disk = Files.write(folder.resolve("disk"), new byte[1 << 20]);
         try (PeerServer server = PeerServer.qemuNbd(folder, "-D", "the words", "-A", disk.toString());
@@ -53,6 +55,7 @@ class RemoteServerTest {
     }
 
     @Test
+    @NeedsPeers
     void nbdkit_lists_many_exports_and_does_not_know_another() throws Exception {
         Path exports = Files.createDirectory(folder.resolve("exports"));
         Files.write(exports.resolve("a"), new byte[512]);
@@ -72,6 +75,7 @@ class RemoteServerTest {
     }
 
     @Test
+    @NeedsPeers
     void a_server_that_is_too_old_to_be_asked_is_described_and_read() throws Exception {
         Path disk = Files.write(folder.resolve("disk"), "data".repeat(1024).getBytes(US_ASCII));
         Map<String, String> ways = Map.of("oldstyle", "--oldstyle", "newstyle", "--mask-handshake=0");
@@ -94,6 +98,7 @@ class RemoteServerTest {
     }
 
     @Test
+    @NeedsPeers
     void nbd_server_tells_an_exports_size_to_who_uses_it() throws Exception {
         Path disk = Files.write(folder.resolve("disk"), new byte[1 << 20]);
         try (PeerServer server = PeerServer.nbdServer(folder, disk);
@@ -103,6 +108,7 @@ class RemoteServerTest {
     }
 
     @Test
+    @NeedsPeers
     void an_oldstyle_server_has_one_export_without_a_name() throws Exception {
         try (PeerServer server = PeerServer.nbdkit(folder, "--oldstyle", "memory", "1M")) {
             try (RemoteServer asked = RemoteServer.connect(server.options())) {
@@ -115,6 +121,7 @@ class RemoteServerTest {
     }
 
     @Test
+    @NeedsPeers
     void a_named_context_is_read_with_its_raw_flags() throws Exception {
         Path base = Files.write(folder.resolve("base"), new byte[1 << 20]);
         Path overlay = folder.resolve("overlay.qcow2");

@@ -9,6 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
@@ -50,6 +51,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// Our client on other people's servers, which use GnuTLS.
+@NeedsPeers
 class TlsClientTest {
     private static final int SIZE = 8 << 20;
 

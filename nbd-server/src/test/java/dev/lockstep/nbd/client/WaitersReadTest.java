@@ -8,7 +8,9 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Pending;
+import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.nbd.client.FakeServer.Received;
 import java.nio.ByteBuffer;
@@ -24,6 +26,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// Threads that await replies read them: for themselves, and for each other.
+@NeedsPeers
 class WaitersReadTest {
     private static final int THREADS = 6;
     private static final int SHARE = 1 << 20;
@@ -35,7 +38,7 @@ class WaitersReadTest {
     /// Platform threads take turns at reading; virtual ones among them are woken by whoever reads.
     @Test
     void everybody_on_one_connection_gets_the_reply_to_what_it_asked() throws Exception {
-        long seed = System.nanoTime();
+        long seed = Seeds.get();
         System.out.println("WaitersReadTest: seed " + seed);
         ConcurrentLinkedQueue<Throwable> failures = new ConcurrentLinkedQueue<>();
         try (PeerServer server = PeerServer.nbdkit(folder, "memory", THREADS + "M");

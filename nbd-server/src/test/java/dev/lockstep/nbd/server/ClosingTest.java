@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
@@ -158,6 +159,7 @@ class ClosingTest extends TlsServing {
 
     /// QEMU keeps sixteen requests in flight: each answer brings the next one.
     @Test
+    @NeedsPeers
     void a_restart_under_load_costs_qemu_no_write() throws Exception {
         Address socket = new Address.Unix(pki.resolve("restart.sock"));
         List<String> command = new ArrayList<>(List.of("qemu-io", "--image-opts"));

@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.PagePipe;
+import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
@@ -83,7 +84,7 @@ class LargeTransferTest {
     }
 
     private Counting transfer(FileDevice file) throws Exception {
-        long seed = Long.getLong("LOCKSTEP_SEED", System.nanoTime());
+        long seed = Seeds.get();
         System.out.println("seed " + seed);
         Random random = new Random(seed);
         Counting disk = new Counting(file);

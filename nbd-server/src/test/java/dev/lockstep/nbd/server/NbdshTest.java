@@ -3,6 +3,7 @@ package dev.lockstep.nbd.server;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Degradation;
@@ -22,6 +23,7 @@ import org.junit.jupiter.api.io.TempDir;
 
 /// Other people's client library, told to send what a client should not: libnbd through its shell.
 @Timeout(120)
+@NeedsPeers
 class NbdshTest {
     /// What every script begins with: `fails(errno, call, arguments...)` demands that error, and
     /// that the connection is there afterwards.

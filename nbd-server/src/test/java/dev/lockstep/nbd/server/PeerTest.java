@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.graph.Gate;
@@ -25,6 +26,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// Other people's clients on our server. Each test runs over a Unix socket and over TCP.
+@NeedsPeers
 class PeerTest {
     private static final int SIZE = 32 << 20;
 

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
@@ -167,7 +168,7 @@ class ServerRulesTest {
     @Test
     @Shows({"read.cover", "chunk.bounds", "structured.done-last"})
     void content_covers_each_byte_of_a_read_once_and_the_last_chunk_says_so() throws Exception {
-        long seed = Long.getLong("LOCKSTEP_SEED", System.nanoTime());
+        long seed = Seeds.get();
         System.out.println("seed " + seed);
         Random random = new Random(seed);
         for (int i = 0; i < 20; i++) {

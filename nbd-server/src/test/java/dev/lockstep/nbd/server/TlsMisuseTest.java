@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.Seeds;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Option;
 import dev.lockstep.nbd.OptionCodec;
@@ -137,7 +138,7 @@ class TlsMisuseTest extends TlsServing {
     @ValueSource(booleans = {false, true})
     void garbage_instead_of_a_hello_ends_that_connection_only(boolean withKeys) throws IOException {
         serve(withKeys, LONG);
-        long seed = Long.getLong("LOCKSTEP_SEED", System.nanoTime());
+        long seed = Seeds.get();
         System.out.println("seed " + seed);
         Random random = new Random(seed);
         try (RawClient good = encrypted(withKeys)) {

@@ -3,6 +3,7 @@ package dev.lockstep.nbd.server;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.nbd.Address;
@@ -30,6 +31,7 @@ import org.junit.jupiter.api.parallel.ResourceLock;
 /// A server that speaks TLS, with certificates or with keys, and clients of it. The classes that
 /// extend it share its fields, so they take turns.
 @ResourceLock("TlsServing")
+@NeedsPeers
 abstract class TlsServing {
     static final int SIZE = 4 << 20;
 

@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
@@ -65,7 +66,7 @@ class TransmissionTest {
     @Test
     @Shows({"write.first", "size.default-minimum"})
     void what_was_written_in_any_size_and_way_reads_back() throws Exception {
-        long seed = Long.getLong("LOCKSTEP_SEED", System.nanoTime());
+        long seed = Seeds.get();
         System.out.println("seed " + seed);
         for (String export : List.of("disk", "held")) {
             try (RawClient client = RawClient.simple(address, export)) {

@@ -7,6 +7,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Folder;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
@@ -37,7 +38,7 @@ class AgentModelTest {
     private static final int SECTORS = 12_291;
 
     private static final int STEPS = 1500;
-    private static final int HISTORIES = Integer.getInteger("lockstep.histories", 20);
+    private static final int HISTORIES = Rounds.of(20);
 
     @TempDir(factory = Folder.class)
     private Path folder;

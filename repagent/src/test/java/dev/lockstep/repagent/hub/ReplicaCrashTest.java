@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.ResizableFilter;
@@ -15,7 +16,7 @@ import org.junit.jupiter.api.Test;
 
 /// The rule of continuous protection, at every disk that a power cut may leave.
 class ReplicaCrashTest {
-    private static final int HISTORIES = Math.max(60, 10 * Integer.getInteger("lockstep.rounds", 0));
+    private static final int HISTORIES = Rounds.of(60);
     private static final int STEPS = 14;
 
     /// Of each moment between two syncs.

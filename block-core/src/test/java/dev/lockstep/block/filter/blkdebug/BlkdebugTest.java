@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
@@ -155,6 +156,7 @@ class BlkdebugTest {
     }
 
     @Test
+    @NeedsPeers
     void requests_fail_and_succeed_as_they_do_with_qemu() throws Exception {
         Random random = new Random(Seeds.next("BlkdebugTest"));
         Path zeroes = Files.write(folder.resolve("zeroes"), new byte[DISK_BYTES]);
@@ -165,6 +167,7 @@ class BlkdebugTest {
 
     /// Where the metadata stays what it is, so that requests are about data alone.
     @Test
+    @NeedsPeers
     void requests_to_an_image_fail_and_succeed_as_they_do_with_qemu() throws Exception {
         Random random = new Random(Seeds.next("BlkdebugTest"));
         Path image = folder.resolve("mapped");
@@ -223,6 +226,7 @@ class BlkdebugTest {
     /// Whichever step goes wrong, once at each of its times: the image holds together, and what was
     /// flushed is there.
     @Test
+    @NeedsPeers
     void an_image_holds_together_whatever_step_of_its_engine_fails() throws Exception {
         String options = "cluster_size=512,refcount_bits=64";
         Path empty = folder.resolve("empty");

@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
@@ -55,6 +56,7 @@ class BlklogwritesTest extends BlockDeviceContract {
     }
 
     @Test
+    @NeedsPeers
     void the_log_is_byte_for_byte_that_of_qemu_also_when_it_is_gone_on_with() throws Exception {
         Random random = new Random(Seeds.next("BlklogwritesTest"));
         for (int sector : List.of(512, 4096)) {

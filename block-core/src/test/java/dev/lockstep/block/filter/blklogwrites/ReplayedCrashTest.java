@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.Tree;
@@ -22,6 +23,7 @@ import org.junit.jupiter.api.io.TempDir;
 
 /// A history of an image that blklogwrites recorded, cut off after each of its entries: what the
 /// guest flushed is there, and the image is sound.
+@NeedsPeers
 class ReplayedCrashTest {
     private static final int DISK_BYTES = 256 << 10;
     private static final int OPERATIONS = 60;

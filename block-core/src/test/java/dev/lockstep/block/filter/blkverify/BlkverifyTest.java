@@ -9,6 +9,7 @@ import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.filter.Script;
 import dev.lockstep.block.filter.Script.Kind;
@@ -23,6 +24,7 @@ import java.util.Random;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
+@NeedsPeers
 class BlkverifyTest extends BlockDeviceContract {
     private static final int DISK_BYTES = 1 << 20;
 

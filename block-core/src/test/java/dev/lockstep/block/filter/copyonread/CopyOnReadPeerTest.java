@@ -3,6 +3,7 @@ package dev.lockstep.block.filter.copyonread;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.filter.Script;
 import dev.lockstep.block.filter.Script.Kind;
@@ -22,6 +23,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// What ends up in the image on top is the same as with qemu, cluster for cluster.
+@NeedsPeers
 class CopyOnReadPeerTest {
     private static final int DISK_BYTES = 512 << 10;
     private static final int CLUSTER_BYTES = 4096;

@@ -8,6 +8,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.Script;
@@ -49,6 +50,7 @@ class PreallocateTest extends BlockDeviceContract {
     }
 
     @Test
+    @NeedsPeers
     void an_image_has_more_room_while_it_is_open_and_no_more_than_qemu_leaves_afterwards() throws Exception {
         Random random = new Random(Seeds.next("PreallocateTest"));
         List<Kind> kinds = List.of(Kind.WRITE, Kind.READ, Kind.FLUSH);
@@ -72,6 +74,7 @@ class PreallocateTest extends BlockDeviceContract {
     }
 
     @Test
+    @NeedsPeers
     void an_image_takes_no_more_room_than_the_options_say() throws Exception {
         Path image = image("little");
         long before = Files.size(image);

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
@@ -23,6 +24,7 @@ import org.junit.jupiter.params.provider.CsvSource;
 /// How long a fixed amount of work takes under limits that are written as QEMU's are, here and with
 /// qemu-io, and by the arithmetic: both may be slower than they are allowed to be, since the
 /// machine has other things to do, but not faster.
+@NeedsPeers
 class ThrottlePeerTest {
     /// What the clocks of both may be off by.
     private static final double TOLERANCE_SECONDS = 0.03;

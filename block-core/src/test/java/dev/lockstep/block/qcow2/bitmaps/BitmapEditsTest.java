@@ -6,6 +6,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.DirtyBitmap;
@@ -25,7 +27,6 @@ import dev.lockstep.block.qcow2.check.Qcow2Checker;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
@@ -33,14 +34,13 @@ import java.util.Map;
 import java.util.Random;
 import java.util.Set;
 import java.util.TreeMap;
+import java.util.function.IntPredicate;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// The same edits of bitmaps by ours and by qemu-img, on two images that were made alike.
-///
-/// The property `lockstep.proof.seconds` says for how long.
+@NeedsPeers
 class BitmapEditsTest {
-    private static final Duration LIMIT = Duration.ofSeconds(Integer.getInteger("lockstep.proof.seconds", 4));
 
     private static final List<String> NAMES = List.of("a", "b", "c", "\u00e4\u00f6");
     private static final int SECTOR_BYTES = 512;
@@ -51,9 +51,9 @@ class BitmapEditsTest {
     @Test
     void random_edits_end_as_with_qemu_img() throws Exception {
         Random seeds = new Random(Seeds.next("BitmapEditsTest"));
-        long end = System.nanoTime() + LIMIT.toNanos();
+        IntPredicate more = Rounds.atLeast(10);
         int rounds = 0;
-        for (; rounds == 0 || System.nanoTime() < end; rounds++) {
+        for (; more.test(rounds); rounds++) {
             long seed = seeds.nextLong();
             List<String> done = new ArrayList<>();
             try {

@@ -8,6 +8,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.CrashStates;
@@ -31,8 +33,9 @@ import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
+@NeedsPeers
 class Qcow2CheckerTest {
-    private static final int ROUNDS = Integer.getInteger("lockstep.check.rounds", 40);
+    private static final int ROUNDS = Rounds.of("lockstep.check.rounds", 40);
 
     @TempDir
     private Path directory;
