@@ -1,16 +1,16 @@
 package dev.lockstep.cli;
 
 import dev.lockstep.cli.common.Log;
-import java.time.LocalTime;
-import java.time.ZoneId;
+import dev.lockstep.cli.common.Timestamps;
+import java.time.Instant;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Marker;
 import org.slf4j.event.Level;
 import org.slf4j.helpers.LegacyAbstractLogger;
 import org.slf4j.helpers.MessageFormatter;
 
-/// Writes lines such as `12:30:01.250 [nbd-loop-1-1] WARN NbdServer - the message` to standard
-/// error.
+/// Writes log lines to standard error, in the form `2026-03-01T12:30:01.250+01:00 [nbd-loop-1-1]
+/// WARN NbdServer - the message`.
 final class StandardErrorLogger extends LegacyAbstractLogger {
     private static final long serialVersionUID = 1;
 
@@ -59,9 +59,9 @@ final class StandardErrorLogger extends LegacyAbstractLogger {
             String message,
             Object @Nullable [] arguments,
             @Nullable Throwable thrown) {
-        StringBuilder text = new StringBuilder("%1$tT.%1$tL [%2$s] %3$s %4$s - %5$s\n"
+        StringBuilder text = new StringBuilder("%s [%s] %s %s - %s\n"
                 .formatted(
-                        LocalTime.now(ZoneId.systemDefault()),
+                        Timestamps.format(Instant.now()),
                         Thread.currentThread().getName(),
                         level,
                         shortName,

@@ -36,6 +36,9 @@ public final class QmpClient implements AutoCloseable {
         /// The server reported something.
         default void event(Event event) {}
 
+        /// Receives each event as the server sent it, with its timestamp, before [#event] does.
+        default void eventMessage(ObjectNode message) {}
+
         /// The connection is gone, by no [QmpClient#close] of ours. Called once.
         default void lost(IOException cause) {}
     }
@@ -254,6 +257,7 @@ public final class QmpClient implements AutoCloseable {
 
     private void dispatch(ObjectNode message) {
         if (message.path("event").isTextual()) {
+            listener.eventMessage(message);
             JsonNode data = message.get("data");
             listener.event(new Event(
                     message.path("event").textValue(), data instanceof ObjectNode object ? object : Json.object()));

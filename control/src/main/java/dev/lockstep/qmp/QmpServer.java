@@ -39,7 +39,8 @@ import org.slf4j.LoggerFactory;
 
 /// A QMP monitor. Register the commands, then [#listen] on one address or more.
 ///
-/// Every server has `qmp_capabilities`, `query-version`, `query-commands` and `query-qmp-schema`.
+/// Every server has `qmp_capabilities`, `query-version`, `query-commands`, `query-qmp-schema` and
+/// `query-recent-events`.
 public final class QmpServer implements AutoCloseable {
     /// Clients at a time; a further one takes the place of one that has said nothing, or is hung up
     /// on. A pair needs two, people and scripts a few.
@@ -58,6 +59,7 @@ public final class QmpServer implements AutoCloseable {
     private final Version version;
     private final InstantSource clock;
     private final Commands commands = new Commands();
+    private final RecentEvents recent = new RecentEvents();
     private final Set<String> events = new ConcurrentSkipListSet<>();
 
     /// Made once, and before the first client comes: the JVM takes half a second on a busy host to
@@ -95,6 +97,7 @@ public final class QmpServer implements AutoCloseable {
         register("query-version", List.of(), (arguments, caller) -> versionJson());
         register("query-commands", List.of(), (arguments, caller) -> commandsJson());
         register("query-qmp-schema", List.of(), (arguments, caller) -> Schema.of(commands.types(), events));
+        register("query-recent-events", List.of(), (arguments, caller) -> recent.toJson());
     }
 
     /// Adds a command. It can be called at any time, also while clients are connected.
@@ -154,6 +157,7 @@ public final class QmpServer implements AutoCloseable {
         if (!data.isEmpty()) {
             message.set("data", data);
         }
+        recent.add(message);
         byte[] line = Json.line(message);
         connections.forEach(connection -> connection.event(line));
     }

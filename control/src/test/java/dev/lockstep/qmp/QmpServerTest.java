@@ -370,6 +370,7 @@ class QmpServerTest {
                             "qmp_capabilities",
                             "query-commands",
                             "query-qmp-schema",
+                            "query-recent-events",
                             "query-version",
                             "slow"),
                     names);

@@ -35,6 +35,24 @@ class HouseRulesTest {
     }
 
     @Test
+    void shared_command_line_code_does_not_depend_on_commands() {
+        noClasses()
+                .that()
+                .resideInAPackage("dev.lockstep.cli.common")
+                .should()
+                .dependOnClassesThat()
+                .haveNameMatching("dev.lockstep.cli.(?!common[.]).*")
+                .check(PRODUCT);
+        noClasses()
+                .that()
+                .resideInAPackage("dev.lockstep.cli.server")
+                .should()
+                .dependOnClassesThat()
+                .haveNameMatching("dev.lockstep.cli.(?!common[.]|server[.]).*")
+                .check(PRODUCT);
+    }
+
+    @Test
     void the_monitor_knows_no_command() {
         noClasses()
                 .that()

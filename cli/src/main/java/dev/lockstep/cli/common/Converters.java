@@ -1,7 +1,6 @@
 package dev.lockstep.cli.common;
 
 import dev.lockstep.block.open.Numbers;
-import dev.lockstep.cli.server.MetricsOption;
 import dev.lockstep.colo.Disks.Disk;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.OnFullBuffers;
@@ -45,7 +44,7 @@ public final class Converters {
 
     public static void register(CommandLine commandLine) {
         commandLine.registerConverter(Address.class, text -> refusing(text, Address::parse));
-        commandLine.registerConverter(Address.Tcp.class, text -> refusing(text, MetricsOption::place));
+        commandLine.registerConverter(Address.Tcp.class, text -> refusing(text, Converters::httpAddress));
         commandLine.registerConverter(Degradation.class, text -> refusing(text, Degradation::parse));
         commandLine.registerConverter(ServerFault.class, text -> refusing(text, ServerFault::parse));
         commandLine.registerConverter(NbdUri.class, text -> refusing(text, NbdUri::parse));
@@ -78,6 +77,14 @@ public final class Converters {
             }
             return choice;
         });
+    }
+
+    /// Parses `[HOST:]PORT`. The default host is 127.0.0.1.
+    public static Address.Tcp httpAddress(String text) {
+        if (Address.parse(text.contains(":") ? text : "127.0.0.1:" + text) instanceof Address.Tcp address) {
+            return address;
+        }
+        throw new IllegalArgumentException("HTTP needs a TCP port: write HOST:PORT");
     }
 
     static Bytes bytes(String text) {

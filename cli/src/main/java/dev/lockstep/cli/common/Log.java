@@ -1,6 +1,5 @@
 package dev.lockstep.cli.common;
 
-import dev.lockstep.cli.Main;
 import java.util.Locale;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.LoggerFactory;
@@ -16,8 +15,14 @@ public final class Log {
     /// What the libraries log is about themselves.
     private static final String LIBRARY = "io.netty.";
 
-    /// The least that is logged. A server that works is silent; one that lost its peer says so
-    /// unasked.
+    /// Prefix of the loggers for state changes (role, disk state, connection, arbiter). Their INFO
+    /// messages are shown at the default level.
+    private static final String STATE_CHANGES = "dev.lockstep.state.";
+
+    /// Whether the level was chosen by `LOCKSTEP_LOG`, which then applies to state changes too.
+    private static volatile boolean explicit;
+
+    /// The lowest level that is logged.
     private static volatile int threshold = Level.WARN.toInt();
 
     private Log() {}
@@ -33,6 +38,7 @@ public final class Log {
         };
         String variable = System.getenv(LEVEL_VARIABLE);
         if (variable != null && !variable.isEmpty()) {
+            explicit = true;
             threshold = switch (variable.toLowerCase(Locale.ROOT)) {
                 case "off" -> OFF;
                 case "error" -> Level.ERROR.toInt();
@@ -57,11 +63,13 @@ public final class Log {
         if (name.startsWith(LIBRARY)) {
             boolean all = least == Level.TRACE.toInt();
             least = all ? Level.DEBUG.toInt() : Math.max(least, Level.ERROR.toInt());
+        } else if (!explicit && name.startsWith(STATE_CHANGES)) {
+            least = Math.min(least, Level.INFO.toInt());
         }
         return level.toInt() >= least;
     }
 
     public static void stackTrace(@Nullable Throwable e) {
-        LoggerFactory.getLogger(Main.class).error("unexpected", e);
+        LoggerFactory.getLogger(Log.class).error("unexpected", e);
     }
 }

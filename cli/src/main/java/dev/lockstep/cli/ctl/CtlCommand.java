@@ -37,7 +37,10 @@ import picocli.CommandLine.Parameters;
                     + " its arguments.",
             "",
             "'job watch [JOB]' tells how far a job is, its rate and the time left, until it has ended"
-                    + " or waits for a command."
+                    + " or waits for a command.",
+            "",
+            "'events' prints the server's events as they occur, one per line, until Ctrl-C. The exit"
+                    + " status is 1 if the connection is lost without a SHUTDOWN event."
         },
         footer = {
             "",
@@ -46,7 +49,8 @@ import picocli.CommandLine.Parameters;
             "  lockstep ctl blockdev-add driver=file node-name=disk filename=disk.raw",
             "  lockstep ctl query-named-block-nodes",
             "  lockstep ctl block_resize --help-args",
-            "  lockstep ctl job watch"
+            "  lockstep ctl job watch",
+            "  lockstep ctl events --recent"
         })
 public final class CtlCommand implements Callable<Integer> {
     private static final Duration ANSWER_TIMEOUT = Duration.ofMinutes(5);
@@ -56,6 +60,15 @@ public final class CtlCommand implements Callable<Integer> {
 
     @Option(names = "--json", description = "Print the answer as JSON, for programs.")
     private boolean json;
+
+    @Option(names = "--recent", description = "With 'events': first print the server's last 256 events.")
+    private boolean recent;
+
+    @Option(
+            names = {"-n", "--count"},
+            paramLabel = "N",
+            description = "With 'events': exit after N events.")
+    private @Nullable Integer count;
 
     @Option(names = "--help-args", description = "Tell what the command takes, and do nothing.")
     private boolean explain;
@@ -77,6 +90,13 @@ public final class CtlCommand implements Callable<Integer> {
         if (completion) {
             printCompletion();
             return 0;
+        }
+        if ("events".equals(command)) {
+            followEvents();
+            return 0;
+        }
+        if (recent || count != null) {
+            throw new UsageError("--recent and --count apply only to 'lockstep ctl events'");
         }
         JobWatch watch = new JobWatch();
         try (QmpClient client = monitor.connect(watch)) {
@@ -105,6 +125,19 @@ public final class CtlCommand implements Callable<Integer> {
                 System.out.println(text);
             }
             return 0;
+        }
+    }
+
+    private void followEvents() throws IOException, InterruptedException {
+        if (!arguments.isEmpty()) {
+            throw new UsageError("'events' takes no arguments, but got '%s'".formatted(arguments.getFirst()));
+        }
+        if (count != null && count < 1) {
+            throw new UsageError("--count must be at least 1");
+        }
+        EventStream events = new EventStream(System.out, json);
+        try (QmpClient client = monitor.connect(events)) {
+            events.follow(client, recent, count == null ? Long.MAX_VALUE : count);
         }
     }
 

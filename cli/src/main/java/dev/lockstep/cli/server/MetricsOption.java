@@ -1,5 +1,6 @@
 package dev.lockstep.cli.server;
 
+import dev.lockstep.cli.common.Converters;
 import dev.lockstep.metrics.MetricsServer;
 import dev.lockstep.metrics.Queries;
 import dev.lockstep.nbd.Address;
@@ -19,12 +20,13 @@ public final class MetricsOption {
                     + " others at /healthz whether its disk can be used. Default: for this host alone.")
     private Address.@Nullable Tcp place;
 
-    /// Reads the option's value.
+    /// Parses the option's value.
+    ///
+    /// @deprecated use [Converters#httpAddress]
+    @Deprecated
+    @SuppressWarnings("InlineMeSuggester")
     public static Address.Tcp place(String text) {
-        if (Address.parse(text.contains(":") ? text : "127.0.0.1:" + text) instanceof Address.Tcp place) {
-            return place;
-        }
-        throw new IllegalArgumentException("HTTP needs a TCP port: write HOST:PORT");
+        return Converters.httpAddress(text);
     }
 
     public boolean isGiven() {

@@ -1,0 +1,19 @@
+package dev.lockstep.cli.common;
+
+import java.time.Instant;
+import java.time.ZoneId;
+import java.time.format.DateTimeFormatter;
+import java.util.Locale;
+
+/// Formats the timestamps of log lines and events.
+public final class Timestamps {
+    private static final DateTimeFormatter ISO_MILLIS =
+            DateTimeFormatter.ofPattern("uuuu-MM-dd'T'HH:mm:ss.SSSXXX", Locale.ROOT);
+
+    private Timestamps() {}
+
+    /// Returns ISO 8601 local time with milliseconds and offset: `2026-03-01T12:30:01.250+01:00`.
+    public static String format(Instant time) {
+        return ISO_MILLIS.format(time.atZone(ZoneId.systemDefault()));
+    }
+}
