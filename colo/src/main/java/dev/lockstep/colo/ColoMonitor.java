@@ -25,6 +25,7 @@ import java.time.InstantSource;
 import java.util.List;
 import java.util.Locale;
 import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
 
 /// A side's QMP monitor: all commands of a [Daemon], and those and the events of a pair.
 ///
@@ -58,8 +59,8 @@ public final class ColoMonitor implements AutoCloseable {
     private static final String EXIT = "COLO_EXIT";
     private static final String FILLING = "COLO_BUFFERS_FILLING";
 
-    private final QmpServer server = new QmpServer(Release.qmpVersion(), InstantSource.system());
-    private final QuorumEvents quorums = new QuorumEvents(server);
+    private final QmpServer server;
+    private final QuorumEvents quorums;
     private final Supplier<Side> side;
     private final Daemon daemon;
 
@@ -68,6 +69,12 @@ public final class ColoMonitor implements AutoCloseable {
     /// @param side asked at each command, so that the monitor can listen before the side exists; it
     ///     may throw an unchecked exception until then
     public ColoMonitor(Supplier<Side> side) {
+        this(new QmpServer(Release.qmpVersion(), InstantSource.system()), side);
+    }
+
+    private ColoMonitor(QmpServer server, Supplier<Side> side) {
+        this.server = server;
+        quorums = new QuorumEvents(server);
         this.side = side;
         registerStatus();
         registerReplication();
@@ -251,5 +258,43 @@ public final class ColoMonitor implements AutoCloseable {
 
     private static String lower(Enum<?> constant) {
         return constant.name().toLowerCase(Locale.ROOT);
+    }
+
+    /// Adds the commands of a pair to the caller's server.
+    ///
+    /// @deprecated use [#ColoMonitor(Supplier)]
+    @Deprecated
+    public static ColoMonitor register(QmpServer server, Supplier<Side> side) {
+        return new ColoMonitor(server, side);
+    }
+
+    /// The kind of request that a quorum child failed.
+    ///
+    /// @deprecated use [QuorumEvent.Operation]
+    @Deprecated
+    public enum QuorumOperation {
+        READ,
+        WRITE,
+        FLUSH
+    }
+
+    /// Emits `QUORUM_REPORT_BAD`.
+    ///
+    /// @deprecated use [#report]
+    @Deprecated
+    @SuppressWarnings("InlineMeSuggester")
+    public void quorumReportBad(
+            QuorumOperation operation, @Nullable String error, String nodeName, long offset, long length) {
+        report(new QuorumEvent.ReportBad(
+                QuorumEvent.Operation.valueOf(operation.name()), error, nodeName, offset, length));
+    }
+
+    /// Emits `QUORUM_FAILURE`.
+    ///
+    /// @deprecated use [#report]
+    @Deprecated
+    @SuppressWarnings("InlineMeSuggester")
+    public void quorumFailure(String reference, long offset, long length) {
+        report(new QuorumEvent.Failure(reference, offset, length));
     }
 }

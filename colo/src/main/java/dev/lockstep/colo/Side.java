@@ -2,6 +2,7 @@ package dev.lockstep.colo;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.file.CacheMode;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
@@ -102,4 +103,51 @@ public interface Side extends AutoCloseable {
     /// Stops cleanly: flushes, stores, tells the peer, closes every listener.
     @Override
     void close() throws IOException;
+
+    /// An entry of `query-block-exports`.
+    ///
+    /// @deprecated use [#execute]
+    @Deprecated
+    record ExportInfo(String id, String nodeName, boolean shuttingDown) {}
+
+    /// An entry of `query-named-block-nodes`.
+    ///
+    /// @deprecated use [#execute]
+    @Deprecated
+    record NodeInfo(
+            String name,
+            String driver,
+            String file,
+            long sizeBytes,
+            CacheMode cache,
+            @Nullable String backing) {}
+
+    /// Lists the exports.
+    ///
+    /// @deprecated execute `query-block-exports`
+    @Deprecated
+    default List<ExportInfo> exports() {
+        return SideQueries.exports(this);
+    }
+
+    /// Lists the nodes of the block graph.
+    ///
+    /// @deprecated execute `query-named-block-nodes`
+    @Deprecated
+    default List<NodeInfo> nodes() {
+        return SideQueries.nodes(this);
+    }
+
+    /// Returns the export of the first disk.
+    ///
+    /// @deprecated use [#guestExports]
+    @Deprecated
+    default NbdUri guestExport() {
+        return guestExports().getFirst();
+    }
+
+    /// Makes [#awaitQuit] return, as the monitor's `quit` does.
+    default void quit() {
+        JsonNode _ = SideQueries.execute(this, "quit");
+    }
 }

@@ -94,7 +94,16 @@ public record Status(
     /// How far the initial copy is.
     ///
     /// @param secondsLeft at the rate until now; 0 before anything is copied
-    public record SyncProgress(long copiedBytes, long totalBytes, long secondsLeft) {}
+    public record SyncProgress(long copiedBytes, long totalBytes, long secondsLeft) {
+        /// Creates a progress report without an estimate.
+        ///
+        /// @deprecated use the form that takes the time left
+        @Deprecated
+        @SuppressWarnings("InlineMeSuggester")
+        public SyncProgress(long copiedBytes, long totalBytes) {
+            this(copiedBytes, totalBytes, 0);
+        }
+    }
 
     /// The role as it is written in JSON.
     public String roleLabel() {
@@ -126,5 +135,57 @@ public record Status(
         disks.forEach(disk -> each.add(Json.of(disk)));
         json.set("policy", policy == null ? null : Json.of(policy));
         return json;
+    }
+
+    /// Creates the status of a node with one disk.
+    ///
+    /// @deprecated use the form that takes a list of disks
+    @Deprecated
+    @SuppressWarnings("InlineMeSuggester")
+    public Status(
+            String name,
+            Role role,
+            State state,
+            long epoch,
+            @Nullable String generation,
+            boolean inSync,
+            boolean holdsWrites,
+            long bufferedBytes,
+            long droppedBytes,
+            @Nullable String buffers,
+            @Nullable Peer peer,
+            @Nullable SyncProgress sync,
+            @Nullable String error,
+            String export,
+            @Nullable String listen,
+            String monitor) {
+        this(
+                name,
+                role,
+                state,
+                epoch,
+                generation,
+                inSync,
+                holdsWrites,
+                bufferedBytes,
+                droppedBytes,
+                buffers,
+                null,
+                peer,
+                sync,
+                error,
+                null,
+                List.of(new Disk(name, "", 0, export, 0)),
+                listen,
+                monitor,
+                null);
+    }
+
+    /// Returns the export URI of the first disk.
+    ///
+    /// @deprecated use [#disks]
+    @Deprecated
+    public String export() {
+        return disks.getFirst().export();
     }
 }

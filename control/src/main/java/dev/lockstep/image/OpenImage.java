@@ -36,7 +36,7 @@ import org.jspecify.annotations.Nullable;
 ///     ... disk.read(...), image.image().driver(), image.graph() ...
 /// }
 /// ```
-public final class OpenImage implements AutoCloseable {
+public final class OpenImage implements AutoCloseable, BitmapBridge {
     /// What a guest writes together mostly lies together; QEMU's default for its own overlays.
     private static final int SNAPSHOT_CLUSTER_BYTES = 64 << 10;
 
@@ -153,6 +153,7 @@ public final class OpenImage implements AutoCloseable {
     /// A dirty bitmap of the image, or of the next one below it that has one of this name.
     ///
     /// @throws BlockException if there is none
+    @Override
     public DirtyBitmap bitmap(String name) throws BlockException {
         DirtyBitmap found = bitmap(graph, image(), name);
         if (found != null) {

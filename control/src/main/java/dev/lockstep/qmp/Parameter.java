@@ -71,4 +71,13 @@ public record Parameter(String name, ArgumentType type, boolean optional, String
     public static Parameter optional(String name, Type type) {
         return new Parameter(name, type, true, "");
     }
+
+    /// Creates a parameter without a description.
+    ///
+    /// @deprecated use [#required] or [#optional(String, Type)]
+    @Deprecated
+    @SuppressWarnings("InlineMeSuggester")
+    public Parameter(String name, Type type, boolean optional) {
+        this(name, type, optional, "");
+    }
 }

@@ -5,6 +5,7 @@ import dev.lockstep.nbd.Exports.Refused;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
+import org.jspecify.annotations.Nullable;
 
 /// The server's side of the fixed newstyle handshake, as a table of states:
 ///
@@ -69,7 +70,17 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
             HeaderStyle style,
             int blockSize,
             List<ContextSelection.Selected> contexts)
-            implements State {}
+            implements State {
+        /// Creates the state for a client that may send requests of any alignment.
+        ///
+        /// @deprecated use the form that takes a block size
+        @Deprecated
+        @SuppressWarnings("InlineMeSuggester")
+        public Transmission(
+                Export export, long size, int flags, HeaderStyle style, List<ContextSelection.Selected> contexts) {
+            this(export, size, flags, style, 1, contexts);
+        }
+    }
 
     /// The server is closing: options are refused until the client leaves or its time is up.
     public record Leaving() implements State {}
@@ -88,6 +99,30 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
     /// @param contexts what the client selected last
     public record Agreement(
             boolean fixedNewstyle, boolean tls, boolean noZeroes, HeaderStyle style, ContextSelection contexts) {
+
+        /// Creates an agreement, ignoring `blockSizesOf`.
+        ///
+        /// @deprecated clients that do not ask for block sizes are now accepted
+        @Deprecated
+        @SuppressWarnings("InlineMeSuggester")
+        public Agreement(
+                boolean fixedNewstyle,
+                boolean tls,
+                boolean noZeroes,
+                HeaderStyle style,
+                ContextSelection contexts,
+                @Nullable String blockSizesOf) {
+            this(fixedNewstyle, tls, noZeroes, style, contexts);
+        }
+
+        /// Returns null.
+        ///
+        /// @deprecated use [Transmission#blockSize]
+        @Deprecated
+        @SuppressWarnings("InlineMeSuggester")
+        public @Nullable String blockSizesOf() {
+            return null;
+        }
 
         /// TLS has begun: nothing but the client's flags counts any more.
         static Agreement behindTls(boolean noZeroes) {

@@ -2,6 +2,7 @@ package dev.lockstep.block.bitmap;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.qcow2.bitmaps.PersistentBitmap;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.ReentrantLock;
@@ -9,7 +10,8 @@ import org.jspecify.annotations.Nullable;
 
 /// Which parts of a disk were written to since some moment. Any thread may look at it and mark;
 /// [DirtyBitmaps] edits it.
-public final class DirtyBitmap {
+@SuppressWarnings("deprecation")
+public final class DirtyBitmap extends PersistentBitmap {
     /// A bit stands for at least 512 bytes.
     public static final int GRANULARITY_BITS_MIN = 9;
 
@@ -127,11 +129,13 @@ public final class DirtyBitmap {
     }
 
     /// Its name, which no other bitmap of the disk has.
+    @Override
     public String name() {
         return name;
     }
 
     /// How many bytes of the disk a bit stands for, a power of two from 512 to 2 GiB.
+    @Override
     public long granularity() {
         return 1L << granularityBits;
     }
@@ -147,11 +151,13 @@ public final class DirtyBitmap {
     }
 
     /// Whether it records what is written to the disk, now or by the next who writes.
+    @Override
     public boolean isEnabled() {
         return state.get().enabled;
     }
 
     /// Whether its bits can be believed: whoever had it in use last has saved it.
+    @Override
     public boolean isConsistent() {
         return consistent;
     }
@@ -179,6 +185,7 @@ public final class DirtyBitmap {
     /// Its bits; they change as the disk does. Reads them from where they are kept the first time.
     ///
     /// @throws BlockException if they cannot be read or believed
+    @Override
     public ClusterBitmap bits() throws BlockException {
         checkConsistent();
         return state.get().marks.all();

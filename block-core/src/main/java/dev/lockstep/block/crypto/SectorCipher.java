@@ -4,7 +4,8 @@ import dev.lockstep.block.Pool;
 import java.nio.ByteBuffer;
 
 /// Encrypts sectors, each by its number, as dm-crypt does. Any number of threads may use one.
-public final class SectorCipher {
+@SuppressWarnings("deprecation")
+public final class SectorCipher extends AesXts {
     /// The length of a sector.
     public static final int SECTOR_BYTES = 512;
 
@@ -29,6 +30,7 @@ public final class SectorCipher {
     /// @param offset the first one's number, times its length
     /// @param source all of its remaining bytes are taken
     /// @param target has room for as many
+    @Override
     public void encrypt(long offset, ByteBuffer source, ByteBuffer target) {
         crypt(encrypting, offset, source, target);
     }
@@ -37,6 +39,7 @@ public final class SectorCipher {
     ///
     /// @param offset as in [#encrypt]
     /// @param bytes from its position to its limit, which do not change
+    @Override
     public void decrypt(long offset, ByteBuffer bytes) {
         crypt(decrypting, offset, bytes.duplicate(), bytes.duplicate());
     }

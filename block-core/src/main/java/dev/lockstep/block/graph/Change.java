@@ -31,7 +31,8 @@ import org.jspecify.annotations.Nullable;
 /// ```
 ///
 /// What was not committed is undone by closing it.
-public final class Change implements AutoCloseable {
+@SuppressWarnings("deprecation")
+public final class Change extends Graph.Drain {
     /// Opens a device anew.
     @FunctionalInterface
     public interface Opening {

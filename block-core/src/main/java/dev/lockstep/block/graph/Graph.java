@@ -32,7 +32,7 @@ import org.jspecify.annotations.Nullable;
 /// ([#leaveToUsers]): then it closes with the last edge that leads to it.
 ///
 /// Looking at the graph never waits. No request may change it, since it would wait for itself.
-public final class Graph {
+public final class Graph implements DrainBridge {
     /// More than anybody waits for a disk, and little enough to count in nanoseconds.
     private static final Duration FOREVER = Duration.ofDays(36_500);
 
@@ -264,6 +264,7 @@ public final class Graph {
 
     /// Waits, however long it takes, until no request is in flight at or below any root above the
     /// node, and lets none in until the result is closed.
+    @Override
     public Change drain(Node node) {
         try {
             return change(FOREVER, node);
@@ -481,5 +482,16 @@ public final class Graph {
         if (!nodes.contains(node)) {
             throw new IllegalArgumentException("'%s' is not in this graph".formatted(node.name()));
         }
+    }
+
+    /// A drained section of the graph, which ends when it is closed.
+    ///
+    /// @deprecated use [Change]
+    @Deprecated
+    public abstract static sealed class Drain implements AutoCloseable permits Change {
+        Drain() {}
+
+        @Override
+        public abstract void close();
     }
 }

@@ -9,6 +9,7 @@ import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
+import dev.lockstep.block.crypto.AesXts;
 import dev.lockstep.block.crypto.SectorCipher;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Resizable;
@@ -211,4 +212,13 @@ public final class LuksDevice implements BlockDevice, Resizable {
 
     @Override
     public void close() {}
+
+    /// Wraps a file whose sectors are encrypted with AES-XTS.
+    ///
+    /// @deprecated use [#whole(Gate, SectorCipher)]
+    @Deprecated
+    @SuppressWarnings("InlineMeSuggester")
+    public static LuksDevice whole(Gate file, AesXts cipher) {
+        return whole(file, cipher.asSectorCipher());
+    }
 }

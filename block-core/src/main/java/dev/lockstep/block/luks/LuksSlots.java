@@ -77,7 +77,8 @@ public final class LuksSlots {
         return left;
     }
 
-    private int firstFree() throws BlockException {
+    /// Returns the first free slot, or fails if all are in use.
+    public int firstFree() throws BlockException {
         for (int number = 0; number < LuksHeader.SLOTS; number++) {
             if (!volume.header().slots().get(number).active()) {
                 return number;
@@ -93,7 +94,7 @@ public final class LuksSlots {
     /// Locks the key with a password.
     ///
     /// @return the volume with it
-    LuksVolume add(LuksLock lock, int number) throws BlockException {
+    public LuksVolume add(LuksLock lock, int number) throws BlockException {
         LuksHeader header = volume.header();
         Slot slot = new Slot(
                 true,
@@ -111,7 +112,7 @@ public final class LuksSlots {
     /// Makes a slot useless, and what lies there unreadable.
     ///
     /// @return the volume without it
-    private LuksVolume remove(int number) throws BlockException {
+    public LuksVolume remove(int number) throws BlockException {
         LuksHeader header = volume.header();
         byte[] noise = new byte[header.keyBytes() * LuksHeader.STRIPES];
         RANDOM.nextBytes(noise);
@@ -128,7 +129,8 @@ public final class LuksSlots {
         return new LuksVolume(file, volume.offset(), header, volume.key());
     }
 
-    private boolean isOf(int number, byte[] password) throws BlockException {
+    /// Returns whether `password` unlocks slot `number`.
+    public boolean isOf(int number, byte[] password) throws BlockException {
         LuksHeader header = volume.header();
         Slot slot = header.slots().get(number);
         return open(volume.file(), volume.offset(), header, slot, password).length > 0;

@@ -16,7 +16,7 @@ import java.util.UUID;
 /// @param file what it lies in
 /// @param offset where it begins there
 /// @param key what it encrypts with
-public record LuksVolume(Gate file, long offset, LuksHeader header, ByteBuffer key) {
+public record LuksVolume(Gate file, long offset, LuksHeader header, ByteBuffer key) implements CipherBridge {
     private static final int KEY_BYTES_MAX = 64;
     private static final int ALIGNMENT = 4096;
 
@@ -78,6 +78,7 @@ public record LuksVolume(Gate file, long offset, LuksHeader header, ByteBuffer k
     }
 
     /// For what it encrypts.
+    @Override
     public SectorCipher cipher() {
         return new SectorCipher(header.cipher(), keyBytes());
     }

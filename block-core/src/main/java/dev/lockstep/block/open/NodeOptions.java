@@ -217,4 +217,13 @@ public final class NodeOptions extends OptionReader {
                         detect,
                         inherited.aio()));
     }
+
+    /// Reads a list of children that the driver does not repair.
+    ///
+    /// @deprecated use [#children(String, boolean)]
+    @Deprecated
+    @SuppressWarnings("InlineMeSuggester")
+    public List<Edge> children(String key) throws BlockException {
+        return children(key, false);
+    }
 }

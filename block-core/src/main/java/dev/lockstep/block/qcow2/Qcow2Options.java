@@ -2,6 +2,7 @@ package dev.lockstep.block.qcow2;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.crypto.AesXts;
 import dev.lockstep.block.crypto.SectorCipher;
 import java.time.Duration;
 import org.jspecify.annotations.Nullable;
@@ -35,7 +36,8 @@ public record Qcow2Options(
         long l2CacheEntryBytes,
         long refcountCacheBytes,
         Duration cacheCleanInterval,
-        @Nullable SectorCipher cipher) {
+        @Nullable SectorCipher cipher)
+        implements CipherBridge {
     /// Stands for a size that nobody named.
     public static final long UNSAID = -1;
 
@@ -155,5 +157,45 @@ public record Qcow2Options(
 
     private static BlockException invalid(String sentence) {
         return new BlockException(Kind.INVALID, sentence);
+    }
+
+    /// Creates options with an AES-XTS cipher.
+    ///
+    /// @deprecated use the form that takes a [SectorCipher]
+    @Deprecated
+    @SuppressWarnings("InlineMeSuggester")
+    public Qcow2Options(
+            LazyRefcounts lazyRefcounts,
+            boolean passDiscardRequest,
+            boolean passDiscardSnapshot,
+            boolean passDiscardOther,
+            boolean discardNoUnref,
+            long cacheBytes,
+            long l2CacheBytes,
+            long l2CacheEntryBytes,
+            long refcountCacheBytes,
+            Duration cacheCleanInterval,
+            @Nullable AesXts cipher) {
+        this(
+                lazyRefcounts,
+                passDiscardRequest,
+                passDiscardSnapshot,
+                passDiscardOther,
+                discardNoUnref,
+                cacheBytes,
+                l2CacheBytes,
+                l2CacheEntryBytes,
+                refcountCacheBytes,
+                cacheCleanInterval,
+                cipher == null ? null : cipher.asSectorCipher());
+    }
+
+    /// Returns a copy for an image that is encrypted with AES-XTS.
+    ///
+    /// @deprecated use [#with(SectorCipher)]
+    @Deprecated
+    @SuppressWarnings("InlineMeSuggester")
+    public Qcow2Options with(AesXts unlocked) {
+        return with(unlocked.asSectorCipher());
     }
 }

@@ -164,4 +164,22 @@ public record RemoteOptions(
             throw new IllegalArgumentException("%s is %d, not between 1 and %d".formatted(name, value, max));
         }
     }
+
+    /// Creates options with the default dialer.
+    ///
+    /// @deprecated use [#of] and the `with` methods
+    @Deprecated
+    @SuppressWarnings("InlineMeSuggester")
+    public RemoteOptions(
+            NbdUri uri,
+            int connections,
+            int maxInFlight,
+            HeaderStyle headers,
+            List<String> contexts,
+            String allocation,
+            Patience patience,
+            boolean waitersRead,
+            @Nullable ClientTls tls) {
+        this(uri, connections, maxInFlight, headers, contexts, allocation, patience, waitersRead, tls, Dialer.DEFAULT);
+    }
 }

@@ -12,6 +12,7 @@ import dev.lockstep.block.overlay.BufferOverlay;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.Set;
+import java.util.function.Consumer;
 import java.util.function.LongSupplier;
 import org.jspecify.annotations.Nullable;
 
@@ -29,6 +30,7 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
     /// Those that the snapshot's reader needs no more.
     private final ClusterBitmap discarded;
 
+    private volatile Consumer<BlockException> onRefusal = _ -> {};
     private volatile boolean keepsAll;
     private volatile LongSupplier left;
     private volatile @Nullable BlockException broken;
@@ -203,7 +205,17 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
                     .formatted(description(), length, offset, e.getMessage());
             BlockException refused = new BlockException(e.kind(), reason, e);
             refusal = refused;
+            onRefusal.accept(refused);
             throw refused;
         }
+    }
+
+    /// Creates a filter that calls `refused`, on the request's thread, for each request that it rejects.
+    ///
+    /// @deprecated catch the request's exception instead
+    @Deprecated
+    public CopyBeforeWrite(Gate disk, BufferOverlay before, Consumer<BlockException> refused) {
+        this(disk, before);
+        onRefusal = refused;
     }
 }

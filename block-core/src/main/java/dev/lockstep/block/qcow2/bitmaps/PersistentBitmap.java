@@ -1,0 +1,29 @@
+package dev.lockstep.block.qcow2.bitmaps;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.bitmap.ClusterBitmap;
+import dev.lockstep.block.bitmap.DirtyBitmap;
+
+/// A dirty bitmap of an open image. Every instance is a [DirtyBitmap].
+///
+/// @deprecated use [DirtyBitmap]
+@Deprecated
+public abstract class PersistentBitmap {
+    /// For [DirtyBitmap] only.
+    protected PersistentBitmap() {}
+
+    /// See [DirtyBitmap#name].
+    public abstract String name();
+
+    /// See [DirtyBitmap#granularity].
+    public abstract long granularity();
+
+    /// See [DirtyBitmap#isEnabled].
+    public abstract boolean isEnabled();
+
+    /// See [DirtyBitmap#isConsistent].
+    public abstract boolean isConsistent();
+
+    /// See [DirtyBitmap#bits].
+    public abstract ClusterBitmap bits() throws BlockException;
+}

@@ -1,0 +1,67 @@
+package dev.lockstep.colo;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.file.CacheMode;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.stream.Stream;
+
+/// Implements the first release's methods of [Side] with monitor commands.
+@SuppressWarnings("deprecation")
+final class SideQueries {
+    private SideQueries() {}
+
+    static List<Side.ExportInfo> exports(Side side) {
+        return execute(side, "query-block-exports")
+                .valueStream()
+                .map(export -> new Side.ExportInfo(
+                        export.path("id").asText(),
+                        export.path("node-name").asText(),
+                        export.path("shutting-down").asBoolean()))
+                .toList();
+    }
+
+    static List<Side.NodeInfo> nodes(Side side) {
+        JsonNode nodes = execute(side, "query-named-block-nodes");
+        Map<String, String> namesByFile = new HashMap<>();
+        nodes.forEach(node -> namesByFile.put(
+                node.path("file").asText(), node.path("node-name").asText()));
+        return nodes.valueStream()
+                .map(node -> new Side.NodeInfo(
+                        node.path("node-name").asText(),
+                        node.path("drv").asText(),
+                        node.path("file").asText(),
+                        node.at("/image/virtual-size").asLong(),
+                        cacheMode(node.path("cache")),
+                        node.has("backing_file")
+                                ? namesByFile.get(node.path("backing_file").asText())
+                                : null))
+                .toList();
+    }
+
+    private static CacheMode cacheMode(JsonNode cache) {
+        return cache.path("no-flush").asBoolean()
+                ? CacheMode.UNSAFE
+                : Stream.of(CacheMode.values())
+                        .filter(mode -> mode.direct() == cache.path("direct").asBoolean()
+                                && mode.writeThrough()
+                                        != cache.path("writeback").asBoolean())
+                        .findFirst()
+                        .orElseThrow();
+    }
+
+    static JsonNode execute(Side side, String command) {
+        try {
+            return side.execute(command, Json.object());
+        } catch (IOException e) {
+            throw new UncheckedIOException(e);
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+            throw new IllegalStateException("interrupted while running " + command, e);
+        }
+    }
+}
