@@ -81,9 +81,12 @@ class OptionFileTest {
             quoteCharacter = '^',
             value = {
                 "chekpoint-every = 30 | unknown option '--chekpoint-every', did you mean '--checkpoint-every'?",
-                "[vm1] | '[vm1]' is no option: write for example name = vm1",
+                "[vm1] | '[vm1]' is not an option; write for example name = vm1",
                 "durable = perhaps | --durable is yes or no, not 'perhaps'",
-                "fence = | --fence has no value"
+                "fence = | --fence has no value",
+                "name = vm2 | --name has a different value in line 1; remove one of the two",
+                "config = other | a configuration file cannot include another one",
+                "buffers = ~bob/b | cannot expand ~bob; write the full path"
             })
     void what_is_wrong_is_named_with_its_line(String line, String sentence) {
         byte[] text = ("name = vm1\n\n" + line).getBytes(StandardCharsets.UTF_8);
@@ -95,6 +98,6 @@ class OptionFileTest {
     void another_encoding_is_named_as_the_cause() {
         byte[] text = "name = Müller".getBytes(StandardCharsets.ISO_8859_1);
         var refusal = assertThrows(ParameterException.class, () -> read(text));
-        assertTrue(refusal.toString().endsWith("not in UTF-8: save the file so"));
+        assertTrue(refusal.toString().endsWith("line 1: the line is not valid UTF-8 text; save the file as UTF-8"));
     }
 }

@@ -2,12 +2,11 @@ package dev.lockstep.image;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.open.OptionReader;
+import dev.lockstep.block.text.TextFile;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
-import java.nio.file.Files;
 import java.nio.file.Path;
 import java.security.GeneralSecurityException;
-import java.util.Base64;
 import java.util.function.Function;
 import javax.crypto.Cipher;
 import javax.crypto.spec.IvParameterSpec;
@@ -17,6 +16,9 @@ import javax.crypto.spec.SecretKeySpec;
 /// `format` says so, and encrypted if `keyid` names the secret that is the key (AES-256 in CBC
 /// mode, with the initial vector `iv` in Base64).
 final class Secret {
+    /// The limit of cryptsetup for key files.
+    private static final int FILE_BYTES_MAX = 8 << 20;
+
     private final byte[] bytes;
 
     private Secret(byte[] bytes) {
@@ -44,9 +46,11 @@ final class Secret {
         if ((key == null) != (iv == null)) {
             throw options.invalid("keyid and iv belong together");
         }
+        // A raw secret is binary: a byte order mark or a final newline is part of it, as in QEMU.
         byte[] written = data == null ? contents(String.valueOf(file), options) : data.getBytes(StandardCharsets.UTF_8);
-        byte[] bytes =
-                format == Format.RAW ? written : base64(new String(written, StandardCharsets.ISO_8859_1), options);
+        byte[] bytes = format == Format.RAW
+                ? written
+                : base64(TextFile.decode("secret", written).lenientText(), options);
         return new Secret(key == null ? bytes : decrypted(bytes, others.apply(key), String.valueOf(iv), options));
     }
 
@@ -62,17 +66,17 @@ final class Secret {
 
     private static byte[] contents(String file, OptionReader options) throws BlockException {
         try {
-            return Files.readAllBytes(Path.of(file));
-        } catch (IOException _) {
-            throw options.invalid("the file %s cannot be read".formatted(file));
+            return TextFile.bytes(Path.of(file), FILE_BYTES_MAX);
+        } catch (IOException e) {
+            throw options.invalid(String.valueOf(e.getMessage()));
         }
     }
 
     private static byte[] base64(String text, OptionReader options) throws BlockException {
         try {
-            return Base64.getDecoder().decode(text.strip());
+            return TextFile.base64(text);
         } catch (IllegalArgumentException e) {
-            throw options.invalid("it is no Base64: " + e.getMessage());
+            throw options.invalid("it is not valid Base64: " + e.getMessage());
         }
     }
 

@@ -1,7 +1,7 @@
 package dev.lockstep.image;
 
+import com.fasterxml.jackson.core.JsonProcessingException;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.filter.throttle.Limits;
 import dev.lockstep.block.filter.throttle.ThrottleGroup;
 import dev.lockstep.block.filter.throttle.ThrottleOpener;
@@ -9,13 +9,14 @@ import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Option.Text;
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.text.TextFile;
 import dev.lockstep.nbd.tls.ReloadedFiles;
 import dev.lockstep.nbd.tls.TlsAuthorization;
 import dev.lockstep.nbd.tls.TlsAuthorization.Rule;
 import dev.lockstep.nbd.tls.TlsCredentials;
 import dev.lockstep.nbd.tls.TlsCredentials.Endpoint;
+import dev.lockstep.qmp.Json;
 import java.io.IOException;
-import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
@@ -324,15 +325,18 @@ public final class UserObjects {
     }
 
     private static TlsAuthorization readList(Path file) throws IOException {
+        String text = TextFile.read(file).text();
         try {
-            OptionReader options = new OptionReader(file.toString(), JsonOptions.parse(Files.readString(file)));
+            OptionReader options = new OptionReader(file.toString(), JsonOptions.of(Json.parse(text)));
             TlsAuthorization read = list(options);
             options.finish();
             return read;
-        } catch (IllegalArgumentException | BlockException e) {
-            throw new IOException("the file %s is no list of rules: %s".formatted(file, e.getMessage()), e);
-        } catch (IOException e) {
-            throw new IOException("the file %s cannot be read: %s".formatted(file, FileErrors.reason(e)), e);
+        } catch (IllegalArgumentException | IOException e) {
+            String line = e.getCause() instanceof JsonProcessingException json && json.getLocation() != null
+                    ? ", line " + json.getLocation().getLineNr()
+                    : "";
+            String reason = String.valueOf(e.getMessage()).replaceFirst(" \\((?:start marker|for \\w+ starting).*", "");
+            throw new IOException("%s%s: invalid authorization list: %s".formatted(file, line, reason), e);
         }
     }
 

@@ -86,6 +86,9 @@ class UserObjectsTest {
         IllegalArgumentException error =
                 assertThrows(IllegalArgumentException.class, () -> UserObjects.parse(definition));
         assertTrue(String.valueOf(error.getMessage()).contains("list.json"), error.getMessage());
+        Files.writeString(file, "\ufeff{\r\n'rules': [],\r\n}");
+        error = assertThrows(IllegalArgumentException.class, () -> UserObjects.parse(definition));
+        assertTrue(String.valueOf(error.getMessage()).contains("list.json, line 3: "), error.getMessage());
     }
 
     @Test
@@ -106,7 +109,8 @@ class UserObjectsTest {
         List<String> definitions = List.of(
                 "secret,id=a,data=open",
                 "secret,id=b,file=" + file,
-                "secret,id=c,format=base64,data=b3Blbg==",
+                "secret,id=c,format=base64,file="
+                        + Files.writeString(folder.resolve("wrapped"), "\ufeffb3Bl\r\nbg==\r\n"),
                 "secret,id=k,format=base64,data=" + base64.encodeToString(new byte[32]),
                 "secret,id=d,format=base64,keyid=k,iv=%s,data=%s"
                         .formatted(

@@ -1,17 +1,16 @@
 package dev.lockstep.block.format;
 
-import java.nio.charset.StandardCharsets;
+import dev.lockstep.block.text.TextFile;
 
-/// A text as editors save it.
+/// Decodes a text file.
 public final class SavedText {
-    private static final String MARK = "\ufeff";
-
     private SavedText() {}
 
-    /// Reads UTF-8, or UTF-16 with a byte order mark. What is neither has U+FFFD in it.
+    /// Decodes UTF-8, or UTF-16 with a byte order mark. Undecodable bytes become U+FFFD.
+    ///
+    /// @deprecated use [TextFile], which also reports errors by line
+    @Deprecated
     public static String of(byte... bytes) {
-        int first = bytes.length < 2 ? 0 : (bytes[0] & 0xff) << 8 | (bytes[1] & 0xff);
-        boolean wide = first == 0xfffe || first == 0xfeff;
-        return new String(bytes, wide ? StandardCharsets.UTF_16 : StandardCharsets.UTF_8).replace(MARK, "");
+        return new String(bytes, TextFile.decode("", bytes).charset()).replace("\ufeff", "");
     }
 }

@@ -2,7 +2,7 @@ package dev.lockstep.block.vmdk;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.format.SavedText;
+import dev.lockstep.block.text.TextFile;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Locale;
@@ -41,7 +41,7 @@ record Descriptor(Map<String, String> values, List<Extent> extents) {
     ///
     /// @param name of the file, for people
     static Descriptor parse(String name, byte[] bytes) throws BlockException {
-        String text = SavedText.of(bytes);
+        String text = TextFile.decode(name, bytes).lenientText();
         int end = text.indexOf('\0');
         Map<String, String> values = new TreeMap<>();
         List<Extent> extents = new ArrayList<>();

@@ -1,8 +1,8 @@
 package dev.lockstep.cli.common;
 
-import dev.lockstep.block.format.SavedText;
+import dev.lockstep.block.text.TextFile;
+import dev.lockstep.block.text.TextFile.Line;
 import java.io.IOException;
-import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.HashMap;
@@ -10,59 +10,64 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
-import java.util.Objects;
 import java.util.Set;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine;
 import picocli.CommandLine.Model.OptionSpec;
 import picocli.CommandLine.ParameterException;
 import picocli.CommandLine.UnmatchedArgumentException;
 
-/// The options of a command that stand in a file, which people write:
+/// Reads a command's options from a configuration file:
 ///
 ///     # the web server's disk
 ///     name = vm1
 ///     durable
 ///
-/// What the command line says counts more.
+/// An option on the command line overrides the same option in the file. [OptionValue] describes
+/// quotes, comments and variables.
 public final class OptionFile {
-    /// What names the file, in the commands that can have one.
+    /// The option that names the file, in the commands that accept one.
     public static final String OPTION = "--config";
 
-    private static final Pattern LINE = Pattern.compile("(?:--)?(?<key>\\w[\\w-]*)(?:\\s*(?<sign>[=:])\\s*|\\s+|$)"
-            + "(?:\"(?<quoted>[^\"]*)\"|'(?<single>[^']*)'|(?<plain>.*?))\\s*(?:(?<=\\s)#.*)?");
+    private static final Pattern LINE =
+            Pattern.compile("(?:--)?(?<key>\\w[\\w-]*)(?:\\s*(?<sign>[=:])\\s*|\\s+|(?=;)|$)(?<value>.*)");
 
-    /// What people write for an option that has no value.
+    /// The `paramLabel` of options whose value is passed to a shell.
+    private static final String SHELL_COMMAND = "COMMAND";
+
+    /// The accepted values of a flag.
     private static final Map<String, Boolean> WORDS = Map.of(
             "", true, "yes", true, "on", true, "true", true, "1", true, "no", false, "off", false, "false", false, "0",
             false);
 
     private final CommandLine command;
-    private final Path file;
+
     private final List<String> options = new ArrayList<>();
 
-    /// The line of each option.
-    private final Map<String, Integer> lines = new HashMap<>();
+    /// The line of each element of `options`.
+    private final Map<String, Line> lines = new HashMap<>();
+
+    /// The first occurrence of each option that cannot be repeated.
+    private final Map<OptionSpec, Setting> settings = new HashMap<>();
+
+    private record Setting(int line, String value) {}
 
     private OptionFile(CommandLine command, Path file, Set<OptionSpec> overridden) {
         this.command = command;
-        this.file = file;
-        int number = 0;
-        for (String line : text().lines().toList()) {
-            number++;
-            String bare = line.replace('\u00a0', ' ').strip();
-            if (!bare.isEmpty() && !bare.startsWith("#") && !bare.startsWith(";")) {
-                add(number, bare, overridden);
+        try {
+            for (Line line : TextFile.read(file).statements("#", ";", "//")) {
+                add(line, overridden);
             }
+        } catch (IOException e) {
+            throw new ParameterException(command, Failure.sentence(e), e);
         }
     }
 
-    /// Puts the options of a file behind the command that names one.
+    /// Returns `arguments` with the options from the file inserted after the command name.
     ///
-    /// @throws ParameterException with one sentence if the file cannot be read or understood
+    /// @throws ParameterException if the file cannot be read or parsed
     public static String[] insert(CommandLine program, String... arguments) {
         CommandLine command = program;
         int end = 0;
@@ -95,60 +100,69 @@ public final class OptionFile {
         return whole.toArray(String[]::new);
     }
 
-    private String text() {
-        try {
-            return SavedText.of(Files.readAllBytes(file));
-        } catch (IOException e) {
-            throw new ParameterException(command, Failure.sentence(e), e);
-        }
-    }
-
-    private void add(int number, String line, Set<OptionSpec> overridden) {
-        if (line.contains("\ufffd")) {
-            throw wrong(number, "'%s' is not in UTF-8: save the file so".formatted(line));
-        }
-        Matcher parts = LINE.matcher(line);
+    private void add(Line line, Set<OptionSpec> overridden) {
+        Matcher parts = LINE.matcher(line.text().replace('\u00a0', ' '));
         if (!parts.matches()) {
-            throw wrong(number, "'%s' is no option: write for example name = vm1".formatted(line));
+            throw error(line, "'%s' is not an option; write for example name = vm1".formatted(line.text()));
         }
         String name = "--" + parts.group("key").toLowerCase(Locale.ROOT).replace('_', '-');
         OptionSpec option = command.getCommandSpec().optionsMap().get(name);
         if (option == null) {
-            var unknown = new UnmatchedArgumentException(command, List.of(name));
-            throw wrong(number, Failure.sentence(unknown));
+            throw error(line, Failure.sentence(new UnmatchedArgumentException(command, List.of(name))));
+        }
+        if (name.equals(OPTION)) {
+            throw error(line, "a configuration file cannot include another one");
         }
         if (overridden.contains(option)) {
             return;
         }
-        String value = Stream.of("quoted", "single", "plain")
-                .map(parts::group)
-                .filter(Objects::nonNull)
-                .findFirst()
-                .orElse("");
+        String value = value(line, option, parts.group("value"));
         boolean flag = option.arity().max() == 0;
         Boolean on = flag ? WORDS.get(value.toLowerCase(Locale.ROOT)) : Boolean.TRUE;
         if (on == null) {
-            throw wrong(number, "%s is yes or no, not '%s'".formatted(name, value));
+            throw error(line, "%s is yes or no, not '%s'".formatted(name, value));
         }
         if (value.isEmpty() && (!flag || parts.group("sign") != null)) {
-            throw wrong(number, "%s has no value".formatted(name));
+            throw error(line, "%s has no value".formatted(name));
         }
-        if (on) {
+        if (!isRepeat(line, option, flag ? on.toString() : value) && on) {
             String whole = flag ? name : name + "=" + value;
             options.add(whole);
-            lines.put(whole, number);
+            lines.put(whole, line);
         }
     }
 
-    private ParameterException wrong(int number, String sentence) {
-        return new ParameterException(command, "%s, line %d: %s".formatted(file, number, sentence));
+    private String value(Line line, OptionSpec option, String text) {
+        try {
+            return option.paramLabel().equals(SHELL_COMMAND)
+                    ? OptionValue.parseCommand(text)
+                    : OptionValue.parse(text, System.getenv());
+        } catch (IllegalArgumentException e) {
+            throw error(line, String.valueOf(e.getMessage()));
+        }
     }
 
-    /// Says in which line an option is wrong.
+    /// Returns whether an earlier line has the same setting, and rejects a conflicting one.
+    private boolean isRepeat(Line line, OptionSpec option, String value) {
+        Setting first = option.isMultiValue() ? null : settings.putIfAbsent(option, new Setting(line.number(), value));
+        if (first != null && !first.value().equals(value)) {
+            throw error(
+                    line,
+                    "%s has a different value in line %d; remove one of the two"
+                            .formatted(option.longestName(), first.line()));
+        }
+        return first != null;
+    }
+
+    private ParameterException error(Line line, String problem) {
+        return new ParameterException(command, line.locate(problem));
+    }
+
+    /// Adds the file name and line number to an error about a value from the file.
     private ParameterException located(ParameterException e) {
-        Integer number = e.getArgSpec() instanceof OptionSpec option
+        Line line = e.getArgSpec() instanceof OptionSpec option
                 ? lines.get(option.longestName() + "=" + e.getValue())
                 : null;
-        return number == null ? e : wrong(number, Failure.sentence(e));
+        return line == null ? e : error(line, Failure.sentence(e));
     }
 }

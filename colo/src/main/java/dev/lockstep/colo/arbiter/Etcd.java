@@ -2,7 +2,7 @@ package dev.lockstep.colo.arbiter;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import dev.lockstep.block.format.SavedText;
+import dev.lockstep.block.text.TextFile;
 import dev.lockstep.nbd.tls.TlsCredentials;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -12,7 +12,6 @@ import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.net.http.HttpResponse.BodyHandlers;
 import java.nio.charset.StandardCharsets;
-import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Base64;
@@ -87,7 +86,7 @@ final class Etcd implements AutoCloseable {
         if (answer.statusCode() != OK && password != null) {
             ObjectNode login = Json.object()
                     .put("name", options.user())
-                    .put("password", SavedText.of(Files.readAllBytes(password)).strip());
+                    .put("password", TextFile.strip(TextFile.read(password).text()));
             token = "";
             token = body(post(member, "auth/authenticate", login)).path("token").asText();
             answer = post(member, method, request);

@@ -1,14 +1,7 @@
 package dev.lockstep.nbd.tls;
 
-import java.io.BufferedReader;
-import java.io.ByteArrayInputStream;
+import dev.lockstep.block.text.TextFile;
 import java.io.IOException;
-import java.io.InputStream;
-import java.io.InputStreamReader;
-import java.nio.charset.StandardCharsets;
-import java.nio.file.AccessDeniedException;
-import java.nio.file.Files;
-import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.security.AlgorithmParameters;
 import java.security.GeneralSecurityException;
@@ -21,8 +14,10 @@ import java.security.cert.X509Certificate;
 import java.security.spec.InvalidKeySpecException;
 import java.security.spec.PKCS8EncodedKeySpec;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.Collection;
 import java.util.List;
+import java.util.Set;
 import javax.crypto.Cipher;
 import javax.crypto.EncryptedPrivateKeyInfo;
 import javax.crypto.SecretKey;
@@ -36,81 +31,106 @@ import org.bouncycastle.asn1.pkcs.RSAPrivateKey;
 import org.bouncycastle.asn1.sec.ECPrivateKey;
 import org.bouncycastle.asn1.x509.AlgorithmIdentifier;
 import org.bouncycastle.asn1.x9.X9ObjectIdentifiers;
-import org.bouncycastle.util.io.pem.PemObject;
-import org.bouncycastle.util.io.pem.PemReader;
 import org.jspecify.annotations.Nullable;
 
-/// Reads PEM files: certificates, revocation lists and private keys. Every error is one sentence
-/// that names the file.
+/// Loads certificates, revocation lists and private keys from PEM files. One file may contain
+/// several kinds; each method picks its own. Every error names the file.
 final class Pem {
     private static final ASN1ObjectIdentifier RSA = PKCSObjectIdentifiers.rsaEncryption;
     private static final ASN1ObjectIdentifier RSA_PSS = PKCSObjectIdentifiers.id_RSASSA_PSS;
     private static final ASN1ObjectIdentifier EC = X9ObjectIdentifiers.id_ecPublicKey;
 
+    private static final Set<String> CERTIFICATES = Set.of("CERTIFICATE", "X509 CERTIFICATE", "PKCS7");
+
     private Pem() {}
 
-    /// The certificates of a file, in their order, at least one.
+    /// Returns the certificates of a file in their order, at least one.
     static List<X509Certificate> certificates(Path file) throws IOException {
-        try (InputStream in = new ByteArrayInputStream(bytes(file))) {
-            List<X509Certificate> found = new ArrayList<>();
-            factory().generateCertificates(in).forEach(certificate -> found.add((X509Certificate) certificate));
-            if (found.isEmpty()) {
-                throw new IOException("the file %s holds no certificate".formatted(file));
+        List<X509Certificate> found = new ArrayList<>();
+        for (PemBlock block : PemBlock.read(file)) {
+            try {
+                if (block.isDer() || CERTIFICATES.contains(block.label())) {
+                    factory().generateCertificates(block.stream()).forEach(each -> found.add((X509Certificate) each));
+                } else if (block.label().equals("TRUSTED CERTIFICATE")) {
+                    // OpenSSL appends its trust settings to the certificate.
+                    found.add((X509Certificate) factory().generateCertificate(block.stream()));
+                }
+            } catch (CertificateException e) {
+                throw block.error("invalid certificate", e);
             }
-            return found;
-        } catch (CertificateException e) {
-            throw new IOException("the file %s holds no usable certificate: %s".formatted(file, e.getMessage()), e);
         }
+        if (found.isEmpty()) {
+            throw missing(file, "certificate", "CERTIFICATE");
+        }
+        return found;
     }
 
-    /// The revocation lists of a file.
+    /// Returns the revocation lists of a file, at least one.
     static Collection<? extends CRL> revocations(Path file) throws IOException {
-        try (InputStream in = new ByteArrayInputStream(bytes(file))) {
-            return factory().generateCRLs(in);
-        } catch (GeneralSecurityException e) {
-            throw new IOException("the file %s holds no usable revocation list: %s".formatted(file, e.getMessage()), e);
+        List<CRL> found = new ArrayList<>();
+        for (PemBlock block : PemBlock.read(file)) {
+            try {
+                if (block.isDer()
+                        || block.label().endsWith("CRL")
+                        || block.label().equals("PKCS7")) {
+                    found.addAll(factory().generateCRLs(block.stream()));
+                }
+            } catch (GeneralSecurityException e) {
+                throw block.error("invalid revocation list", e);
+            }
         }
+        if (found.isEmpty()) {
+            throw missing(file, "revocation list", "X509 CRL");
+        }
+        return found;
     }
 
-    /// The first private key of a file: RSA, EC or Ed25519, in PKCS#8, or in the older forms that
-    /// OpenSSL and GnuTLS write for RSA and EC.
+    /// Returns whether a file contains a private key.
+    static boolean hasPrivateKey(Path file) throws IOException {
+        return PemBlock.read(file).stream().anyMatch(PemBlock::isPrivateKey);
+    }
+
+    /// Returns the first private key of a file: RSA, EC or Ed25519, in PKCS#8, or in the older
+    /// forms that OpenSSL and GnuTLS write for RSA and EC.
     ///
     /// @param password of the key, or null if it is not encrypted
     static PrivateKey privateKey(Path file, char @Nullable [] password) throws IOException {
-        byte[] text = bytes(file);
-        try (PemReader reader = new PemReader(
-                new BufferedReader(new InputStreamReader(new ByteArrayInputStream(text), StandardCharsets.US_ASCII)))) {
-            for (PemObject part = reader.readPemObject(); part != null; part = reader.readPemObject()) {
-                if (part.getType().endsWith("PRIVATE KEY")) {
-                    return privateKey(file, part, password);
+        for (PemBlock block : PemBlock.read(file)) {
+            try {
+                if (block.isPrivateKey()) {
+                    return privateKey(file, block, password);
                 }
+            } catch (GeneralSecurityException | IllegalArgumentException | IllegalStateException e) {
+                throw block.error("invalid private key", e);
             }
-        } catch (GeneralSecurityException | IllegalArgumentException | IllegalStateException e) {
-            throw new IOException("the file %s holds no usable private key: %s".formatted(file, e.getMessage()), e);
         }
-        throw new IOException("the file %s holds no private key".formatted(file));
+        throw missing(file, "private key", "PRIVATE KEY");
     }
 
-    private static PrivateKey privateKey(Path file, PemObject part, char @Nullable [] password)
+    private static IOException missing(Path file, String what, String label) {
+        return new IOException("%s contains no %s; expected a line -----BEGIN %s-----".formatted(file, what, label));
+    }
+
+    private static PrivateKey privateKey(Path file, PemBlock part, char @Nullable [] password)
             throws IOException, GeneralSecurityException {
-        if (!part.getHeaders().isEmpty()) {
+        if (part.hasHeaders()) {
             throw new IOException(
-                    "the private key in %s is encrypted in a form of before PKCS#8: rewrite it".formatted(file)
-                            + " with openssl pkcs8 -topk8");
+                    "the private key in %s uses legacy PEM encryption; convert it with `openssl pkcs8 -topk8`"
+                            .formatted(file));
         }
-        PrivateKeyInfo info = switch (part.getType()) {
-            case "PRIVATE KEY" -> PrivateKeyInfo.getInstance(part.getContent());
-            case "ENCRYPTED PRIVATE KEY" -> PrivateKeyInfo.getInstance(decrypted(file, part.getContent(), password));
+        PrivateKeyInfo info = switch (part.label()) {
+            case "PRIVATE KEY" -> PrivateKeyInfo.getInstance(part.content());
+            case "ENCRYPTED PRIVATE KEY" -> PrivateKeyInfo.getInstance(decrypted(file, part.content(), password));
             case "RSA PRIVATE KEY" ->
                 new PrivateKeyInfo(
-                        new AlgorithmIdentifier(RSA, DERNull.INSTANCE), RSAPrivateKey.getInstance(part.getContent()));
+                        new AlgorithmIdentifier(RSA, DERNull.INSTANCE), RSAPrivateKey.getInstance(part.content()));
             case "EC PRIVATE KEY" -> {
-                ECPrivateKey key = ECPrivateKey.getInstance(part.getContent());
+                ECPrivateKey key = ECPrivateKey.getInstance(part.content());
                 yield new PrivateKeyInfo(new AlgorithmIdentifier(EC, key.getParametersObject()), key);
             }
             default ->
                 throw new IOException(
-                        "the file %s holds a key of the unknown form '%s'".formatted(file, part.getType()));
+                        "%s contains a key in the unsupported format '%s'; use PKCS#8".formatted(file, part.label()));
         };
         ASN1ObjectIdentifier kind = info.getPrivateKeyAlgorithm().getAlgorithm();
         String algorithm =
@@ -118,12 +138,26 @@ final class Pem {
         return KeyFactory.getInstance(algorithm).generatePrivate(new PKCS8EncodedKeySpec(info.getEncoded()));
     }
 
-    /// A key in PKCS#8 out of an encrypted one.
+    /// Decrypts a PKCS#8 key. A password read from a file is also tried without its line end and
+    /// byte order mark.
     private static byte[] decrypted(Path file, byte[] encrypted, char @Nullable [] password)
             throws IOException, GeneralSecurityException {
         if (password == null) {
             throw new IOException("the private key in %s is encrypted: its password is missing".formatted(file));
         }
+        try {
+            return decrypt(encrypted, password);
+        } catch (InvalidKeySpecException e) {
+            char[] stripped =
+                    TextFile.strip(new String(password).replace("\ufeff", "")).toCharArray();
+            if (Arrays.equals(stripped, password)) {
+                throw new IOException("the password of %s is wrong".formatted(file), e);
+            }
+            return decrypted(file, encrypted, stripped);
+        }
+    }
+
+    private static byte[] decrypt(byte[] encrypted, char[] password) throws IOException, GeneralSecurityException {
         EncryptedPrivateKeyInfo info = new EncryptedPrivateKeyInfo(encrypted);
         AlgorithmParameters parameters = info.getAlgParameters();
         boolean general = info.getAlgName().equals("PBES2") || info.getAlgName().startsWith("1.2.840.113549.1.5.13");
@@ -131,25 +165,7 @@ final class Pem {
         Cipher cipher = Cipher.getInstance(algorithm);
         SecretKey key = SecretKeyFactory.getInstance(algorithm).generateSecret(new PBEKeySpec(password));
         cipher.init(Cipher.DECRYPT_MODE, key, parameters);
-        try {
-            return info.getKeySpec(cipher).getEncoded();
-        } catch (InvalidKeySpecException e) {
-            throw new IOException("the password of %s is wrong".formatted(file), e);
-        }
-    }
-
-    static byte[] bytes(Path file) throws IOException {
-        try {
-            return Files.readAllBytes(file);
-        } catch (NoSuchFileException e) {
-            throw new IOException("there is no file %s, which TLS needs".formatted(file), e);
-        } catch (IOException e) {
-            throw new IOException("the file %s cannot be read: %s".formatted(file, reason(e)), e);
-        }
-    }
-
-    private static String reason(IOException e) {
-        return e instanceof AccessDeniedException ? "permission denied" : String.valueOf(e.getMessage());
+        return info.getKeySpec(cipher).getEncoded();
     }
 
     private static CertificateFactory factory() throws CertificateException {

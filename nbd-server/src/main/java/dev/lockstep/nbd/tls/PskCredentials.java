@@ -1,17 +1,23 @@
 package dev.lockstep.nbd.tls;
 
+import dev.lockstep.block.text.TextFile;
+import dev.lockstep.block.text.TextFile.Line;
 import java.io.IOException;
-import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
+import java.util.Arrays;
 import java.util.HashMap;
 import java.util.HexFormat;
 import java.util.List;
 import java.util.Map;
 import javax.net.ssl.SSLEngine;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// Pre-shared keys in a file. See [TlsCredentials#psk].
 final class PskCredentials implements TlsCredentials {
+    private static final Logger LOG = LoggerFactory.getLogger(PskCredentials.class);
+
     private final Path file;
     private final Endpoint endpoint;
     private final String username;
@@ -58,26 +64,40 @@ final class PskCredentials implements TlsCredentials {
 
     private Map<String, byte[]> load() throws IOException {
         Map<String, byte[]> found = new HashMap<>();
-        int number = 0;
-        for (String line : new String(Pem.bytes(file), StandardCharsets.UTF_8).split("\\R", -1)) {
-            number++;
-            if (!line.isBlank() && !line.startsWith("#")) {
-                int colon = line.lastIndexOf(':');
-                try {
-                    found.put(
-                            line.substring(0, colon),
-                            HexFormat.of().parseHex(line.substring(colon + 1).strip()));
-                } catch (IllegalArgumentException | IndexOutOfBoundsException _) {
-                    throw new IOException("line %d of %s is not USERNAME:HEXKEY".formatted(number, file));
-                }
+        for (Line line : TextFile.read(file).statements("#")) {
+            String entry = line.text().replaceFirst("(?<=:)(\\s*\\p{XDigit}*)\\s+#.*", "$1");
+            int colon = entry.lastIndexOf(':');
+            String user = TextFile.strip(entry.substring(0, Math.max(0, colon)));
+            if (user.isEmpty()) {
+                throw line.error("expected USERNAME:HEXKEY on one line");
+            }
+            byte[] key = key(line, TextFile.strip(entry.substring(colon + 1)));
+            byte[] earlier = found.put(user, key);
+            if (earlier != null && !Arrays.equals(earlier, key)) {
+                LOG.warn(
+                        "{}",
+                        line.locate("this key replaces an earlier one for '%s'; QEMU and libnbd use the first"
+                                .formatted(user)));
             }
         }
         if (found.isEmpty()) {
-            throw new IOException("the file %s holds no key".formatted(file));
+            throw new IOException("%s contains no key; add a line USERNAME:HEXKEY".formatted(file));
         }
         if (endpoint == Endpoint.CLIENT && !found.containsKey(username)) {
             throw unknownUser();
         }
         return Map.copyOf(found);
+    }
+
+    private static byte[] key(Line line, String digits) throws IOException {
+        if (digits.isEmpty()) {
+            throw line.error(
+                    "the key is empty, which would admit any client; generate one with `openssl rand -hex 32`");
+        }
+        try {
+            return HexFormat.of().parseHex(digits);
+        } catch (IllegalArgumentException _) {
+            throw line.error("expected USERNAME:HEXKEY, where the key is an even number of hexadecimal digits");
+        }
     }
 }

@@ -151,8 +151,12 @@ final class X509Credentials implements TlsCredentials {
         }
     }
 
-    private OwnKey ownKey(Path certificateFile, Path keyFile) throws IOException {
+    /// Without a key file, the key may be in the certificate's file.
+    private OwnKey ownKey(Path certificateFile, Path separateKeyFile) throws IOException {
         List<X509Certificate> chain = Pem.certificates(certificateFile);
+        Path keyFile = !Files.exists(separateKeyFile) && Pem.hasPrivateKey(certificateFile)
+                ? certificateFile
+                : separateKeyFile;
         PrivateKey key = Pem.privateKey(keyFile, password);
         OwnCertificate.requirePair(certificateFile, chain.getFirst(), keyFile, key);
         return new OwnKey(key, chain);

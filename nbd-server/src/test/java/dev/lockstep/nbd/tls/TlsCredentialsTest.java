@@ -16,6 +16,7 @@ import java.net.InetSocketAddress;
 import java.nio.ByteBuffer;
 import java.nio.channels.ServerSocketChannel;
 import java.nio.channels.SocketChannel;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
@@ -277,7 +278,7 @@ class TlsCredentialsTest {
         Files.writeString(dir.resolve("ca-cert.pem"), "rubbish");
         assertComplains("ca-cert.pem", server());
         Files.delete(dir.resolve("ca-cert.pem"));
-        assertComplains("there is no file " + dir.resolve("ca-cert.pem"), server());
+        assertComplains("cannot read " + dir.resolve("ca-cert.pem"), server());
         authority().server(dir);
         Path stranger = authority().server(folder.resolve("stranger"));
         Files.copy(
@@ -304,6 +305,8 @@ class TlsCredentialsTest {
         assertComplains("the user 'alice'", psk);
         Files.writeString(folder.resolve("keys.psk"), "qemu:%s\nalice:nothex\n".formatted(KEY));
         assertComplains("line 2", psk);
+        Files.writeString(folder.resolve("keys.psk"), "alice:\n");
+        assertComplains("keys.psk, line 1: the key is empty", psk);
     }
 
     @Test
@@ -325,6 +328,8 @@ class TlsCredentialsTest {
                     "-out",
                     "" + key));
             TlsCredentials.x509(dir, Endpoint.SERVER, true, "open".toCharArray(), true)
+                    .check();
+            TlsCredentials.x509(dir, Endpoint.SERVER, true, "open\r\n".toCharArray(), true)
                     .check();
             assertComplains("its password is missing", TlsCredentials.x509(dir, Endpoint.SERVER, true));
             assertComplains(
@@ -358,5 +363,29 @@ class TlsCredentialsTest {
         assertFalse(list.allows("CN=bob,O=a"));
         assertFalse(list.allows("CN=alice,O=long"));
         assertFalse(list.allows(""));
+    }
+
+    @Test
+    void pem_files_may_be_combined_indented_and_saved_as_utf_16() throws Exception {
+        Path certificate = dir.resolve("server-cert.pem");
+        Path key = dir.resolve("server-key.pem");
+        String both = Files.readString(certificate).strip() + Files.readString(key);
+        Files.writeString(certificate, both.indent(4).replace("\n", "\r\n"), StandardCharsets.UTF_16);
+        Files.writeString(key, "\ufeff" + both.replace('\n', ' '));
+        connect(server(), client()).close();
+        Files.delete(key);
+        connect(server(), client()).close();
+        Files.writeString(certificate, "\n" + both.replace("-----END CERTIFICATE-----", ""));
+        assertComplains("server-cert.pem, line 2: the CERTIFICATE block is incomplete", server());
+    }
+
+    @Test
+    void a_key_file_from_windows_matches_a_plain_one() throws Exception {
+        Files.writeString(folder.resolve("keys.psk"), "\ufeff alice : %s  # laptop\r\n".formatted(KEY));
+        Files.writeString(dir.resolve("keys.psk"), "alice:" + KEY);
+        try (Ends ends = connect(
+                TlsCredentials.psk(folder, Endpoint.SERVER, ""), TlsCredentials.psk(dir, Endpoint.CLIENT, "alice"))) {
+            assertEquals("alice", ends.server().identity());
+        }
     }
 }

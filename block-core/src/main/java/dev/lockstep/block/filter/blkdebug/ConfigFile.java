@@ -2,11 +2,9 @@ package dev.lockstep.block.filter.blkdebug;
 
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.text.TextFile;
+import dev.lockstep.block.text.TextFile.Line;
 import java.io.IOException;
-import java.nio.charset.StandardCharsets;
-import java.nio.file.Files;
-import java.nio.file.InvalidPathException;
-import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.LinkedHashMap;
@@ -15,32 +13,27 @@ import java.util.Map;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
-/// Reads a file of rules: sections that begin with their name in brackets, and in them lines with a
-/// key and its value in quotes. A `#` begins a comment line. That is the form of all configuration
-/// files of QEMU.
+/// Reads a blkdebug rules file, in the syntax of QEMU's configuration files: section names in
+/// brackets, followed by lines with a key and a quoted value. `#` starts a comment.
 ///
 ///     [inject-error]
 ///     event = "cluster_alloc"
 ///     errno = "28"
 final class ConfigFile {
-    /// Rules are a few lines; this is a guard against a file that was meant for something else.
-    private static final long BYTES_MAX = 1 << 20;
-
-    private static final Pattern SECTION = Pattern.compile("\\[\\s*([\\w-]+)(?: \"[^\"]*\")?\\s*]");
-    private static final Pattern LINE = Pattern.compile("([\\w-]+)\\s*=\\s*\"([^\"]*)\"");
+    private static final String COMMENT = "\\s*(?:[#;].*)?";
+    private static final Pattern SECTION = Pattern.compile("\\[\\s*([\\w-]+)(?: \"[^\"]*\")?\\s*]" + COMMENT);
+    private static final Pattern LINE = Pattern.compile("([\\w-]+)\\s*=\\s*\"([^\"]*)\"" + COMMENT);
 
     private ConfigFile() {}
 
-    /// The sections as lists of trees, `inject-error` and `set-state`.
+    /// Returns the `inject-error` and `set-state` sections as lists of option trees.
     ///
-    /// @throws IllegalArgumentException with one sentence that names the line that is wrong
+    /// @throws IllegalArgumentException if the file cannot be read or parsed
     static Options read(String name) {
         Map<String, List<Options>> sections = new LinkedHashMap<>();
         List<Options> section = List.of();
-        int number = 0;
-        for (String line : lines(name)) {
-            number++;
-            String text = line.strip();
+        for (Line line : lines(name)) {
+            String text = TextFile.straightenQuotes(line.text()).replace('\u00a0', ' ');
             Matcher head = SECTION.matcher(text);
             Matcher pair = LINE.matcher(text);
             if (head.matches()) {
@@ -48,11 +41,10 @@ final class ConfigFile {
                 section.add(Options.EMPTY);
             } else if (pair.matches() && !section.isEmpty()) {
                 section.add(section.removeLast().with(pair.group(1), pair.group(2)));
-            } else if (!text.isEmpty() && !text.startsWith("#")) {
-                throw new IllegalArgumentException(
-                        ("%s, line %d: '%s' is neither [inject-error] or [set-state] nor, after"
-                                        + " one of those, a line such as: event = \"write_aio\"")
-                                .formatted(name, number, text));
+            } else {
+                throw new IllegalArgumentException(line.locate(("'%s' is not a rule; expected [inject-error] or"
+                                + " [set-state], followed by lines such as: event = \"write_aio\"")
+                        .formatted(text)));
             }
         }
         Options tree = Options.EMPTY;
@@ -62,19 +54,11 @@ final class ConfigFile {
         return tree;
     }
 
-    private static List<String> lines(String name) {
+    private static List<Line> lines(String name) {
         try {
-            Path path = Path.of(name);
-            if (Files.size(path) > BYTES_MAX) {
-                throw new IllegalArgumentException(
-                        "%s is longer than %d bytes, which no file of rules is".formatted(name, BYTES_MAX));
-            }
-            return Files.readAllLines(path, StandardCharsets.ISO_8859_1);
-        } catch (NoSuchFileException e) {
-            throw new IllegalArgumentException("there is no file of rules %s".formatted(name), e);
-        } catch (IOException | InvalidPathException e) {
-            throw new IllegalArgumentException(
-                    "the file of rules %s cannot be read: %s".formatted(name, e.getMessage()), e);
+            return TextFile.read(Path.of(name)).statements("#", ";");
+        } catch (IOException e) {
+            throw new IllegalArgumentException(e.getMessage(), e);
         }
     }
 }
