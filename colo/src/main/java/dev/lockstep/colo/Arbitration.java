@@ -22,7 +22,10 @@ final class Arbitration implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
     private static final long RENEWAL_NANOS = TimeUnit.SECONDS.toNanos(Arbiter.LEASE_SECONDS) / 3;
 
-    private static final String CONSEQUENCE = "; until it does, neither side can go on without the other";
+    private static final String CONSEQUENCE = "; meanwhile neither node can continue without its peer automatically";
+
+    /// After this many polls without a lease, a secondary that is in sync reports that it is missing.
+    private static final int POLLS_WITHOUT_LEASE_MAX = 10;
 
     private final Arbiter arbiter;
     private final @Nullable Fence fence;
@@ -35,6 +38,9 @@ final class Arbitration implements AutoCloseable {
     private volatile @Nullable String refusal;
 
     private volatile boolean closed;
+
+    /// Used only by the keeper thread.
+    private int pollsWithoutLease;
 
     Arbitration(ArbiterOptions options, Actor actor) throws IOException {
         this.arbiter = new EtcdArbiter(options);
@@ -67,8 +73,8 @@ final class Arbitration implements AutoCloseable {
             arbiter.grant(claim);
             refusal = null;
             return new Event.Done(ticket);
-        } catch (IOException e) {
-            String reason = String.valueOf(e.getMessage());
+        } catch (IOException | RuntimeException e) {
+            String reason = reason(e);
             refusal = reason;
             Culprit culprit = e instanceof Arbiter.Refusal no ? no.culprit : Culprit.ARBITER;
             return new Event.Failed(ticket, culprit, reason);
@@ -82,20 +88,37 @@ final class Arbitration implements AutoCloseable {
         while (!closed) {
             Node node = actor.node();
             try {
-                if (leads(node)) {
-                    arbiter.renew(node.record().orElseThrow().identity().pair());
-                } else {
-                    arbiter.ping();
-                }
-                tell(null);
-            } catch (IOException e) {
-                tell(e.getMessage());
+                tell(poll(node));
+            } catch (IOException | RuntimeException e) {
+                tell(reason(e) + CONSEQUENCE);
             } catch (InterruptedException _) {
                 return;
             }
             // A lease is renewed by the clock.
             LockSupport.parkNanos(RENEWAL_NANOS);
         }
+    }
+
+    /// Returns a warning for the operator, or null.
+    private @Nullable String poll(Node node) throws IOException, InterruptedException {
+        boolean inSync = node.state() == State.RUNNING && node.hearsPeer();
+        if (inSync) {
+            arbiter.peerInSync(node.liveness().heardNanos());
+        }
+        if (node.record().isEmpty()) {
+            arbiter.ping();
+        } else if (leads(node)) {
+            arbiter.renew(node.record().get().identity().pair());
+        } else if (arbiter.watch(node.record().get().identity().pair()) || !inSync) {
+            pollsWithoutLease = 0;
+        } else if (++pollsWithoutLease >= POLLS_WITHOUT_LEASE_MAX) {
+            return "the primary holds no lease in etcd; check that it reaches the same cluster as this node";
+        }
+        return null;
+    }
+
+    private static String reason(Exception failure) {
+        return failure instanceof IOException ? String.valueOf(failure.getMessage()) : "etcd client: " + failure;
     }
 
     private static boolean leads(Node node) {
@@ -107,9 +130,9 @@ final class Arbitration implements AutoCloseable {
 
     private void tell(@Nullable String now) {
         if (now != null && trouble == null) {
-            LOG.warn("{}{}", now, CONSEQUENCE);
+            LOG.warn("{}", now);
         }
-        trouble = now == null ? null : now + CONSEQUENCE;
+        trouble = now;
     }
 
     @Override

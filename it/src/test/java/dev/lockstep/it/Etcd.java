@@ -20,7 +20,8 @@ final class Etcd implements AutoCloseable {
     private final int port = Pair.freePort();
     private final int peerPort = Pair.freePort();
     private final boolean secured;
-    private final Process process;
+    private Process process;
+    private String data = "etcd";
 
     Etcd(Path folder) {
         this(folder, false);
@@ -51,14 +52,33 @@ final class Etcd implements AutoCloseable {
         return etcd;
     }
 
-    private void control(String command) {
-        String access = "--endpoints=https://127.0.0.1:%d --cacert=%s --cert=%s --key=%s "
-                .formatted(
-                        port,
-                        folder.resolve("ca-cert.pem"),
-                        folder.resolve("client-cert.pem"),
-                        folder.resolve("client-key.pem"));
-        Peer.run(("etcdctl " + access + command).split(" ", -1)).expectSuccess();
+    /// Runs `etcdctl` and returns its output.
+    String control(String command) {
+        String access = secured
+                ? "--endpoints=https://127.0.0.1:%d --cacert=%s --cert=%s --key=%s "
+                        .formatted(
+                                port,
+                                folder.resolve("ca-cert.pem"),
+                                folder.resolve("client-cert.pem"),
+                                folder.resolve("client-key.pem"))
+                : "--endpoints=127.0.0.1:%d ".formatted(port);
+        return Peer.run(("etcdctl " + access + command).split(" ", -1))
+                .expectSuccess()
+                .output();
+    }
+
+    /// Kills the member and starts it again with its data.
+    void restart() {
+        close();
+        process = start();
+    }
+
+    /// Kills the member and starts it from a snapshot, at the same addresses and with the same cluster ID.
+    void restore(Path snapshot) {
+        data += "-restored";
+        control("snapshot restore %s --data-dir=%s --initial-cluster=default=%3$s --initial-advertise-peer-urls=%3$s"
+                .formatted(snapshot, folder.resolve(data), "http://127.0.0.1:" + peerPort));
+        restart();
     }
 
     /// How a side of a pair is told of it.
@@ -91,7 +111,9 @@ final class Etcd implements AutoCloseable {
         String client = (secured ? "https" : "http") + "://127.0.0.1:" + port;
         List<String> command = new ArrayList<>(List.of(
                 "etcd",
-                "--data-dir=" + folder.resolve("etcd"),
+                "--data-dir=" + folder.resolve(data),
+                "--heartbeat-interval=20",
+                "--election-timeout=200",
                 "--listen-client-urls=" + client,
                 "--advertise-client-urls=" + client,
                 "--listen-peer-urls=" + peer,

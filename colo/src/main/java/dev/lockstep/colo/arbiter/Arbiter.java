@@ -5,41 +5,58 @@ import dev.lockstep.colo.machine.Event.Culprit;
 import dev.lockstep.colo.machine.Nonce;
 import java.io.IOException;
 
-/// Grants one side of each pair to go on without the other. Its methods block, for seconds where it
-/// cannot be reached, and may be called from any thread.
+/// Allows at most one node of a pair to continue without its peer.
+///
+/// Methods may be called from any thread. They block for seconds if the arbiter is unreachable.
 public interface Arbiter extends AutoCloseable {
-    /// Why a claim is not granted.
+    /// The arbiter has rejected a claim.
     final class Refusal extends IOException {
         private static final long serialVersionUID = 1;
 
-        /// The arbiter or the rival.
+        /// [Culprit#RIVAL] if the peer holds the grant; [Culprit#ARBITER] if a retry may succeed.
         public final Culprit culprit;
 
-        /// A sentence about it.
+        /// Creates a refusal with a message for the operator.
         public Refusal(Culprit culprit, String message) {
             super(message);
             this.culprit = culprit;
         }
     }
 
-    /// Grants a claim.
+    /// Seconds after its last renewal at which a primary's lease expires. etcd's minimum is 2 with its
+    /// default settings.
+    int LEASE_SECONDS = 3;
+
+    /// Grants a claim. Repeating a claim is harmless.
     ///
-    /// @throws Refusal if it does not
-    /// @throws IOException if it cannot be asked, or its answer was lost; to ask again does no harm
+    /// @throws Refusal if the claim is rejected
+    /// @throws IOException if the arbiter is unreachable or its response was lost
     void grant(Claim claim) throws IOException, InterruptedException;
 
-    /// Throws what [#grant] would, and changes nothing.
+    /// Throws what [#grant] would throw, without changing anything.
     void check(Claim claim) throws IOException, InterruptedException;
 
-    /// Renews the lease of a pair's primary. Without being called for [#LEASE_SECONDS] it is gone.
+    /// Renews the lease of a pair's primary. The primary calls this several times in [#LEASE_SECONDS].
+    ///
+    /// @throws IOException if the arbiter could not grant a claim now
     void renew(Nonce pair) throws IOException, InterruptedException;
 
-    /// Makes sure that it can be asked.
-    void ping() throws IOException, InterruptedException;
+    /// Reads the state of a pair, so that a later loss of it is detected. A node that is not the primary
+    /// calls this as often as the primary calls [#renew].
+    ///
+    /// @return false if no primary holds a lease
+    /// @throws IOException if the arbiter could not grant a claim now
+    default boolean watch(Nonce pair) throws IOException, InterruptedException {
+        ping();
+        return true;
+    }
 
-    /// How long a primary counts as alive that is not heard of. etcd's shortest with its default
-    /// settings is 2.
-    int LEASE_SECONDS = 3;
+    /// Reports that the peer was connected and in sync at a [System#nanoTime]. An arbiter that lost its
+    /// state before then grants claims again. Does not block.
+    default void peerInSync(long nanos) {}
+
+    /// Checks that the arbiter is reachable.
+    void ping() throws IOException, InterruptedException;
 
     @Override
     void close();

@@ -3,10 +3,14 @@ package dev.lockstep.colo.arbiter;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.text.TextFile;
+import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.tls.TlsCredentials;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
+import java.net.ConnectException;
+import java.net.InetAddress;
 import java.net.URI;
+import java.net.URISyntaxException;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
@@ -16,113 +20,212 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Base64;
 import java.util.List;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Future;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 
-/// A client of an etcd cluster: version 3 of its API, as its gateway speaks it in JSON.
+/// A client for etcd's v3 API through its JSON gateway. Thread-safe.
+///
+/// Every failure, including a malformed response, is an [IOException].
 final class Etcd implements AutoCloseable {
-    /// A member that takes longer is passed over: the others may have a leader.
-    private static final Duration PATIENCE = Duration.ofSeconds(1);
+    /// Limit for one request to one member, from connecting to the last byte of the response.
+    private static final Duration REQUEST_TIMEOUT = Duration.ofSeconds(1);
 
+    private static final int RESPONSE_BYTES_MAX = 1 << 20;
+    private static final int ERROR_CHARS_MAX = 200;
     private static final int OK = 200;
+    private static final int FORBIDDEN = 403;
 
-    private final List<URI> members;
+    private final List<Address> members;
     private final ArbiterOptions options;
 
-    /// What proves to the members that the user has logged in; empty before that.
+    /// The authentication token; empty before the first login.
     private volatile String token = "";
 
     private volatile HttpClient http;
 
-    /// The member that answered last.
+    /// Index of the member that responded last.
     private volatile int preferred;
 
-    /// A client that connects when it is asked something.
-    Etcd(ArbiterOptions options) throws IOException {
-        this.options = options;
-        String scheme = options.certificates() == null ? "http://" : "https://";
-        this.members = options.members().stream()
-                .map(member -> URI.create(scheme + member))
-                .toList();
-        this.http = connect();
+    /// Set once etcd has denied this user the status of a member, which some versions reserve for root.
+    private volatile boolean statusDenied;
+
+    /// A response, and the status that the same member reported directly after it.
+    ///
+    /// @param status an empty object if this user may not read it
+    record Observed(JsonNode response, JsonNode status) {}
+
+    private interface MemberCall<T> {
+        T call(Address member) throws IOException, InterruptedException;
     }
 
-    private HttpClient connect() throws IOException {
+    /// Creates a client. It connects at the first request.
+    ///
+    /// @throws IOException if the certificates cannot be read, or cannot be valid for a member's name
+    Etcd(ArbiterOptions options) throws IOException {
+        this.options = options;
+        this.members = options.members();
+        for (Address member : members) {
+            if (options.certificates() != null && !isUriAuthority(member)) {
+                throw new IOException(("cannot verify the TLS certificate of etcd member %s: a host name may contain"
+                                + " only letters, digits, '-' and '.'. Give its IP address or another name in --arbiter")
+                        .formatted(member));
+            }
+        }
+        this.http = newHttpClient();
+    }
+
+    private HttpClient newHttpClient() throws IOException {
         HttpClient.Builder builder =
-                HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).connectTimeout(PATIENCE);
+                HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).connectTimeout(REQUEST_TIMEOUT);
         Path certificates = options.certificates();
         return certificates == null
                 ? builder.build()
                 : builder.sslContext(TlsCredentials.context(certificates)).build();
     }
 
-    /// Calls a method by its path, of one member after the other until one answers. An earlier one
-    /// may have done it all the same.
+    /// Calls the method at `/v3/METHOD` on one member after the other until one succeeds. A member that
+    /// failed to respond may still have executed the request.
     JsonNode call(String method, ObjectNode request) throws IOException, InterruptedException {
+        return onAnyMember(member -> body(send(member, method, request)));
+    }
+
+    /// Performs a linearizable range read and then fetches the status of the member that served it. That
+    /// member's Raft index therefore covers everything that was committed before the call.
+    Observed read(ObjectNode range) throws IOException, InterruptedException {
+        return onAnyMember(member -> {
+            JsonNode response = body(send(member, "kv/range", range));
+            if (!response.path("header").has("revision")) {
+                throw new IOException("the response is not from an etcd v3 server");
+            }
+            return new Observed(response, status(member));
+        });
+    }
+
+    private JsonNode status(Address member) throws IOException, InterruptedException {
+        if (!statusDenied) {
+            HttpResponse<String> response = send(member, "maintenance/status", Json.object());
+            if (response.statusCode() != FORBIDDEN && !response.body().contains("permission denied")) {
+                return body(response);
+            }
+            statusDenied = true;
+        }
+        return Json.object();
+    }
+
+    private <T> T onAnyMember(MemberCall<T> call) throws IOException, InterruptedException {
         int first = preferred;
-        IOException failure = new IOException("no member");
+        StringBuilder reasons = new StringBuilder();
         for (int tried = 0; tried < members.size(); tried++) {
             int index = (first + tried) % members.size();
             try {
-                JsonNode answer = call(members.get(index), method, request);
+                T result = call.call(members.get(index));
                 preferred = index;
-                return answer;
-            } catch (IOException e) {
-                failure = e;
+                return result;
+            } catch (IOException | IllegalArgumentException e) {
+                reasons.append(tried == 0 ? "" : "; ")
+                        .append("etcd at %s: %s".formatted(members.get(index), reason(e)));
             }
         }
         if (options.certificates() != null) {
-            // They may have been renewed.
-            http.shutdown();
-            http = connect();
+            // The certificates may have been renewed.
+            HttpClient old = http;
+            http = newHttpClient();
+            old.shutdown();
         }
-        String reason = failure.getMessage() == null ? failure.toString() : failure.getMessage();
-        throw new IOException(
-                "etcd at %s does not answer: %s".formatted(members.get(first).getAuthority(), reason), failure);
+        throw new IOException(reasons.toString());
     }
 
-    /// Who has not logged in yet, or too long ago, is refused.
-    private JsonNode call(URI member, String method, ObjectNode request) throws IOException, InterruptedException {
-        HttpResponse<String> answer = post(member, method, request);
-        Path password = options.password();
-        if (answer.statusCode() != OK && password != null) {
-            ObjectNode login = Json.object()
-                    .put("name", options.user())
-                    .put("password", TextFile.strip(TextFile.read(password).text()));
-            token = "";
-            token = body(post(member, "auth/authenticate", login)).path("token").asText();
-            answer = post(member, method, request);
+    private static String reason(Exception failure) {
+        if (failure.getMessage() != null) {
+            return failure.getMessage();
         }
-        return body(answer);
+        return failure instanceof ConnectException ? "cannot connect" : failure.toString();
     }
 
-    private HttpResponse<String> post(URI member, String method, ObjectNode request)
+    /// Sends a request. If it is rejected and there is a password, logs in and repeats it: tokens expire.
+    private HttpResponse<String> send(Address member, String method, ObjectNode request)
             throws IOException, InterruptedException {
-        HttpRequest.Builder builder = HttpRequest.newBuilder(member.resolve("/v3/" + method))
-                .timeout(PATIENCE)
+        HttpResponse<String> response = post(member, method, request, token);
+        Path password = options.password();
+        if (response.statusCode() == OK || password == null) {
+            return response;
+        }
+        ObjectNode login = Json.object()
+                .put("name", options.user())
+                .put("password", TextFile.strip(TextFile.read(password).text()));
+        token = "";
+        String fresh =
+                body(post(member, "auth/authenticate", login, "")).path("token").asText();
+        token = fresh;
+        return post(member, method, request, fresh);
+    }
+
+    private HttpResponse<String> post(Address member, String method, ObjectNode request, String authorization)
+            throws IOException, InterruptedException {
+        HttpRequest.Builder builder = HttpRequest.newBuilder(uri(member, method))
                 .POST(HttpRequest.BodyPublishers.ofString(Json.text(request)));
-        if (!token.isEmpty()) {
-            builder.header("Authorization", token);
+        if (!authorization.isEmpty()) {
+            builder.header("Authorization", authorization);
         }
-        return http.send(builder.build(), BodyHandlers.ofString());
+        // HttpRequest's own time-out ends with the headers and does not cover the body.
+        Future<HttpResponse<String>> response =
+                http.sendAsync(builder.build(), BodyHandlers.limiting(BodyHandlers.ofString(), RESPONSE_BYTES_MAX));
+        try {
+            return response.get(REQUEST_TIMEOUT.toNanos(), TimeUnit.NANOSECONDS);
+        } catch (ExecutionException e) {
+            throw e.getCause() instanceof IOException cause ? cause : new IOException(e.getCause());
+        } catch (TimeoutException e) {
+            throw new IOException("no response within %d s".formatted(REQUEST_TIMEOUT.toSeconds()), e);
+        } finally {
+            response.cancel(true);
+        }
     }
 
-    private static JsonNode body(HttpResponse<String> answer) throws IOException {
-        if (answer.statusCode() == OK) {
-            return Json.parse(answer.body());
+    /// [URI] rejects some names that resolve, such as `etcd_1`. Those are resolved here, for each request.
+    private URI uri(Address member, String method) throws IOException {
+        Address target = member;
+        if (member instanceof Address.Tcp(String host, int port) && !isUriAuthority(member)) {
+            target = new Address.Tcp(InetAddress.getByName(host).getHostAddress(), port);
         }
-        String text = answer.body().strip();
+        return URI.create("%s://%s/v3/%s".formatted(options.certificates() == null ? "http" : "https", target, method));
+    }
+
+    private static boolean isUriAuthority(Address member) {
+        try {
+            return new URI("http://" + member).getHost() != null;
+        } catch (URISyntaxException _) {
+            return false;
+        }
+    }
+
+    private static JsonNode body(HttpResponse<String> response) throws IOException {
+        if (response.statusCode() == OK) {
+            return Json.parse(response.body());
+        }
+        String text = response.body().strip();
+        String message = text.startsWith("{")
+                ? Json.parse(text).path("message").asText()
+                : text.lines().findFirst().orElse("");
         throw new IOException(
-                text.startsWith("{")
-                        ? Json.parse(text).path("message").asText("HTTP status " + answer.statusCode())
-                        : text);
+                message.isEmpty()
+                        ? "HTTP status " + response.statusCode()
+                        : message.substring(0, Math.min(message.length(), ERROR_CHARS_MAX)));
     }
 
-    /// Keys and values travel in this form.
+    /// Encodes a key or a value for the gateway.
     static String encode(String text) {
         return Base64.getEncoder().encodeToString(text.getBytes(StandardCharsets.UTF_8));
     }
 
-    static String decode(String base64) {
-        return new String(Base64.getDecoder().decode(base64), StandardCharsets.UTF_8);
+    /// Decodes a key or a value from the gateway.
+    static String decode(JsonNode base64) throws IOException {
+        try {
+            return new String(Base64.getDecoder().decode(base64.asText()), StandardCharsets.UTF_8);
+        } catch (IllegalArgumentException e) {
+            throw new IOException("etcd returned a key or a value that is not Base64", e);
+        }
     }
 
     @Override

@@ -1,158 +1,212 @@
 package dev.lockstep.colo.arbiter;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.Claim.Grant;
 import dev.lockstep.colo.machine.Claim.Terms;
 import dev.lockstep.colo.machine.Event.Culprit;
 import dev.lockstep.colo.machine.Nonce;
-import dev.lockstep.colo.machine.Role;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
-import java.util.Locale;
 import java.util.Optional;
 
-/// An arbiter that keeps two keys of each pair in etcd: `lockstep/PAIR/granted` with generation,
-/// epoch and role of the last claim granted, and `lockstep/PAIR/alive`, which lives as long as the
-/// lease of a primary. A claim is granted by a transaction that fails if either has changed since
-/// the decision.
+/// An arbiter that keeps its state in etcd, under `lockstep/PAIR/`.
+///
+/// A claim is granted by a transaction that fails if the last grant or the primary's lease has
+/// changed since they were read. An idle pair creates no revisions.
+///
+/// etcd can lose a grant, for example when it is restored from a snapshot. Both nodes write back the
+/// newest grant that they have seen. A node that detects a loss rejects unforced claims until it has
+/// been in sync with its peer again.
 public final class EtcdArbiter implements Arbiter {
-    private static final String LEASE = "ID";
+    private static final String LEASE_ID = "ID";
+
+    /// How often a claim is retried whose keys changed between the read and the transaction.
+    private static final int ATTEMPTS_MAX = 8;
 
     private final Etcd etcd;
+    private final ClusterHistory history = new ClusterHistory();
 
-    /// The lease of this process; 0 if it has none. Only who calls [#renew] uses it.
+    /// The lease of this process; 0 if it has none. Used only by the thread that calls [#renew].
     private long lease;
 
-    /// An arbiter in a cluster.
+    /// Creates an arbiter. It connects at the first request.
     ///
-    /// @throws IOException if the certificates cannot be read
+    /// @throws IOException if the certificates cannot be read or used
     public EtcdArbiter(ArbiterOptions options) throws IOException {
         this.etcd = new Etcd(options);
     }
 
-    /// What is stored of a pair.
+    /// The result of a read.
     ///
-    /// @param revision of the grant; 0 if there is none
-    private record Known(Optional<Grant> last, String revision, boolean leased) {}
+    /// @param newestGrant the stored grant, or a newer one that etcd has lost
+    /// @param alarm an active alarm of the cluster, under which it rejects writes
+    private record View(PairKeys keys, Optional<Grant> newestGrant, Optional<String> alarm) {}
 
     @Override
     public void grant(Claim claim) throws IOException, InterruptedException {
-        JsonNode outcome;
-        do {
-            Known known = read(claim);
-            require(claim, known);
-            ObjectNode transaction = Json.object();
-            var conditions = transaction.putArray("compare");
-            conditions
-                    .addObject()
-                    .put("target", "MOD")
-                    .put("key", granted(claim.history().pair()))
-                    .put("modRevision", known.revision());
-            if (claim.terms() == Terms.IF_PRIMARY_IS_GONE && !known.leased()) {
-                conditions
-                        .addObject()
-                        .put("target", "VERSION")
-                        .put("key", alive(claim.history().pair()))
-                        .put("version", "0");
+        Nonce pair = claim.history().pair();
+        for (int attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
+            View view = read(pair);
+            require(claim, view);
+            boolean needsNoLease =
+                    claim.terms() == Terms.IF_PRIMARY_IS_GONE && !view.keys().isLeased();
+            if (store(pair, claim.grant(), view.keys(), needsNoLease)) {
+                history.granted(claim.grant());
+                return;
             }
-            transaction
-                    .putArray("success")
-                    .addObject()
-                    .putObject("requestPut")
-                    .put("key", granted(claim.history().pair()))
-                    .put("value", Etcd.encode(write(claim.grant())));
-            outcome = etcd.call("kv/txn", transaction);
-        } while (!outcome.path("succeeded").asBoolean());
+        }
+        throw new IOException(
+                "etcd did not store the grant: the keys under lockstep/%s/ keep changing".formatted(pair));
     }
 
     @Override
     public void check(Claim claim) throws IOException, InterruptedException {
-        require(claim, read(claim));
+        View view = read(claim.history().pair());
+        require(claim, view);
+        requireNoAlarm(view);
     }
 
-    private static void require(Claim claim, Known known) throws Refusal {
-        Optional<Culprit> obstacle = claim.obstacle(known.last(), known.leased());
+    private void require(Claim claim, View view) throws Refusal {
+        Optional<Culprit> obstacle =
+                claim.obstacle(view.newestGrant(), view.keys().isLeased());
         if (obstacle.isPresent()) {
             throw new Refusal(
                     obstacle.get(),
                     obstacle.get() == Culprit.RIVAL
-                            ? "the arbiter had the other side go on alone, so this one lacks writes"
-                            : "the arbiter says that the primary is alive");
+                            ? "the arbiter allowed the peer to continue alone, so this node lacks writes"
+                            : "the primary still holds its lease at the arbiter");
+        }
+        String loss = history.loss();
+        if (loss != null && claim.terms() != Terms.IN_ANY_CASE) {
+            throw new Refusal(Culprit.ARBITER, loss + ", so the peer may have continued alone without a record of it");
         }
     }
 
-    private Known read(Claim claim) throws IOException, InterruptedException {
-        Nonce pair = claim.history().pair();
+    /// Writes a grant, unless the stored one has changed since `read`. Returns whether it did.
+    private boolean store(Nonce pair, Grant grant, PairKeys read, boolean needsNoLease)
+            throws IOException, InterruptedException {
+        String granted = PairKeys.key(pair, PairKeys.GRANTED);
         ObjectNode transaction = Json.object();
-        var reads = transaction.putArray("success");
-        reads.addObject().putObject("requestRange").put("key", granted(pair));
-        reads.addObject().putObject("requestRange").put("key", alive(pair));
-        JsonNode answers = etcd.call("kv/txn", transaction).path("responses");
-        JsonNode last = answers.path(0).path("response_range").path("kvs").path(0);
-        boolean leased = answers.path(1).path("response_range").has("kvs");
-        return last.isMissingNode()
-                ? new Known(Optional.empty(), "0", leased)
-                : new Known(
-                        Optional.of(parse(Etcd.decode(last.path("value").asText()))),
-                        last.path("mod_revision").asText(),
-                        leased);
+        ArrayNode conditions = transaction.putArray("compare");
+        conditions.addObject().put("target", "MOD").put("key", granted).put("modRevision", read.grantRevision());
+        if (needsNoLease) {
+            conditions
+                    .addObject()
+                    .put("target", "VERSION")
+                    .put("key", PairKeys.key(pair, PairKeys.ALIVE))
+                    .put("version", 0);
+        }
+        transaction
+                .putArray("success")
+                .addObject()
+                .putObject("requestPut")
+                .put("key", granted)
+                .put("value", PairKeys.encode(grant));
+        return etcd.call("kv/txn", transaction).path("succeeded").asBoolean();
+    }
+
+    private View read(Nonce pair) throws IOException, InterruptedException {
+        ClusterHistory.Observation before = history.latest();
+        Etcd.Observed observed = etcd.read(PairKeys.range(pair));
+        PairKeys keys = PairKeys.parse(pair, observed.response());
+        Optional<Grant> newest = history.record(
+                before, new ClusterHistory.Observation(pair, ClusterHistory.Position.of(observed), keys));
+        return new View(keys, newest, alarm(observed));
+    }
+
+    private static Optional<String> alarm(Etcd.Observed observed) {
+        return observed.status()
+                .path("errors")
+                .valueStream()
+                .map(JsonNode::asText)
+                .filter(error -> error.contains("alarm:"))
+                .map(error -> error.substring(error.indexOf("alarm:") + "alarm:".length())
+                        .strip())
+                .findFirst();
+    }
+
+    private static void requireNoAlarm(View view) throws IOException {
+        if (view.alarm().isPresent()) {
+            throw new IOException("etcd rejects writes because of the alarm %s (see `etcdctl alarm list`)"
+                    .formatted(view.alarm().get()));
+        }
     }
 
     @Override
     public void renew(Nonce pair) throws IOException, InterruptedException {
-        long left = lease == 0
-                ? 0
-                : etcd.call("lease/keepalive", Json.object().put(LEASE, lease))
-                        .path("result")
-                        .path("TTL")
-                        .asLong();
-        if (left <= 0) {
-            lease = etcd.call("lease/grant", Json.object().put("TTL", LEASE_SECONDS))
-                    .path(LEASE)
-                    .asLong();
+        boolean expired = lease == 0 || keepAlive() <= 0;
+        View view = read(pair);
+        repair(pair, view);
+        long held = expired
+                ? etcd.call("lease/grant", Json.object().put("TTL", LEASE_SECONDS))
+                        .path(LEASE_ID)
+                        .asLong()
+                : lease;
+        // Each put is a revision that etcd keeps until it is compacted. If a former primary has taken
+        // the key, it is put again once that lease has expired.
+        if (expired || !view.keys().isLeased()) {
+            put(Json.object()
+                    .put("key", PairKeys.key(pair, PairKeys.ALIVE))
+                    .put("value", Etcd.encode("primary"))
+                    .put("lease", held));
         }
-        // Each time: a former primary that has not noticed that it is one may have taken it.
-        JsonNode _ = etcd.call(
-                "kv/put",
-                Json.object()
-                        .put("key", alive(pair))
-                        .put("value", Etcd.encode("primary"))
-                        .put("lease", lease));
+        lease = held;
+        requireNoLoss();
+    }
+
+    /// Renews the lease and returns its remaining seconds; 0 if it has expired.
+    private long keepAlive() throws IOException, InterruptedException {
+        return etcd.call("lease/keepalive", Json.object().put(LEASE_ID, lease))
+                .path("result")
+                .path("TTL")
+                .asLong();
+    }
+
+    @Override
+    public boolean watch(Nonce pair) throws IOException, InterruptedException {
+        View view = read(pair);
+        repair(pair, view);
+        requireNoLoss();
+        return view.keys().isLeased();
+    }
+
+    /// Writes the keys that etcd has lost or never had.
+    private void repair(Nonce pair, View view) throws IOException, InterruptedException {
+        requireNoAlarm(view);
+        if (!view.newestGrant().equals(view.keys().grant())) {
+            boolean _ = store(pair, view.newestGrant().orElseThrow(), view.keys(), false);
+        }
+        if (!view.keys().registered()) {
+            put(Json.object().put("key", PairKeys.key(pair, PairKeys.REGISTERED)));
+        }
+    }
+
+    private void put(ObjectNode request) throws IOException, InterruptedException {
+        JsonNode _ = etcd.call("kv/put", request);
+    }
+
+    private void requireNoLoss() throws IOException {
+        String loss = history.loss();
+        if (loss != null) {
+            throw new IOException(loss + " and the pair has not been in sync since");
+        }
+    }
+
+    @Override
+    public void peerInSync(long nanos) {
+        history.peerInSync(nanos);
     }
 
     @Override
     public void ping() throws IOException, InterruptedException {
-        JsonNode _ = etcd.call("kv/range", Json.object().put("key", Etcd.encode("lockstep/")));
+        Etcd.Observed _ = etcd.read(Json.object().put("key", Etcd.encode("lockstep/")));
     }
 
     @Override
     public void close() {
         etcd.close();
-    }
-
-    private static String granted(Nonce pair) {
-        return Etcd.encode("lockstep/" + pair + "/granted");
-    }
-
-    private static String alive(Nonce pair) {
-        return Etcd.encode("lockstep/" + pair + "/alive");
-    }
-
-    private static String write(Grant grant) {
-        return "%s %d %s"
-                .formatted(
-                        grant.generation(), grant.epoch(), grant.role().name().toLowerCase(Locale.ROOT));
-    }
-
-    private static Grant parse(String text) throws IOException {
-        String[] words = text.split(" ", -1);
-        try {
-            return new Grant(
-                    Nonce.parse(words[0]), Long.parseLong(words[1]), Role.valueOf(words[2].toUpperCase(Locale.ROOT)));
-        } catch (IllegalArgumentException | IndexOutOfBoundsException e) {
-            throw new IOException("etcd has '%s' where a grant should be".formatted(text), e);
-        }
     }
 }

@@ -7,27 +7,27 @@ import java.util.concurrent.TimeUnit;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// A command of the operator's that makes sure that the other host does nothing any more, as by its
-/// power controller. Who calls it waits for the end of the call before.
+/// Runs the operator's fencing command, which stops the peer's host, for example through its power
+/// controller. Not thread-safe: calls must not overlap.
 public final class Fence {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
-    private static final long PATIENCE_SECONDS = 60;
+    private static final long TIMEOUT_SECONDS = 60;
 
-    /// One that failed is not run again at once.
+    /// Minimum time between a failed run and the next one.
     private static final long RETRY_NANOS = TimeUnit.SECONDS.toNanos(5);
 
     private final String command;
     private String failure = "";
     private long failedNanos;
 
-    /// A command for the shell.
+    /// Creates a fence that runs `command` with `sh -c`.
     public Fence(String command) {
         this.command = command;
     }
 
-    /// Runs it to its end.
+    /// Runs the command and waits for it to exit.
     ///
-    /// @throws IOException with one sentence if it fails, or has just failed
+    /// @throws IOException if it fails, or failed less than 5 s ago
     public void run() throws IOException, InterruptedException {
         if (!failure.isEmpty() && System.nanoTime() - failedNanos < RETRY_NANOS) {
             throw new IOException(failure);
@@ -35,7 +35,8 @@ public final class Fence {
         failure = "";
         String reason = attempt();
         if (!reason.isEmpty()) {
-            failure = "this side does not lead, as '%s' did not fence the primary: %s".formatted(command, reason);
+            failure =
+                    "this node was not promoted because '%s' did not fence the primary: %s".formatted(command, reason);
             failedNanos = System.nanoTime();
             LOG.warn("{}", failure);
             throw new IOException(failure);
@@ -48,9 +49,10 @@ public final class Fence {
                 .redirectOutput(Redirect.DISCARD)
                 .redirectError(Redirect.INHERIT)
                 .start();
-        if (!process.waitFor(PATIENCE_SECONDS, TimeUnit.SECONDS)) {
+        if (!process.waitFor(TIMEOUT_SECONDS, TimeUnit.SECONDS)) {
+            process.descendants().forEach(ProcessHandle::destroyForcibly);
             process.destroyForcibly();
-            return "it took longer than %d s".formatted(PATIENCE_SECONDS);
+            return "it took longer than %d s".formatted(TIMEOUT_SECONDS);
         }
         return process.exitValue() == 0 ? "" : "status " + process.exitValue();
     }

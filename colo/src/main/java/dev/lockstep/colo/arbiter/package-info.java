@@ -1,7 +1,7 @@
-/// What decides which side of a pair goes on without the other.
+/// Decides which node of a pair may continue without its peer, and so prevents split brain.
 ///
-/// An [Arbiter] remembers one thing of a pair: the last [dev.lockstep.colo.machine.Claim] that it
-/// granted. [EtcdArbiter] keeps it in etcd, and says by a lease whether a primary is alive.
+/// An [Arbiter] stores the last [dev.lockstep.colo.machine.Claim] that it granted for a pair.
+/// [EtcdArbiter] keeps that in etcd, together with a lease that shows whether the primary is alive.
 @NullMarked
 package dev.lockstep.colo.arbiter;
 

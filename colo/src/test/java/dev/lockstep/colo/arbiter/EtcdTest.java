@@ -1,0 +1,59 @@
+package dev.lockstep.colo.arbiter;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.sun.net.httpserver.HttpHandler;
+import com.sun.net.httpserver.HttpServer;
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.InetSocketAddress;
+import java.nio.file.Path;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.function.Executable;
+import org.junit.jupiter.api.io.TempDir;
+
+class EtcdTest {
+    @Test
+    void a_response_that_stalls_after_its_headers_times_out() throws IOException {
+        assertPingFails("no response within 1 s", exchange -> {
+            exchange.sendResponseHeaders(200, 100);
+            exchange.getResponseBody().write('{');
+            exchange.getResponseBody().flush();
+        });
+    }
+
+    @Test
+    void another_servers_json_is_not_read_as_an_empty_etcd() throws IOException {
+        assertPingFails("not from an etcd", exchange -> {
+            exchange.sendResponseHeaders(200, 2);
+            exchange.getResponseBody().write(new byte[] {'{', '}'});
+            exchange.close();
+        });
+    }
+
+    @Test
+    void a_name_that_no_certificate_can_have_is_rejected_at_the_start(@TempDir Path certificates) {
+        assertFails(
+                "Give its IP address",
+                () -> new EtcdArbiter(ArbiterOptions.parse("etcd://etcd_1:2379", null, certificates, null)).close());
+    }
+
+    private static void assertPingFails(String reason, HttpHandler handler) throws IOException {
+        HttpServer server =
+                HttpServer.create(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), 0, "/", handler);
+        server.start();
+        String members = "etcd://127.0.0.1:" + server.getAddress().getPort();
+        try (Arbiter arbiter = new EtcdArbiter(ArbiterOptions.parse(members, null, null, null))) {
+            await().untilAsserted(() -> assertFails(reason, arbiter::ping));
+        } finally {
+            server.stop(0);
+        }
+    }
+
+    private static void assertFails(String reason, Executable call) {
+        String message = String.valueOf(assertThrows(IOException.class, call).getMessage());
+        assertTrue(message.contains(reason), message);
+    }
+}
