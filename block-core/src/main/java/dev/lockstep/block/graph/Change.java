@@ -68,6 +68,9 @@ public final class Change extends Graph.Drain {
 
     private final List<Gate> kept = new ArrayList<>();
 
+    /// Children of the nodes that this change reopens. Guarded by the graph's lock.
+    private final Set<Node> detached = new HashSet<>();
+
     /// What closed devices stood on.
     private final List<Reopenable.Hold> held = new ArrayList<>();
 
@@ -84,6 +87,10 @@ public final class Change extends Graph.Drain {
 
     Set<Node> reserved() {
         return reserved;
+    }
+
+    Set<Node> detached() {
+        return detached;
     }
 
     boolean isMine() {
@@ -192,6 +199,7 @@ public final class Change extends Graph.Drain {
     /// Keeps a node open until this change is over, also if nobody uses it meanwhile.
     public void keep(Node node) throws BlockException {
         kept.add(graph.attach(node, "a change of the graph", "root", Access.shared(true)));
+        graph.noteDetached(this, List.of(kept.getLast()));
     }
 
     /// Closes a node's device and opens it with other options. The old one is closed first, because
@@ -307,6 +315,7 @@ public final class Change extends Graph.Drain {
 
     private void retire(Node node) throws BlockException {
         succeeded.add(node);
+        graph.noteDetached(this, node.children().values());
         try {
             node.close();
         } finally {
@@ -317,7 +326,7 @@ public final class Change extends Graph.Drain {
     private Node succeed(Node node, Opening opening, boolean written) throws BlockException {
         Node opened = opening.open();
         try {
-            graph.handOver(this, node, opened);
+            graph.handOver(node, opened);
             if (written && opened.device().capabilities().readOnly()) {
                 throw new BlockException(
                         Kind.READ_ONLY,

@@ -8,6 +8,7 @@ import java.util.Set;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Supplier;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The changes of a [Graph] that have begun and not ended. All calls are made under its lock.
@@ -40,12 +41,31 @@ final class ChangesUnderWay {
         return changes.stream().anyMatch(change -> change.isMine() && change.succeeds(node));
     }
 
-    /// Waits until no other thread changes any of the nodes, at most until [System#nanoTime] is at
-    /// `deadline`.
+    /// Adds a node to all changes of the calling thread, which may be nested.
+    void reserveToo(Node node) {
+        changes.stream()
+                .filter(Change::isMine)
+                .forEach(change -> change.reserved().add(node));
+    }
+
+    /// Waits until no other thread has reserved any of the nodes.
+    ///
+    /// @param deadline a value of [System#nanoTime]
     void awaitOthers(Supplier<Set<Node>> wanted, long deadline) throws BlockException {
+        await(() -> changedByOthers(wanted.get(), false), deadline);
+    }
+
+    /// Waits until no other thread has reserved any of the nodes or is reopening a parent of one.
+    ///
+    /// @param deadline a value of [System#nanoTime]
+    void awaitOthersAbove(Supplier<Set<Node>> wanted, long deadline) throws BlockException {
+        await(() -> changedByOthers(wanted.get(), true), deadline);
+    }
+
+    private void await(Supplier<@Nullable Node> conflict, long deadline) throws BlockException {
         boolean interrupted = false;
         try {
-            for (Node busy = changedByOthers(wanted.get()); busy != null; busy = changedByOthers(wanted.get())) {
+            for (Node busy = conflict.get(); busy != null; busy = conflict.get()) {
                 long left = deadline - System.nanoTime();
                 if (left <= 0) {
                     throw new BlockException(
@@ -65,10 +85,11 @@ final class ChangesUnderWay {
         }
     }
 
-    private @Nullable Node changedByOthers(Set<Node> wanted) {
+    private @Nullable Node changedByOthers(Set<Node> wanted, boolean withDetached) {
         return changes.stream()
                 .filter(change -> !change.isMine())
-                .flatMap(change -> change.reserved().stream())
+                .flatMap(change -> Stream.concat(
+                        change.reserved().stream(), withDetached ? change.detached().stream() : Stream.empty()))
                 .filter(wanted::contains)
                 .findFirst()
                 .orElse(null);

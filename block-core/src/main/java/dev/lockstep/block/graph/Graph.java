@@ -414,11 +414,22 @@ public final class Graph implements DrainBridge {
         }
     }
 
-    /// Gives one node the place of another in a change, and to whoever had the other.
-    void handOver(Change change, Node before, Node after) throws BlockException {
+    /// Makes other changes of these edges' targets wait for `change`. While a node is being reopened
+    /// it has no edges, so another change would not find it above its children.
+    void noteDetached(Change change, Collection<Gate> children) {
         lock.lock();
         try {
-            change.reserved().add(after);
+            children.stream().map(edges::target).filter(Objects::nonNull).forEach(change.detached()::add);
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    /// Transfers the reservations, bitmaps and ownership of a node to its reopened successor.
+    void handOver(Node before, Node after) throws BlockException {
+        lock.lock();
+        try {
+            changes.reserveToo(after);
             after.succeed(before);
             claims.forget(before);
             if (leftToUsers.remove(before)) {
@@ -456,7 +467,7 @@ public final class Graph implements DrainBridge {
         long deadline = System.nanoTime() + patience.toNanos();
         lock.lock();
         try {
-            changes.awaitOthers(() -> edges.above(touched), deadline);
+            changes.awaitOthersAbove(() -> edges.above(touched), deadline);
             for (Node node : touched) {
                 if (!nodes.contains(node)) {
                     throw new BlockException(
