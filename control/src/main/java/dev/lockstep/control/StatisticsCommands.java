@@ -6,6 +6,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.filter.throttle.ThrottleDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.metrics.DiskHealth;
 import dev.lockstep.nbd.RequestStatistics;
 import dev.lockstep.nbd.RequestStatistics.Operation;
 import dev.lockstep.qmp.ErrorClass;
@@ -20,6 +21,7 @@ final class StatisticsCommands {
     /// The event that tells that a node was written to beyond its threshold.
     static final String THRESHOLD = "BLOCK_WRITE_THRESHOLD";
 
+    private final DiskHealth health = new DiskHealth();
     private final Names names;
     private final NodeCommands nodes;
     private final BiConsumer<String, ObjectNode> events;
@@ -69,6 +71,14 @@ final class StatisticsCommands {
                                 + " were about and how long they took.",
                         StatisticsQuery.class,
                         query -> query.queryNodes() ? ofNodes() : ofDisks()),
+                Command.query(
+                        DiskHealth.COMMAND,
+                        "Checks each export: it is healthy if it can be read and its last write and flush"
+                                + " succeeded. QEMU has no such command.",
+                        _ -> health.check(names.exports().entries().stream()
+                                .filter(export -> !export.isEnding())
+                                .map(export -> new DiskHealth.Exported(export.id(), export.edge(), export.statistics()))
+                                .toList())),
                 Command.action(
                         "block-latency-histogram-set",
                         "Has query-blockstats sort an export's requests by the time they take.",

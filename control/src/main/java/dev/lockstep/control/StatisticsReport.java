@@ -55,7 +55,7 @@ record StatisticsReport(Graph graph) {
         }
     }
 
-    private static void sums(ObjectNode stats, RequestStatistics statistics) {
+    static void sums(ObjectNode stats, RequestStatistics statistics) {
         put(stats, statistics, WITH_BYTES, "%s_bytes", Sums::bytes);
         put(stats, statistics, ALL, "%s_operations", Sums::done);
         put(stats, statistics, ALL, "%s_total_time_ns", Sums::nanos);

@@ -1,5 +1,6 @@
 package dev.lockstep.metrics;
 
+import com.sun.net.httpserver.Headers;
 import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpServer;
 import io.prometheus.metrics.expositionformats.ExpositionFormatWriter;
@@ -14,13 +15,17 @@ import java.io.IOException;
 import java.net.HttpURLConnection;
 import java.net.InetSocketAddress;
 import java.nio.charset.StandardCharsets;
+import java.util.List;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
-/// `/metrics` and `/healthz` of a server, over HTTP.
+/// The read-only HTTP endpoint of a server: `/metrics` and `/healthz`.
 public final class MetricsServer implements Closeable {
-    /// Limits of the JDK's server, which has none by itself: connections, and seconds for a
-    /// request.
+    private static final Logger LOG = LoggerFactory.getLogger(MetricsServer.class);
+
+    /// System properties that limit the JDK's HTTP server, which is unlimited by default.
     private static final String CONNECTIONS = "jdk.httpserver.maxConnections";
 
     private static final String REQUEST_SECONDS = "sun.net.httpserver.maxReqTime";
@@ -28,84 +33,97 @@ public final class MetricsServer implements Closeable {
     private final HttpServer http;
     private final ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor();
     private final PrometheusRegistry process = new PrometheusRegistry();
-    private final Queries monitor;
+    private final ServerState server;
 
-    private record Answer(int status, String type, String body) {
-        static Answer text(int status, String sentence) {
-            return new Answer(status, "text/plain; charset=utf-8", sentence + "\n");
+    private record Response(int status, String type, String body) {
+        static Response ok(String type, String body) {
+            return new Response(HttpURLConnection.HTTP_OK, type, body);
+        }
+
+        static Response text(int status, String message) {
+            return new Response(status, "text/plain; charset=utf-8", message + "\n");
         }
     }
 
     @FunctionalInterface
-    private interface Page {
-        Answer answer(HttpExchange asked) throws IOException, InterruptedException;
+    private interface Handler {
+        Response handle(HttpExchange request) throws IOException, InterruptedException;
     }
 
-    /// Listens from now on.
+    /// Starts listening.
     ///
-    /// @param monitor asked for each request
+    /// @param monitor queried for each request
     public MetricsServer(InetSocketAddress address, Queries monitor) throws IOException {
-        this.monitor = monitor;
+        server = new ServerState(monitor);
         System.setProperty(CONNECTIONS, System.getProperty(CONNECTIONS, "64"));
         System.setProperty(REQUEST_SECONDS, System.getProperty(REQUEST_SECONDS, "10"));
         JvmMetrics.builder().register(process);
         http = HttpServer.create(address, 0);
         http.setExecutor(threads);
-        serve("/metrics", this::metrics);
-        serve("/healthz", _ -> health());
+        route("/metrics", this::metrics);
+        route("/healthz", this::health);
         http.start();
     }
 
-    /// Where it listens, with the port it got.
+    /// Returns the bound address, with the actual port.
     public InetSocketAddress address() {
         return http.getAddress();
     }
 
-    private void serve(String path, Page page) {
-        var _ = http.createContext(path, asked -> {
-            try (asked) {
-                Answer answer = answer(page, asked);
-                asked.getResponseHeaders().set("Content-Type", answer.type());
-                byte[] body = answer.body().getBytes(StandardCharsets.UTF_8);
-                boolean isHead = asked.getRequestMethod().equals("HEAD");
-                asked.sendResponseHeaders(answer.status(), isHead ? -1 : body.length);
+    private void route(String path, Handler handler) {
+        var _ = http.createContext(path, request -> {
+            try (request) {
+                Response response = respond(handler, request);
+                Headers headers = request.getResponseHeaders();
+                headers.set("Content-Type", response.type());
+                headers.set("Cache-Control", "no-store");
+                headers.set("X-Content-Type-Options", "nosniff");
+                headers.set("Content-Security-Policy", "default-src 'self'");
+                byte[] body = response.body().getBytes(StandardCharsets.UTF_8);
+                boolean isHead = request.getRequestMethod().equals("HEAD");
+                request.sendResponseHeaders(response.status(), isHead ? -1 : body.length);
                 if (!isHead) {
-                    asked.getResponseBody().write(body);
+                    request.getResponseBody().write(body);
                 }
             }
         });
     }
 
-    private static Answer answer(Page page, HttpExchange asked) {
+    private static Response respond(Handler handler, HttpExchange request) {
         try {
-            return page.answer(asked);
+            return handler.handle(request);
         } catch (IOException e) {
-            return Answer.text(HttpURLConnection.HTTP_UNAVAILABLE, String.valueOf(e.getMessage()));
+            return Response.text(HttpURLConnection.HTTP_UNAVAILABLE, String.valueOf(e.getMessage()));
         } catch (InterruptedException _) {
-            return Answer.text(HttpURLConnection.HTTP_UNAVAILABLE, "the server ends");
+            return Response.text(HttpURLConnection.HTTP_UNAVAILABLE, "the server is shutting down");
+        } catch (RuntimeException e) {
+            LOG.error("cannot serve {}", request.getHttpContext().getPath(), e);
+            return Response.text(HttpURLConnection.HTTP_INTERNAL_ERROR, "internal error: " + e);
         }
     }
 
-    private Answer metrics(HttpExchange asked) throws IOException, InterruptedException {
+    private Response metrics(HttpExchange request) throws IOException, InterruptedException {
         MetricSnapshots.Builder all = MetricSnapshots.builder();
-        new MonitorMetrics(monitor).now().forEach(all::metricSnapshot);
+        new MonitorMetrics(server).collect().forEach(all::metricSnapshot);
         process.scrape().forEach(all::metricSnapshot);
         ExpositionFormatWriter format = OpenMetricsTextFormatWriter.create();
-        if (!format.accepts(asked.getRequestHeaders().getFirst("Accept"))) {
+        if (!format.accepts(request.getRequestHeaders().getFirst("Accept"))) {
             format = PrometheusTextFormatWriter.create();
         }
         ByteArrayOutputStream text = new ByteArrayOutputStream();
         format.write(text, all.build());
-        return new Answer(HttpURLConnection.HTTP_OK, format.getContentType(), text.toString(StandardCharsets.UTF_8));
+        return Response.ok(format.getContentType(), text.toString(StandardCharsets.UTF_8));
     }
 
-    private Answer health() throws IOException, InterruptedException {
-        return new MonitorMetrics(monitor).isRunning()
-                ? Answer.text(HttpURLConnection.HTTP_OK, "ok")
-                : Answer.text(HttpURLConnection.HTTP_UNAVAILABLE, "the disk has failed");
+    private Response health(HttpExchange request) throws IOException, InterruptedException {
+        boolean primary = ("&" + request.getRequestURI().getQuery()).matches(".*&primary([=&].*)?");
+        List<String> problems = primary ? server.reasonsNotPrimary() : server.failures();
+        return problems.isEmpty()
+                ? Response.text(HttpURLConnection.HTTP_OK, "ok")
+                : Response.text(HttpURLConnection.HTTP_UNAVAILABLE, String.join("\n", problems));
     }
 
-    /// Answers nobody any more.
+    /// Stops listening and waits for the requests in progress.
     @Override
     public void close() {
         http.stop(0);

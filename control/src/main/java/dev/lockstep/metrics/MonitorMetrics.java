@@ -12,13 +12,13 @@ import java.io.IOException;
 import java.util.List;
 import java.util.Map;
 
-/// The metrics of one server.
-record MonitorMetrics(Queries monitor) {
-    /// How `query-blockstats` calls what a request does, and how the metrics do.
+/// Converts the state of a server to metrics.
+record MonitorMetrics(ServerState server) {
+    /// Maps the key prefixes of `query-blockstats` to values of the `operation` label.
     private static final Map<String, String> OPERATIONS =
             Map.of("rd", "read", "wr", "write", "unmap", "discard", "flush", "flush");
 
-    /// What requests are sorted by, in nanoseconds: 20 us to 10 s.
+    /// Boundaries of the latency histogram, in nanoseconds: 20 us to 10 s.
     private static final List<Long> BOUNDARIES = List.of(
             20_000L,
             50_000L,
@@ -37,67 +37,45 @@ record MonitorMetrics(Queries monitor) {
 
     private static final double NANOS = 1e9;
 
-    /// What is now. Any thread may ask.
+    /// Queries the server and returns its current metrics. Thread-safe.
     ///
-    /// @throws IOException with one sentence if the monitor fails a query
-    MetricSnapshots now() throws IOException, InterruptedException {
+    /// @throws IOException if a query fails
+    MetricSnapshots collect() throws IOException, InterruptedException {
         Families families = new Families();
-        for (JsonNode export : all("query-blockstats")) {
+        for (JsonNode export : server.exports()) {
             if (!export.path("stats").has("rd_latency_histogram")) {
-                sortByTime(export.path("device").asText());
+                enableHistograms(export.path("device").asText());
             }
             export(families, export);
         }
-        for (JsonNode job : all("query-jobs")) {
+        for (JsonNode job : server.list("query-jobs")) {
             Labels labels =
                     labels("job_id", job, "id").add("type", job.path("type").asText());
             families.gauges("lockstep_job", labels, job);
         }
-        for (JsonNode pair : all("colo-status")) {
+        for (JsonNode pair : server.list("colo-status")) {
             families.gauges("lockstep_pair", labels("pair", pair, "name"), pair);
         }
-        for (JsonNode agent : all("query-agent")) {
+        for (JsonNode agent : server.list("query-agent")) {
             families.gauges("lockstep_agent", labels("machine", agent, "machine"), agent);
         }
-        for (JsonNode machine : all("hub-status")) {
+        for (JsonNode machine : server.list("hub-status")) {
             families.gauges("lockstep_hub", labels("machine", machine, "name"), machine);
         }
+        families.gauge("lockstep_healthy", Labels.EMPTY, server.failures().isEmpty() ? 1 : 0);
         return families.all();
-    }
-
-    /// Whether the disk can be used.
-    boolean isRunning() throws IOException, InterruptedException {
-        for (JsonNode status : all("query-status")) {
-            if (!status.path("running").asBoolean(true)) {
-                return false;
-            }
-        }
-        return true;
     }
 
     private static Labels labels(String label, JsonNode answer, String member) {
         return Labels.of(label, answer.path(member).asText());
     }
 
-    /// What a query tells of each thing; nothing where the server has no such things.
-    private Iterable<JsonNode> all(String query) throws IOException, InterruptedException {
-        try {
-            JsonNode answer = monitor.execute(query, Json.object());
-            return answer.isArray() ? answer : List.of(answer);
-        } catch (QmpException e) {
-            if (e.errorClass() == ErrorClass.COMMAND_NOT_FOUND) {
-                return List.of();
-            }
-            throw e;
-        }
-    }
-
-    /// From now on. An export that goes meanwhile has no requests to sort.
-    private void sortByTime(String export) throws IOException, InterruptedException {
+    /// Starts the latency histograms of an export, unless it has been removed meanwhile.
+    private void enableHistograms(String export) throws IOException, InterruptedException {
         ObjectNode arguments = Json.object().put("id", export);
         BOUNDARIES.forEach(arguments.putArray("boundaries")::add);
         try {
-            JsonNode _ = monitor.execute("block-latency-histogram-set", arguments);
+            var _ = server.list("block-latency-histogram-set", arguments);
         } catch (QmpException e) {
             if (e.errorClass() != ErrorClass.DEVICE_NOT_FOUND) {
                 throw e;
@@ -118,23 +96,23 @@ record MonitorMetrics(Queries monitor) {
                     stats.path(prefix + "_operations").asDouble());
             families.counter(
                     "lockstep_failed_requests",
-                    "Requests that the disk failed.",
+                    "Requests that failed.",
                     labels,
                     stats.path("failed_" + prefix + "_operations").asDouble());
             families.counter(
                     "lockstep_request_seconds",
-                    "Time that requests took, one after the other.",
+                    "Sum of the latencies of all requests.",
                     labels,
                     stats.path(prefix + "_total_time_ns").asDouble() / NANOS);
             JsonNode bytes = stats.path(prefix + "_bytes");
             if (bytes.isNumber()) {
-                families.counter("lockstep_bytes", "Bytes of these requests.", labels, bytes.asDouble());
+                families.counter("lockstep_bytes", "Bytes of the requests that succeeded.", labels, bytes.asDouble());
             }
             JsonNode histogram = stats.path(prefix + "_latency_histogram");
             if (!histogram.isMissingNode()) {
                 families.histogram(
                         "lockstep_request_latency_seconds",
-                        "Requests by the time they took, since metrics were first asked for.",
+                        "Request latency, recorded from the first scrape on.",
                         labels,
                         buckets(histogram));
             }

@@ -48,6 +48,12 @@ public final class RequestStatistics {
     ///     took at least the last
     public record Histogram(List<Long> boundaries, List<Long> bins) {}
 
+    /// A request that failed with an I/O error or for lack of space.
+    ///
+    /// @param offset where the request began, in bytes
+    /// @param length of the request, in bytes
+    public record DiskError(String message, long offset, long length) {}
+
     private final Map<Operation, Counter> counters = new EnumMap<>(Operation.class);
     private volatile long lastNanos;
 
@@ -67,6 +73,9 @@ public final class RequestStatistics {
         counter.done.add(requests);
         counter.bytes.add(bytes);
         counter.took(requests, nanos);
+        if (counter.diskError != null) {
+            counter.diskError = null;
+        }
         lastNanos = System.nanoTime();
     }
 
@@ -76,6 +85,17 @@ public final class RequestStatistics {
         counter.failed.increment();
         counter.took(1, nanos);
         lastNanos = System.nanoTime();
+    }
+
+    /// Records an error of the disk, or with null that the disk works again. The next successful
+    /// request of the same operation also clears the error.
+    public void setDiskError(Operation operation, @Nullable DiskError error) {
+        counter(operation).diskError = error;
+    }
+
+    /// Returns the last disk error of an operation, or null if a request has succeeded since.
+    public @Nullable DiskError diskError(Operation operation) {
+        return counter(operation).diskError;
     }
 
     /// Adds a request that was refused untried.
@@ -119,6 +139,7 @@ public final class RequestStatistics {
         private final LongAdder failed = new LongAdder();
         private final LongAdder invalid = new LongAdder();
         private volatile @Nullable Bins bins;
+        private volatile @Nullable DiskError diskError;
 
         private void took(long requests, long each) {
             nanos.add(requests * each);

@@ -11,6 +11,7 @@ import dev.lockstep.cli.server.ServerProcess;
 import dev.lockstep.colo.Closing;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.Release;
+import dev.lockstep.control.ExportQueries;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.JsonOptions;
@@ -174,6 +175,7 @@ public final class AgentCommand implements Callable<Integer> {
             }
             agent.begin();
             QmpServer commands = opened.add(monitor(agent));
+            ExportQueries.register(commands, exports);
             metrics.serve(commands::execute);
             if (monitor != null) {
                 Address _ = commands.listen(monitor, tls.server(monitor));

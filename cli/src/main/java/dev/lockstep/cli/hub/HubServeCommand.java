@@ -7,6 +7,7 @@ import dev.lockstep.cli.server.MetricsOption;
 import dev.lockstep.cli.server.Reachable;
 import dev.lockstep.cli.server.ServerProcess;
 import dev.lockstep.colo.PairTls;
+import dev.lockstep.metrics.DiskHealth;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.NbdUri;
@@ -16,6 +17,7 @@ import dev.lockstep.repagent.hub.HubOptions;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.Callable;
 import java.util.regex.Matcher;
@@ -105,7 +107,12 @@ final class HubServeCommand implements Callable<Integer> {
     private ServerProcess.Server start(HubOptions options) throws IOException {
         Hub hub = Hub.start(options);
         Sides.tellPort(spec.qualifiedName(), "--listen", options.agents(), String.valueOf(hub.agentAddress()));
-        metrics.serve(hub::execute, hub::close);
+        DiskHealth health = new DiskHealth();
+        metrics.serve(
+                (command, arguments) -> command.equals(DiskHealth.COMMAND)
+                        ? health.check(List.of(new DiskHealth.Directory(folder)))
+                        : hub.execute(command, arguments),
+                hub::close);
         NbdUri uri = new NbdUri(
                 Reachable.from(hub.exportAddress()), "", options.tls().uri(hub.exportAddress()));
         return new ServerProcess.Server(uri.format(), hub::awaitQuit, hub::close);

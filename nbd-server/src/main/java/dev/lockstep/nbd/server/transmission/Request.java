@@ -177,6 +177,9 @@ final class Request implements Runnable {
         ByteBuf bytes = buffer;
         buffer = null;
         outbox.tally.done(type, error != 0, offset + length - origin, beganNanos);
+        if (error != 0 && !owner.isGone()) {
+            outbox.tally.recordDiskError(type, error, message, offset, length);
+        }
         boolean isReply = type == CMD_READ || type == CMD_BLOCK_STATUS;
         if (error == 0 && isReply && bytes != null) {
             outbox.reply(bytes, cost);

@@ -68,6 +68,18 @@ final class Tally {
         }
     }
 
+    /// Records the error of a request for health checks, if it points to the disk.
+    ///
+    /// @param errno the NBD error, or 0 for success
+    void recordDiskError(int type, int errno, String message, long offset, long length) {
+        if (errno == NbdProtocol.EIO || errno == NbdProtocol.ENOSPC) {
+            Operation operation = operation(type);
+            if (operation != null) {
+                statistics.setDiskError(operation, new RequestStatistics.DiskError(message, offset, length));
+            }
+        }
+    }
+
     /// A request was refused untried.
     void refused(int type) {
         Operation operation = operation(type);

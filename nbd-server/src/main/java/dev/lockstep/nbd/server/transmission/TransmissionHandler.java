@@ -309,6 +309,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
             };
         } catch (BlockException e) {
             int error = NbdErrors.errno(e.kind(), header.type);
+            outbox.tally.recordDiskError(header.type, error, e.getMessage(), header.offset, header.length);
             return refuse(bytes, error, e.getMessage(), header.offset);
         }
     }

@@ -1,0 +1,93 @@
+package dev.lockstep.metrics;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.qmp.ErrorClass;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+
+/// Reads the state of any kind of server through its monitor. Thread-safe.
+record ServerState(Queries monitor) {
+    /// States of a hub's machine in which the hub cannot store its writes.
+    private static final Set<String> HUB_STORAGE_FAILURES = Set.of("failed", "paused");
+
+    /// Returns the elements of a query's result, or nothing if the server lacks the command.
+    List<JsonNode> list(String query) throws IOException, InterruptedException {
+        return list(query, Json.object());
+    }
+
+    /// Returns the elements of a query's result, or nothing if the server lacks the command.
+    List<JsonNode> list(String query, ObjectNode arguments) throws IOException, InterruptedException {
+        try {
+            JsonNode answer = monitor.execute(query, arguments);
+            return answer.isArray() ? answer.valueStream().toList() : List.of(answer);
+        } catch (QmpException e) {
+            if (e.errorClass() == ErrorClass.COMMAND_NOT_FOUND) {
+                return List.of();
+            }
+            throw e;
+        }
+    }
+
+    /// Returns `query-blockstats` with one entry per ID. Where a device and an export share an ID,
+    /// the export is kept: it is listed last, and only exports count requests.
+    Collection<JsonNode> exports() throws IOException, InterruptedException {
+        Map<String, JsonNode> byId = new LinkedHashMap<>();
+        list("query-blockstats").forEach(entry -> byId.put(entry.path("device").asText(), entry));
+        return byId.values();
+    }
+
+    /// Returns one message per failed disk; nothing if the server is healthy.
+    List<String> failures() throws IOException, InterruptedException {
+        List<String> failures = new ArrayList<>();
+        List<JsonNode> pairs = list("colo-status");
+        for (JsonNode status : list("query-status")) {
+            if (!status.path("running").asBoolean(true)) {
+                failures.add("the disk has failed");
+                pairs.stream()
+                        .filter(pair -> pair.path("error").isTextual())
+                        .forEach(pair -> failures.add(message(pair, "name")));
+            }
+        }
+        // A node of a pair reports its own disk state. Its export may reject or hold requests by design.
+        if (pairs.isEmpty()) {
+            for (JsonNode disk : list(DiskHealth.COMMAND)) {
+                if (!disk.path("healthy").asBoolean()) {
+                    failures.add(message(disk, "device"));
+                }
+            }
+        }
+        for (JsonNode machine : list("hub-status")) {
+            if (HUB_STORAGE_FAILURES.contains(machine.path("state").asText())) {
+                failures.add(message(machine, "name"));
+            }
+        }
+        return failures;
+    }
+
+    /// Returns why clients should not send writes to this server; nothing if it is a healthy
+    /// primary, or healthy and not part of a pair.
+    List<String> reasonsNotPrimary() throws IOException, InterruptedException {
+        List<String> reasons = failures();
+        for (JsonNode pair : list("colo-status")) {
+            String name = pair.path("name").asText();
+            if (!pair.path("role").asText().equals("primary")) {
+                reasons.add(name + ": this node is not the primary");
+            } else if (pair.path("holdsWrites").asBoolean()) {
+                reasons.add(name + ": writes are suspended");
+            }
+        }
+        return reasons;
+    }
+
+    private static String message(JsonNode object, String nameKey) {
+        return object.path(nameKey).asText() + ": " + object.path("error").asText("failed");
+    }
+}
