@@ -23,6 +23,8 @@
     <maven.compiler.release>25</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
+    <!-- The jar's name on the module path. Modules whose artifact ID has a hyphen set their own. -->
+    <lockstep.module>dev.lockstep.${project.artifactId}</lockstep.module>
     <netty.version>4.2.17.Final</netty.version>
     <bouncycastle.version>1.82</bouncycastle.version>
     <picocli.version>4.7.7</picocli.version>
@@ -217,6 +219,9 @@
                 <!-- The program asks which release it is. -->
                 <addDefaultImplementationEntries>true</addDefaultImplementationEntries>
               </manifest>
+              <manifestEntries>
+                <Automatic-Module-Name>${lockstep.module}</Automatic-Module-Name>
+              </manifestEntries>
             </archive>
           </configuration>
         </plugin>

@@ -9,6 +9,10 @@
   <artifactId>block-core</artifactId>
   <description>The block graph: devices, formats, bitmaps, jobs. No network, no JSON.</description>
 
+  <properties>
+    <lockstep.module>dev.lockstep.block</lockstep.module>
+  </properties>
+
   <dependencies>
     <dependency>
       <groupId>org.slf4j</groupId>

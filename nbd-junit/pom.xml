@@ -9,6 +9,10 @@
   <artifactId>nbd-junit</artifactId>
   <description>An NBD server in a JUnit test, with chosen disks and faults.</description>
 
+  <properties>
+    <lockstep.module>dev.lockstep.nbd.junit</lockstep.module>
+  </properties>
+
   <dependencies>
     <dependency>
       <groupId>dev.lockstep</groupId>

@@ -9,6 +9,10 @@
   <artifactId>nbd-server</artifactId>
   <description>The NBD protocol: server, client, and the block device whose bytes are remote.</description>
 
+  <properties>
+    <lockstep.module>dev.lockstep.nbd</lockstep.module>
+  </properties>
+
   <dependencies>
     <dependency>
       <groupId>dev.lockstep</groupId>

@@ -46,7 +46,9 @@ public interface Side extends AutoCloseable {
     Status status();
 
     /// Runs a command of its monitor.
-    JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException;
+    default JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException {
+        throw SideQueries.unsupported(command);
+    }
 
     /// Makes both sides hold the same point in time, or, on a secondary without a session, drops
     /// its own buffers. Refused on a secondary that is in a session.
@@ -69,12 +71,16 @@ public interface Side extends AutoCloseable {
     /// secondary.
     ///
     /// @param repair give the secondary what this side holds where they differ
-    Verified verify(long offset, boolean repair) throws IOException;
+    default Verified verify(long offset, boolean repair) throws IOException {
+        throw SideQueries.unsupported("colo-verify");
+    }
 
     /// Has the other side of a pair lead, and follows it. Returns once that has begun, with which
     /// this side's exports and monitor end; they come back. Refused where the sides do not settle
     /// who leads, and on one that follows.
-    void switchover() throws IOException;
+    default void switchover() throws IOException {
+        throw SideQueries.unsupported("colo-switchover");
+    }
 
     /// Makes a disk at least so long: on both sides if this one leads. Returns once that has begun,
     /// with which exports and monitors end; they come back, and whoever asks again hears how it went.
@@ -82,7 +88,9 @@ public interface Side extends AutoCloseable {
     ///
     /// @param disk its name; empty for a lone one
     /// @return how long it is here at this moment
-    long grow(String disk, long bytes) throws IOException, InterruptedException;
+    default long grow(String disk, long bytes) throws IOException, InterruptedException {
+        throw SideQueries.unsupported("colo-grow");
+    }
 
     /// The caller states that the secondary is gone: a primary goes on alone, even one that was
     /// told to hold its guest's writes. Refused on a secondary.
@@ -93,7 +101,10 @@ public interface Side extends AutoCloseable {
     Pause lastPause() throws QmpException;
 
     /// The guest's export of each disk, with the port it got.
-    List<NbdUri> guestExports();
+    /// An implementation overrides this method or [#guestExport].
+    default List<NbdUri> guestExports() {
+        return List.of(guestExport());
+    }
 
     /// Waits until a client of the monitor has said `quit`, or until this side can do nothing more.
     ///

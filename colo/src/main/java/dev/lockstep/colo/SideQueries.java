@@ -3,6 +3,7 @@ package dev.lockstep.colo;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.file.CacheMode;
 import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.util.HashMap;
@@ -63,5 +64,9 @@ final class SideQueries {
             Thread.currentThread().interrupt();
             throw new IllegalStateException("interrupted while running " + command, e);
         }
+    }
+
+    static QmpException unsupported(String command) {
+        return new QmpException("this implementation of Side does not support " + command);
     }
 }

@@ -7,7 +7,9 @@ public interface Caller {
 
     /// The descriptor that came with the request, over a Unix socket; it belongs to who takes it.
     /// It is -1 if none came.
-    int takeDescriptor();
+    default int takeDescriptor() {
+        return -1;
+    }
 
     /// Has something done once when the connection ends, or now if it has. It runs on one of the
     /// connection's threads and must not block.

@@ -12,8 +12,10 @@ public interface SnapshotSource {
     Gate snapshot() throws BlockException;
 
     /// Whether some of a range is not kept any more.
-    boolean isDiscarded(long offset, long length);
+    default boolean isDiscarded(long offset, long length) {
+        return false;
+    }
 
     /// Need not keep a range any more.
-    void discardKept(long offset, long length) throws BlockException;
+    default void discardKept(long offset, long length) throws BlockException {}
 }
