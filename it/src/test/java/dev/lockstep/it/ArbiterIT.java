@@ -140,7 +140,7 @@ class ArbiterIT {
             Lockstep.succeed("colo", "failover", "--to", "latest", "--force", "--monitor", a.address());
             awaitPair(a, b);
             a.side.kill9();
-            String reason = "'test -e %s' did not fence the primary: status 1".formatted(fenced);
+            String reason = "'test -e %s' did not fence the primary: exit status 1".formatted(fenced);
             await().atMost(SOON)
                     .until(() -> Pair.status(b.address()).get("error").asText().contains(reason));
             assertTrue(b.is("secondary", "degraded"), b.side::toString);

@@ -1,8 +1,10 @@
 package dev.lockstep.colo.arbiter;
 
-import java.io.File;
+import dev.lockstep.hook.HookRunner;
 import java.io.IOException;
-import java.lang.ProcessBuilder.Redirect;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
 import java.util.concurrent.TimeUnit;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -11,7 +13,7 @@ import org.slf4j.LoggerFactory;
 /// controller. Not thread-safe: calls must not overlap.
 public final class Fence {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
-    private static final long TIMEOUT_SECONDS = 60;
+    private static final Duration TIMEOUT = Duration.ofSeconds(60);
 
     /// Minimum time between a failed run and the next one.
     private static final long RETRY_NANOS = TimeUnit.SECONDS.toNanos(5);
@@ -44,16 +46,11 @@ public final class Fence {
     }
 
     private String attempt() throws IOException, InterruptedException {
-        Process process = new ProcessBuilder("sh", "-c", command)
-                .redirectInput(Redirect.from(new File("/dev/null")))
-                .redirectOutput(Redirect.DISCARD)
-                .redirectError(Redirect.INHERIT)
-                .start();
-        if (!process.waitFor(TIMEOUT_SECONDS, TimeUnit.SECONDS)) {
-            process.descendants().forEach(ProcessHandle::destroyForcibly);
-            process.destroyForcibly();
-            return "it took longer than %d s".formatted(TIMEOUT_SECONDS);
+        try {
+            HookRunner.run(List.of("sh", "-c", command), Map.of(), TIMEOUT);
+            return "";
+        } catch (IOException e) {
+            return String.valueOf(e.getMessage());
         }
-        return process.exitValue() == 0 ? "" : "status " + process.exitValue();
     }
 }

@@ -1,8 +1,11 @@
 package dev.lockstep.repagent.agent;
 
+import dev.lockstep.hook.HookRunner;
 import java.io.IOException;
-import java.lang.ProcessBuilder.Redirect;
 import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.ReentrantLock;
 import org.slf4j.Logger;
@@ -12,7 +15,7 @@ import org.slf4j.LoggerFactory;
 /// after which the guest writes nothing more, and then with `thaw`.
 final class FreezeHook {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.repagent");
-    private static final long PATIENCE_SECONDS = 30;
+    private static final Duration TIMEOUT = Duration.ofSeconds(30);
 
     private final Path program;
 
@@ -39,7 +42,7 @@ final class FreezeHook {
     /// so.
     void awaitThaw() {
         try {
-            if (freezing.tryLock(2 * PATIENCE_SECONDS, TimeUnit.SECONDS)) {
+            if (freezing.tryLock(3 * TIMEOUT.toSeconds(), TimeUnit.SECONDS)) {
                 freezing.unlock();
             }
         } catch (InterruptedException _) {
@@ -50,20 +53,8 @@ final class FreezeHook {
     private boolean run(String what) {
         String why;
         try {
-            Process process = new ProcessBuilder(program.toString(), what)
-                    .redirectOutput(Redirect.DISCARD)
-                    .redirectError(Redirect.INHERIT)
-                    .start();
-            process.getOutputStream().close();
-            if (process.waitFor(PATIENCE_SECONDS, TimeUnit.SECONDS)) {
-                if (process.exitValue() == 0) {
-                    return true;
-                }
-                why = "status " + process.exitValue();
-            } else {
-                process.destroyForcibly();
-                why = "it took longer than %d s".formatted(PATIENCE_SECONDS);
-            }
+            HookRunner.run(List.of(program.toString(), what), Map.of(), TIMEOUT);
+            return true;
         } catch (IOException e) {
             why = String.valueOf(e.getMessage());
         } catch (InterruptedException e) {

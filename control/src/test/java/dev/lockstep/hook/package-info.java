@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.hook;
+
+import org.jspecify.annotations.NullMarked;
