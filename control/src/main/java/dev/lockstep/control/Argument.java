@@ -5,10 +5,13 @@ import java.lang.annotation.Retention;
 import java.lang.annotation.RetentionPolicy;
 import java.lang.annotation.Target;
 
-/// Describes an argument: a component of a command's record.
+/// Describes one argument of a [Command], that is, one component of its record.
+///
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
 @Retention(RetentionPolicy.RUNTIME)
 @Target(ElementType.RECORD_COMPONENT)
-@interface Argument {
+public @interface Argument {
     /// What it means, in a sentence for people.
     String value();
 

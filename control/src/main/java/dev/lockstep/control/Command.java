@@ -13,26 +13,29 @@ import java.io.UncheckedIOException;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 
-/// A command of the monitor.
+/// Declares a QMP command. The argument record drives request validation, `query-qmp-schema`,
+/// completion and `docs/qmp.md`. The daemon, the pair, the hub and the agent use it.
 ///
-/// @param name as QEMU has it
-/// @param summary what it does, in a sentence for people
-/// @param arguments what it takes: a record that [ArgumentRecord] reads
-/// @param handler runs it
-record Command<A extends Record>(String name, String summary, Class<A> arguments, CallerHandler<A> handler) {
+/// @param name the name on the wire
+/// @param summary what the command does, for `docs/qmp.md`
+/// @param arguments a record with one component for each argument, annotated with [Argument]
+/// @param handler runs the command
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
+public record Command<A extends Record>(String name, String summary, Class<A> arguments, CallerHandler<A> handler) {
     /// For a command without arguments.
-    record Nothing() {}
+    public record Nothing() {}
 
     /// Does what the command says.
     @FunctionalInterface
-    interface Handler<A> {
+    public interface Handler<A> {
         /// Runs it. Different clients' commands run at the same time.
         JsonNode run(A arguments) throws IOException, InterruptedException;
     }
 
     /// The same where it matters who asks.
     @FunctionalInterface
-    interface CallerHandler<A> {
+    public interface CallerHandler<A> {
         /// Runs it.
         ///
         /// @param caller null for the daemon's own command line
@@ -41,17 +44,18 @@ record Command<A extends Record>(String name, String summary, Class<A> arguments
 
     /// Does something that has no answer.
     @FunctionalInterface
-    interface Action<A> {
+    public interface Action<A> {
         void run(A arguments) throws IOException, InterruptedException;
     }
 
     /// A command that does the same whoever asks.
-    Command(String name, String summary, Class<A> arguments, Handler<A> handler) {
+    public Command(String name, String summary, Class<A> arguments, Handler<A> handler) {
         this(name, summary, arguments, (given, _) -> handler.run(given));
     }
 
     /// A command that answers nothing.
-    static <A extends Record> Command<A> action(String name, String summary, Class<A> arguments, Action<A> action) {
+    public static <A extends Record> Command<A> action(
+            String name, String summary, Class<A> arguments, Action<A> action) {
         return new Command<>(name, summary, arguments, given -> {
             action.run(given);
             return Json.object();
@@ -59,7 +63,7 @@ record Command<A extends Record>(String name, String summary, Class<A> arguments
     }
 
     /// A command that takes nothing.
-    static Command<Nothing> query(String name, String summary, Handler<Nothing> handler) {
+    public static Command<Nothing> query(String name, String summary, Handler<Nothing> handler) {
         return new Command<>(name, summary, Nothing.class, handler);
     }
 
@@ -69,7 +73,7 @@ record Command<A extends Record>(String name, String summary, Class<A> arguments
     }
 
     /// Adds it to a monitor.
-    void register(QmpServer server) {
+    public void register(QmpServer server) {
         ArgumentRecord<A> record = new ArgumentRecord<>(arguments);
         server.register(
                 new CommandType(name, summary, structure()), (given, caller) -> run(record.read(given.json()), caller));

@@ -15,13 +15,16 @@ import java.util.Set;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
 
-/// Runs an operator's command with a time-out. Internal to Lockstep.
+/// Runs an operator's command with a time-out.
 ///
 /// The command runs in its own session (`setsid`), with standard input from `/dev/null`, standard
 /// output discarded and standard error inherited. At the time-out, or if the calling thread is
 /// interrupted, all processes of that session and their descendants receive SIGTERM and then
 /// SIGKILL, and [#run] returns only after that. Background processes of a command that exits in time
 /// keep running.
+///
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
 public final class HookRunner {
     /// How long the processes get to exit after each signal.
     private static final long GRACE_NANOS = TimeUnit.SECONDS.toNanos(2);

@@ -10,11 +10,9 @@ import dev.lockstep.cli.server.Reachable;
 import dev.lockstep.cli.server.ServerProcess;
 import dev.lockstep.colo.Closing;
 import dev.lockstep.colo.PairTls;
-import dev.lockstep.colo.Release;
 import dev.lockstep.control.ExportQueries;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
-import dev.lockstep.image.JsonOptions;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
@@ -22,9 +20,9 @@ import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.server.NbdServer;
 import dev.lockstep.nbd.server.ServerOptions;
-import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
 import dev.lockstep.repagent.agent.Agent;
+import dev.lockstep.repagent.agent.AgentMonitor;
 import dev.lockstep.repagent.agent.AgentOptions;
 import dev.lockstep.repagent.agent.LastState;
 import java.io.IOException;
@@ -174,7 +172,7 @@ public final class AgentCommand implements Callable<Integer> {
                 exports.add(protect(agent, disk.substring(0, end), disk.substring(end + 1), opened));
             }
             agent.begin();
-            QmpServer commands = opened.add(monitor(agent));
+            QmpServer commands = opened.add(AgentMonitor.create(agent, quit::countDown));
             ExportQueries.register(commands, exports);
             metrics.serve(commands::execute);
             if (monitor != null) {
@@ -225,15 +223,5 @@ public final class AgentCommand implements Callable<Integer> {
                             + " remembers what the hub may lack");
         }
         return Path.of(file + ".repagent");
-    }
-
-    private QmpServer monitor(Agent agent) {
-        QmpServer server = new QmpServer(Release.qmpVersion(), InstantSource.system());
-        server.register("query-agent", List.of(), (_, _) -> JsonOptions.json(agent.status()));
-        server.register("quit", List.of(), (_, _) -> {
-            quit.countDown();
-            return Json.object();
-        });
-        return server;
     }
 }

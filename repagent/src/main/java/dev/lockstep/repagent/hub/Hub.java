@@ -2,12 +2,17 @@ package dev.lockstep.repagent.hub;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.clientlib.Answer;
 import dev.lockstep.colo.Closing;
+import dev.lockstep.colo.Release;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
+import dev.lockstep.nbd.Exports.Found;
 import dev.lockstep.nbd.server.ConnectionInfo;
 import dev.lockstep.nbd.server.NbdServer;
+import dev.lockstep.qmp.QmpServer;
+import dev.lockstep.repagent.Message.Refused;
 import dev.lockstep.repagent.Protocol;
 import java.io.File;
 import java.io.IOException;
@@ -18,13 +23,13 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
 import java.time.Duration;
+import java.time.InstantSource;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.Collections;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.ConcurrentSkipListMap;
 import java.util.concurrent.CountDownLatch;
@@ -32,7 +37,6 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
-import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -54,7 +58,7 @@ public final class Hub implements AutoCloseable {
     private final NbdServer exports;
     private final CountDownLatch ending = new CountDownLatch(1);
     private Address agentAddress;
-    private @Nullable HubMonitor monitor;
+    private final QmpServer monitor = new QmpServer(Release.qmpVersion(), InstantSource.system());
 
     /// Guards: adding machines.
     private final ReentrantLock adding = new ReentrantLock();
@@ -99,7 +103,8 @@ public final class Hub implements AutoCloseable {
         Address _ = exports.listen(options.exports());
         AgentDoor agents = opened.add(new AgentDoor(this, options));
         agentAddress = agents.address();
-        monitor = opened.add(new HubMonitor(this, options));
+        new HubCommands(this).commands().forEach(command -> command.register(monitor));
+        Address _ = opened.add(monitor).listen(options.monitor(), options.tls().server(options.monitor()));
         Thread.ofVirtual().name("tidy").start(this::tidy);
     }
 
@@ -202,10 +207,15 @@ public final class Hub implements AutoCloseable {
 
     /// Runs a command of its monitor.
     public JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException {
-        return Objects.requireNonNull(monitor).execute(command, arguments);
+        return monitor.execute(command, arguments);
     }
 
-    /// Waits until somebody says `quit`.
+    /// Returns the hub's QMP monitor, for example to list its commands. The hub closes it.
+    public QmpServer monitor() {
+        return monitor;
+    }
+
+    /// Waits for the `quit` command.
     public void awaitQuit() throws InterruptedException {
         ending.await();
     }

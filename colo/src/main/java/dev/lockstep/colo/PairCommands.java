@@ -1,0 +1,184 @@
+package dev.lockstep.colo;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.State;
+import dev.lockstep.control.Argument;
+import dev.lockstep.control.Command;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
+import java.util.List;
+import java.util.Objects;
+import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
+
+/// The QMP commands with which an operator or a VM manager controls a node of a pair.
+///
+/// The `xen-*` and `x-colo-*` commands have QEMU's names and drive its block replication. The `colo-*`
+/// commands are Lockstep's own.
+///
+/// @param side supplies the node at each command, so that the monitor can listen before the node exists
+record PairCommands(Supplier<Side> side) {
+    private record SetReplication(
+            @Argument("False stops replication. True only checks that it is running.")
+            boolean enable,
+
+            @Argument("Whether this node is expected to be the primary.")
+            boolean primary,
+
+            @Argument("With `enable` false, promotes a secondary from its last checkpoint.") @Nullable
+            Boolean failover) {}
+
+    private record Failover(
+            @Argument(
+                    value = "`checkpoint` keeps the last checkpoint and the writes of this node's guest since then."
+                            + " `latest` keeps every write that the primary acknowledged.",
+                    otherwise = "\"checkpoint\"")
+            FailoverTo to,
+
+            @Argument(value = "Promote the node even if data may be lost.", otherwise = "false")
+            boolean force) {}
+
+    private record Resync(
+            @Argument("The NBD URI of the secondary's replication export.")
+            String secondary,
+
+            @Argument("The address of the secondary's monitor.")
+            String secondaryMonitor,
+
+            @Argument(value = "Overwrite a secondary that was promoted or has newer data.", otherwise = "false")
+            boolean force) {}
+
+    private record Verify(
+            @Argument("Where to start, in bytes: 0, or `endBytes` of the previous call.")
+            long offset,
+
+            @Argument(value = "Copy the ranges that differ to the secondary.", otherwise = "false")
+            boolean repair) {}
+
+    private record Grow(
+            @Argument("The new size in bytes.") long size,
+
+            @Argument("The name of the disk, if the pair has several.") @Nullable
+            String disk) {}
+
+    List<Command<?>> commands() {
+        return List.of(
+                Command.query(
+                        "query-status",
+                        "Reports `io-error` if the node has failed, otherwise `running`.",
+                        _ -> runState()),
+                Command.query(
+                        "query-xen-replication-status",
+                        "Returns the replication error, if there is one.",
+                        _ -> replicationStatus()),
+                Command.action(
+                        "xen-set-replication",
+                        "Stops replication: the primary continues without a replica, or the secondary is promoted.",
+                        SetReplication.class,
+                        this::setReplication),
+                Command.action(
+                        "xen-colo-do-checkpoint",
+                        "Takes a checkpoint.",
+                        Command.Nothing.class,
+                        _ -> side.get().checkpoint()),
+                Command.action(
+                        "x-colo-lost-heartbeat",
+                        "Declares the peer lost. A secondary fails over to its last checkpoint; a primary continues without a replica.",
+                        Command.Nothing.class,
+                        _ -> stop(side.get().status().role() == Role.PRIMARY, true)),
+                Command.query(
+                        "colo-status",
+                        "Returns the node's status, as `lockstep colo status --json` prints it.",
+                        _ -> side.get().status().toJson()),
+                Command.query(
+                        "colo-last-pause",
+                        "Returns how long the last checkpoint suspended the guest's I/O, in microseconds.",
+                        _ -> Json.of(side.get().lastPause())),
+                Command.query(
+                        "colo-checkpoint-now",
+                        "Takes a checkpoint and returns its `epoch`.",
+                        _ -> Json.object().put("epoch", side.get().checkpoint())),
+                new Command<>(
+                        "colo-failover",
+                        "Promotes a secondary and returns how many bytes of the primary's writes were dropped.",
+                        Failover.class,
+                        given -> Json.of(side.get().failover(given.to(), given.force()))),
+                Command.action(
+                        "colo-resync",
+                        "Connects a primary that has no peer to a secondary and starts a resync.",
+                        Resync.class,
+                        given -> side.get()
+                                .resync(
+                                        NbdUri.parse(given.secondary()),
+                                        Address.parse(given.secondaryMonitor()),
+                                        given.force())),
+                new Command<>(
+                        "colo-verify",
+                        "Compares the disks of both nodes for about one second and returns the ranges that differ.",
+                        Verify.class,
+                        given -> Json.of(side.get().verify(given.offset(), given.repair()))),
+                Command.action(
+                        "colo-switchover",
+                        "Swaps the primary and the secondary without data loss.",
+                        Command.Nothing.class,
+                        _ -> side.get().switchover()),
+                new Command<>(
+                        "colo-grow",
+                        "Starts to grow a disk on both nodes and returns its current `size`.",
+                        Grow.class,
+                        given -> Json.object()
+                                .put(
+                                        "size",
+                                        side.get().grow(Objects.requireNonNullElse(given.disk(), ""), given.size()))));
+    }
+
+    private JsonNode runState() {
+        boolean running = side.get().status().state() != State.FAILED;
+        return Json.object()
+                .put("running", running)
+                .put("singlestep", false)
+                .put("status", running ? "running" : "io-error");
+    }
+
+    private JsonNode replicationStatus() {
+        String error = side.get().status().error();
+        ObjectNode json = Json.object().put("error", error != null);
+        return error == null ? json : json.put("desc", error);
+    }
+
+    private void setReplication(SetReplication given) throws IOException, InterruptedException {
+        Status status = side.get().status();
+        boolean primary = status.role() == Role.PRIMARY;
+        if (given.primary() != primary) {
+            throw new QmpException("this side is the " + status.roleLabel());
+        }
+        if (!given.enable()) {
+            stop(primary, Boolean.TRUE.equals(given.failover()));
+            return;
+        }
+        if (given.failover() != null) {
+            throw new QmpException("Parameter 'failover' cannot be given where 'enable' is true");
+        }
+        Status.Peer peer = status.peer();
+        if (primary && (peer == null || !peer.connected())) {
+            throw new QmpException("there is no peer: colo-resync pairs this side with one");
+        }
+    }
+
+    private void stop(boolean primary, boolean failover) throws IOException, InterruptedException {
+        if (primary) {
+            side.get().goAlone();
+        } else if (failover) {
+            side.get().failover(FailoverTo.CHECKPOINT, false);
+        } else {
+            throw new QmpException("a secondary follows until its primary leaves or it is failed over: say"
+                    + " 'failover': true, or quit it");
+        }
+    }
+}

@@ -1,0 +1,141 @@
+package dev.lockstep.repagent.hub;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import dev.lockstep.control.Argument;
+import dev.lockstep.control.Command;
+import dev.lockstep.nbd.Export;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.util.List;
+import org.jspecify.annotations.Nullable;
+
+/// The QMP commands of the hub, which `lockstep hub` uses. `docs/qmp.md` lists them.
+final class HubCommands {
+
+    private final Hub hub;
+
+    private record OneMachine(
+            @Argument("The name of the machine.") String machine) {}
+
+    private record AnyMachine(
+            @Argument("The name of a machine. Default: all machines.") @Nullable
+            String machine) {}
+
+    private record Mark(
+            @Argument("The name of the machine.") String machine,
+            @Argument("The name of the new recovery point.") String name,
+
+            @Argument(
+                    value = "Run the agent's freeze hook, for a file-system-consistent recovery point.",
+                    otherwise = "false")
+            boolean quiesce) {}
+
+    private record TestRecovery(
+            @Argument("The name of the machine.") String machine,
+
+            @Argument("The recovery point: a name or a time. Default: the newest.") @Nullable
+            String at,
+
+            @Argument(value = "End the test and discard its writes.", otherwise = "false")
+            boolean end) {}
+
+    private record Recover(
+            @Argument("The name of the machine.") String machine,
+
+            @Argument("The recovery point: a name or a time. Default: the newest.") @Nullable
+            String at) {}
+
+    HubCommands(Hub hub) {
+        this.hub = hub;
+    }
+
+    List<Command<?>> commands() {
+        return List.of(
+                new Command<>(
+                        "hub-status",
+                        "Returns a list with the state, replication lag and recovery point range of each machine.",
+                        AnyMachine.class,
+                        this::status),
+                new Command<>(
+                        "hub-points",
+                        "Returns the recovery points of a machine, oldest first.",
+                        OneMachine.class,
+                        this::points),
+                new Command<>(
+                        "hub-mark",
+                        "Creates a named recovery point and returns it.",
+                        Mark.class,
+                        given -> point(hub.known(given.machine()).mark(given.name(), given.quiesce()))),
+                new Command<>(
+                        "hub-test",
+                        "Starts a recovery test and returns the URIs of its writable disks. Replication continues.",
+                        TestRecovery.class,
+                        this::test),
+                new Command<>(
+                        "hub-recover",
+                        "Fails a machine over to the hub and returns the URIs of its writable disks. The hub then rejects the machine's agent.",
+                        Recover.class,
+                        given -> disks(hub.known(given.machine()).recover(given.at()))),
+                Command.action(
+                        "hub-return",
+                        "Starts the failback of a recovered machine. Copying begins when its agent connects.",
+                        OneMachine.class,
+                        given -> hub.known(given.machine()).goHome()),
+                Command.action("quit", "Stops the hub.", Command.Nothing.class, _ -> hub.quit()));
+    }
+
+    private List<ProtectedMachine> machines(AnyMachine given) throws IOException {
+        return given.machine() == null ? List.copyOf(hub.machines()) : List.of(hub.known(given.machine()));
+    }
+
+    private JsonNode status(AnyMachine given) throws IOException {
+        ArrayNode all = Json.array();
+        machines(given).forEach(machine -> all.add(Json.of(machine.status())));
+        if (given.machine() == null) {
+            hub.failed().forEach((name, why) -> all.add(Json.of(MachineStatus.failed(name, why))));
+        }
+        return all;
+    }
+
+    private JsonNode points(OneMachine given) throws IOException {
+        ArrayNode all = Json.array();
+        hub.known(given.machine()).moments().forEach(moment -> all.add(point(moment)));
+        return all;
+    }
+
+    private static JsonNode point(RecoveryPoint moment) {
+        return Json.object()
+                .put("time", MachineStatus.time(moment.time()))
+                .put("name", moment.name())
+                .put("quiesced", moment.quiesced());
+    }
+
+    private JsonNode test(TestRecovery given) throws IOException, InterruptedException {
+        ProtectedMachine machine = hub.known(given.machine());
+        if (given.end()) {
+            machine.endTest();
+            return Json.object();
+        }
+        return disks(machine.test(given.at()));
+    }
+
+    /// Which moment it is, and where the disks are.
+    private JsonNode disks(Branch branch) {
+        var answer = Json.object();
+        RecoveryPoint moment = branch.start().start();
+        if (moment != null) {
+            answer.set("point", point(moment));
+        }
+        ArrayNode uris = answer.putArray("disks");
+        for (Export export : branch.exports()) {
+            uris.add(new NbdUri(
+                            hub.exportAddress(),
+                            export.name(),
+                            hub.options().tls().uri(hub.exportAddress()))
+                    .format());
+        }
+        return answer;
+    }
+}
