@@ -1,0 +1,295 @@
+package dev.lockstep.it;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.Slow;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
+import java.io.IOException;
+import java.io.InputStream;
+import java.io.RandomAccessFile;
+import java.net.URI;
+import java.nio.ByteBuffer;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.attribute.BasicFileAttributes;
+import java.nio.file.attribute.FileTime;
+import java.time.Duration;
+import java.util.ArrayDeque;
+import java.util.Deque;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.TreeSet;
+import java.util.regex.Pattern;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+/// Starts each kind of server on files that release 1e432fad wrote (`it/api/record-files`), and
+/// checks the data and that the release's QMP names, status keys and metrics still exist.
+///
+/// Additions pass. Each test leaves the names that it saw in `target/interfaces-KIND.txt`, from
+/// which a release's list is made. `-Dlockstep.launcher=FILE` tests another build.
+@Slow
+class ReleaseCompatibilityIT {
+    private static final Path RECORDS = Lockstep.ROOT.resolve("it/api");
+    private static final Path LAUNCHER = Path.of(System.getProperty("lockstep.launcher", Lockstep.ROOT + "/lockstep"));
+    private static final int MIB = 1 << 20;
+    private static final Duration LIMIT = Duration.ofMinutes(1);
+
+    @TempDir
+    Path folder;
+
+    private final Deque<Lockstep> servers = new ArrayDeque<>();
+    private final Set<String> seen = new TreeSet<>();
+
+    @AfterEach
+    void killServers() {
+        servers.forEach(Lockstep::close);
+    }
+
+    @Test
+    void a_stopped_pair_resumes_without_a_copy() throws Exception {
+        unpack("stopped");
+        changeUnnoticed("S.raw", 24 * MIB);
+        int[] ports = {Pair.freePort(), Pair.freePort()};
+        Lockstep _ = startSecondary("--metrics=" + ports[1]);
+        Lockstep primary = startPrimary("--metrics=" + ports[0]);
+        Pair.awaitState(socket("p.mon"), "running");
+        assertEquals(0x11, read(primary.uri(), 0));
+        assertEquals(1, readFile("S.raw", 24 * MIB));
+        // Buffer use arrives with a heartbeat.
+        await().atMost(LIMIT).until(() -> Pair.status(socket("p.mon")).hasNonNull("bufferUse"));
+        observe("primary", "p.mon", "colo-status", ports[0]);
+        observe("secondary", "s.mon", "colo-status", ports[1]);
+        assertNoneMissing("primary", "secondary");
+    }
+
+    @Test
+    void durable_buffers_restore_the_checkpoint_after_a_crash() throws Exception {
+        unpack("crashed");
+        Lockstep secondary = startSecondary();
+        JsonNode _ = execute("s.mon", "colo-failover", "{}");
+        assertEquals(0x11, read(secondary.uri(), 0));
+        assertEquals(0x33, read(secondary.uri(), MIB));
+    }
+
+    @Test
+    void the_write_intent_bitmap_limits_the_resync_after_a_crash() throws Exception {
+        unpack("degraded");
+        changeUnnoticed("S.raw", 10 * MIB);
+        Lockstep _ = startSecondary();
+        Lockstep _ = startPrimary("--auto-resync");
+        Pair.awaitState(socket("p.mon"), "running");
+        JsonNode _ = execute("p.mon", "colo-checkpoint-now", "{}");
+        assertEquals(0x44, readFile("S.raw", 16 * MIB));
+        assertEquals(1, readFile("S.raw", 10 * MIB));
+    }
+
+    @Test
+    void the_hub_keeps_its_recovery_points_and_the_agent_sends_only_what_it_marked() throws Exception {
+        unpack("hub");
+        changeUnnoticed("V1.raw", 10 * MIB);
+        int[] ports = {Pair.freePort(), Pair.freePort()};
+        Lockstep _ = start(
+                "hub serve --dir=%1$s/replicas --keep=36500d --listen=unix:%1$s/hub --export=unix:%1$s/past --monitor=unix:%1$s/hub.mon",
+                "--metrics=" + ports[0]);
+        Lockstep _ = start(
+                "agent --name=vm1 --hub=unix:%1$s/hub --disk=V1:raw=%1$s/V1.raw --export=unix:%1$s/guest --monitor=unix:%1$s/agent.mon",
+                "--metrics=" + ports[1]);
+        String past = "nbd+unix:///vm1/V1%s?socket=" + folder.resolve("past");
+        assertEquals(1, read(past.formatted("@point1"), 0));
+        assertEquals(2, read(past.formatted("@point2"), 0));
+        await().atMost(LIMIT)
+                .until(() -> execute("agent.mon", "query-agent", "{}")
+                                .path("state")
+                                .asText()
+                                .equals("protected")
+                        && read(past.formatted(""), 16 * MIB) == 3);
+        assertEquals(0, read(past.formatted(""), 10 * MIB));
+        observe("hub", "hub.mon", "hub-status", ports[0]);
+        observe("agent", "agent.mon", "query-agent", ports[1]);
+        assertNoneMissing("hub", "agent");
+    }
+
+    @Test
+    void a_bitmap_side_file_keeps_its_marks() throws Exception {
+        unpack("bitmap");
+        int port = Pair.freePort();
+        String command = "daemon --chardev socket,path=%1$s/qmp,server=on,wait=off,id=c --monitor chardev=c"
+                + " --blockdev driver=raw,node-name=disk,file.driver=file,file.filename=%1$s/disk.raw"
+                + " --nbd-server addr.type=unix,addr.path=%1$s/nbd --export type=nbd,id=e,node-name=disk";
+        Process daemon = Peer.start(
+                folder.resolve("log"),
+                Stream.concat(
+                                Stream.of("env", "LOCKSTEP_NO_BUILD=1", LAUNCHER.toString()),
+                                Stream.of(words(command + " --pidfile %1$s/pid --metrics=" + port)))
+                        .toArray(String[]::new));
+        try {
+            await().atMost(LIMIT).until(() -> Files.exists(folder.resolve("pid")));
+            checkDaemon(port);
+        } finally {
+            daemon.destroyForcibly().waitFor();
+        }
+    }
+
+    private void checkDaemon(int port) throws IOException {
+        JsonNode bitmap = execute("qmp", "query-named-block-nodes", "{}")
+                .findPath("dirty-bitmaps")
+                .path(0);
+        assertEquals("daily", bitmap.path("name").asText());
+        assertEquals(64 << 10, bitmap.path("count").asInt());
+        assertFalse(bitmap.path("inconsistent").asBoolean());
+        JsonNode _ = execute("qmp", "drive-backup", """
+{"device": "disk", "job-id": "b", "sync": "full", "speed": 1, "format": "raw", "target": "%s/copy"}""".formatted(folder));
+        observe("daemon", "qmp", "query-named-block-nodes", port);
+        assertNoneMissing("daemon");
+    }
+
+    /// Unpacks a scenario, and updates the identity of the disk in each state file to the unpacked copy.
+    private void unpack(String scenario) throws IOException {
+        Peer.run(
+                        "tar",
+                        "-xf",
+                        RECORDS + "/1e432fad-files.tar.gz",
+                        "-C",
+                        folder.toString(),
+                        "--strip-components=1",
+                        scenario)
+                .expectSuccess();
+        for (String name : List.of("P.raw", "S.raw")) {
+            Path state = folder.resolve(name + ".lockstep");
+            if (Files.exists(state)) {
+                BasicFileAttributes disk = Files.readAttributes(folder.resolve(name), BasicFileAttributes.class);
+                Files.writeString(
+                        state,
+                        Files.readString(state)
+                                .replaceAll("(?m)^disk .*", "disk " + folder.resolve(name))
+                                .replaceAll("(?m)^file .*", "file " + disk.fileKey())
+                                .replaceAll("(?m)^made .*", "made " + disk.creationTime()));
+            }
+        }
+    }
+
+    /// Writes a byte of value 1 that only a full comparison or copy would find.
+    private void changeUnnoticed(String name, long offset) throws IOException {
+        Path file = folder.resolve(name);
+        FileTime modified = Files.getLastModifiedTime(file);
+        try (RandomAccessFile disk = new RandomAccessFile(file.toFile(), "rw")) {
+            disk.seek(offset);
+            disk.write(1);
+        }
+        Files.setLastModifiedTime(file, modified);
+    }
+
+    private Lockstep startSecondary(String... more) {
+        return start(
+                "colo secondary --name=vm1 --disk=%1$s/S.raw -f raw --buffers=%1$s/buffers --durable"
+                        + " --listen=unix:%1$s/target --export=unix:%1$s/s.sock --monitor=unix:%1$s/s.mon",
+                more);
+    }
+
+    private Lockstep startPrimary(String... more) {
+        return start(
+                "colo primary --name=vm1 --disk=%1$s/P.raw -f raw --secondary=nbd+unix:///vm1?socket=%1$s/target"
+                        + " --secondary-monitor=unix:%1$s/s.mon --export=unix:%1$s/p.sock --monitor=unix:%1$s/p.mon",
+                more);
+    }
+
+    private String[] words(String command) {
+        return Stream.of(command.split(" ")).map(word -> word.formatted(folder)).toArray(String[]::new);
+    }
+
+    private Lockstep start(String command, String... more) {
+        Lockstep server = Lockstep.start(LAUNCHER, words(command + " " + String.join(" ", more)));
+        servers.push(server);
+        return server;
+    }
+
+    private String socket(String name) {
+        return "unix:" + folder.resolve(name);
+    }
+
+    private JsonNode execute(String monitor, String command, String arguments) {
+        try (Monitor client = new Monitor(socket(monitor))) {
+            return client.execute(command, arguments);
+        }
+    }
+
+    private static int read(String uri, long offset) throws IOException {
+        try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(NbdUri.parse(uri)))) {
+            ByteBuffer bytes = ByteBuffer.allocate(512);
+            disk.read(offset, bytes);
+            return bytes.get(0);
+        }
+    }
+
+    private int readFile(String name, int offset) throws IOException {
+        return Files.readAllBytes(folder.resolve(name))[offset];
+    }
+
+    /// Collects a server's commands, arguments, events, status keys and metric names with their labels.
+    private void observe(String kind, String monitor, String status, int metricsPort) throws IOException {
+        execute(monitor, "query-commands", "{}")
+                .findValuesAsText("name")
+                .forEach(name -> seen.add(kind + " command " + name));
+        JsonNode schema = execute(monitor, "query-qmp-schema", "{}");
+        Map<String, JsonNode> types = new HashMap<>();
+        schema.forEach(type -> types.put(type.path("name").asText(), type));
+        for (JsonNode entry : schema) {
+            String name = entry.path("name").asText();
+            if (entry.path("meta-type").asText().equals("event")) {
+                seen.add(kind + " event " + name);
+            } else if (entry.has("arg-type") && (kind.equals("daemon") || name.matches("(colo|hub)-.*"))) {
+                types.getOrDefault(entry.path("arg-type").asText(), entry)
+                        .path("members")
+                        .forEach(member -> seen.add("%s argument %s %s"
+                                .formatted(kind, name, member.path("name").asText())));
+            }
+        }
+        addKeys(kind + " key " + status + " ", execute(monitor, status, "{}"));
+        try (InputStream page = URI.create("http://127.0.0.1:%d/metrics".formatted(metricsPort))
+                .toURL()
+                .openStream()) {
+            for (String line : new String(page.readAllBytes(), StandardCharsets.UTF_8).split("\n", -1)) {
+                if (line.startsWith("lockstep_")) {
+                    String name = kind + " metric " + line.replaceFirst("[{ ].*", "");
+                    seen.add(name);
+                    Pattern.compile("[{,](\\w+)=\"")
+                            .matcher(line)
+                            .results()
+                            .forEach(label -> seen.add(name + " " + label.group(1)));
+                }
+            }
+        }
+    }
+
+    private void addKeys(String prefix, JsonNode value) {
+        if (value.isArray()) {
+            value.forEach(element -> addKeys(prefix, element));
+        }
+        for (Map.Entry<String, JsonNode> member : value.properties()) {
+            seen.add(prefix + member.getKey());
+            addKeys(prefix + member.getKey() + ".", member.getValue());
+        }
+    }
+
+    private void assertNoneMissing(String... kinds) throws IOException {
+        Files.write(Path.of("target/interfaces-%s.txt".formatted(kinds[0])), seen);
+        List<String> released = Files.readAllLines(RECORDS.resolve("1e432fad-interfaces.txt")).stream()
+                .filter(line -> Stream.of(kinds).anyMatch(line::startsWith))
+                .toList();
+        assertFalse(released.isEmpty());
+        assertEquals(
+                List.of(),
+                released.stream().filter(line -> !seen.contains(line)).toList());
+    }
+}
