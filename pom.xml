@@ -37,7 +37,7 @@
     <jazzer.version>0.30.0</jazzer.version>
     <awaitility.version>4.3.0</awaitility.version>
     <!-- Half of the time that compiling takes. The launcher, whose user changes nothing, does without: see there. -->
-    <compiler.checks>-Xplugin:ErrorProne -Xep:NotJavadoc:OFF -Xep:FutureReturnValueIgnored:OFF -Xep:NullAway:ERROR -Xep:RequireExplicitNullMarking:ERROR -XepOpt:NullAway:OnlyNullMarked=true -XepOpt:NullAway:JSpecifyMode=true</compiler.checks>
+    <compiler.checks>-Xplugin:ErrorProne -Xep:NotJavadoc:OFF -Xep:InvalidBlockTag:OFF -Xep:InlineMeSuggester:OFF -Xep:FutureReturnValueIgnored:OFF -Xep:NullAway:ERROR -Xep:RequireExplicitNullMarking:ERROR -XepOpt:NullAway:OnlyNullMarked=true -XepOpt:NullAway:JSpecifyMode=true</compiler.checks>
     <errorprone.version>2.50.0</errorprone.version>
     <nullaway.version>0.13.8</nullaway.version>
     <archunit.version>1.5.1</archunit.version>
