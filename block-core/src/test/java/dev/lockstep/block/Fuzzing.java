@@ -11,22 +11,27 @@ import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
 
-/// Runs a fuzz target of Jazzer in a process of its own, since it instruments a whole JVM. The
-/// property `lockstep.fuzz.seconds` says for how long.
+/// Runs a Jazzer fuzz target in a separate process, because Jazzer instruments the whole JVM.
+///
+/// A run replays the corpus and then tries a fixed number of inputs. If `lockstep.fuzz.seconds` is
+/// set, it fuzzes for that long instead and keeps the inputs that reached new code for the next run.
 public final class Fuzzing {
-    private static final int SECONDS = Integer.getInteger("lockstep.fuzz.seconds", 3);
+    private static final int SECONDS = Integer.getInteger("lockstep.fuzz.seconds", 0);
 
     private Fuzzing() {}
 
-    /// Fails if some bytes do harm. It begins with the corpus in `src/test/fuzz`, leaves a finding
-    /// in `target/fuzz`, and what reached something new in `target/fuzz/TARGET`.
+    /// Fails if an input makes the target throw or hang. The corpus is in `src/test/fuzz`, and a failing
+    /// input is saved in `target/fuzz`.
     ///
-    /// @param target the name of a class with a `fuzzerTestOneInput`
-    /// @param instrumented the packages that it is to reach as much of as it can
-    /// @param bytesMax how long an input may be
-    public static void run(String target, String instrumented, int bytesMax) throws IOException, InterruptedException {
+    /// @param target the name of a class with a `fuzzerTestOneInput` method
+    /// @param instrumented the packages whose coverage guides the fuzzer
+    /// @param bytesMax the maximum length of an input
+    /// @param runs the number of inputs to try, including the corpus, which is always replayed in full
+    public static void run(String target, String instrumented, int bytesMax, int runs)
+            throws IOException, InterruptedException {
         String name = target.substring(target.lastIndexOf('.') + 1);
         Path work = Files.createDirectories(Path.of("target", "fuzz", name)).toAbsolutePath();
+        Path found = SECONDS > 0 ? work : Files.createTempDirectory(work.getParent(), name);
         Path corpus = Path.of("src", "test", "fuzz", name).toAbsolutePath();
         assertTrue(Files.isDirectory(corpus), corpus + " is missing");
         String output = run(
@@ -38,11 +43,12 @@ public final class Fuzzing {
                 "--disabled_hooks=com.code_intelligence.jazzer.sanitizers.ServerSideRequestForgery",
                 "--reproducer_path=" + work.getParent(),
                 "-artifact_prefix=" + work.getParent() + "/" + name + "-",
-                "-max_total_time=" + SECONDS,
+                SECONDS > 0 ? "-max_total_time=" + SECONDS : "-runs=" + Rounds.of(runs),
+                "-seed=" + (int) Seeds.get(),
                 "-timeout=60",
                 "-rss_limit_mb=0",
                 "-max_len=" + bytesMax,
-                work.toString(),
+                found.toString(),
                 corpus.toString());
         System.out.println(output.lines().toList().getLast());
     }
@@ -54,6 +60,7 @@ public final class Fuzzing {
                 Path.of(System.getProperty("java.home"), "bin", "java").toString(),
                 "-XX:+EnableDynamicAgentLoading",
                 "-XX:+UseSerialGC",
+                "-XX:TieredStopAtLevel=" + (SECONDS > 0 ? 4 : 1),
                 "-Xmx512m",
                 "--enable-native-access=ALL-UNNAMED",
                 "--sun-misc-unsafe-memory-access=allow",

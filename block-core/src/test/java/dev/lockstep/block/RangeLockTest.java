@@ -59,7 +59,7 @@ class RangeLockTest {
         assertNull(lock.tryShared(3, 1), "it would overtake the writer");
         assertFalse(written.get());
         reader.close();
-        assertTrue(writer.join(Duration.ofSeconds(10)));
+        assertTrue(writer.join(Duration.ofMinutes(1)));
         assertTrue(written.get());
         assertEquals(0, lock.entries());
     }
@@ -101,7 +101,7 @@ class RangeLockTest {
         waiter.interrupt();
         assertFalse(waiter.join(Duration.ofMillis(50)));
         hold.close();
-        assertTrue(waiter.join(Duration.ofSeconds(10)));
+        assertTrue(waiter.join(Duration.ofMinutes(1)));
         assertTrue(interrupted.get());
     }
 

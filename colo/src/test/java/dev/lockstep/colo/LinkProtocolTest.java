@@ -34,7 +34,7 @@ import org.junit.jupiter.api.Test;
 
 /// Every message over a real monitor, there and back.
 class LinkProtocolTest {
-    private static final Duration PATIENCE = Duration.ofSeconds(10);
+    private static final Duration PATIENCE = Duration.ofMinutes(1);
     private static final Nonce A = new Nonce(0x1234, -5);
     private static final Nonce B = new Nonce(Long.MIN_VALUE, 7);
     private static final Identity IDENTITY = new Identity(A, B, List.of(A, B), 42);

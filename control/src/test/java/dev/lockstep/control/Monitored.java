@@ -23,7 +23,7 @@ import java.util.concurrent.CopyOnWriteArrayList;
 
 /// A daemon with an NBD server, and a client of its monitor.
 final class Monitored implements AutoCloseable {
-    private static final Duration SOON = Duration.ofSeconds(30);
+    private static final Duration SOON = Duration.ofMinutes(1);
 
     private final QmpServer server = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
     private final Daemon daemon = new Daemon(server);

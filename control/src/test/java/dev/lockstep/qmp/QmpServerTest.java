@@ -13,20 +13,18 @@ import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Random;
 import java.util.concurrent.CountDownLatch;
-import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 
-@Timeout(60)
 class QmpServerTest {
     private static final Instant NOW = Instant.ofEpochSecond(1_700_000_000L, 123_456_789);
 
@@ -292,7 +290,7 @@ class QmpServerTest {
                 deaf.send("{'execute':'big'}");
             }
             assertEchoes(client);
-            await().atMost(30, TimeUnit.SECONDS).until(() -> server.connectionCount() == 1);
+            await().atMost(Duration.ofMinutes(1)).until(() -> server.connectionCount() == 1);
         }
     }
 

@@ -33,7 +33,7 @@ import org.junit.jupiter.api.io.TempDir;
 @NeedsRoot
 class ArbiterIT {
     private static final long SEED = Seeds.get();
-    private static final Duration SOON = Duration.ofSeconds(30);
+    private static final Duration SOON = Duration.ofMinutes(1);
 
     private static final int SIZE = 16 << 20;
 

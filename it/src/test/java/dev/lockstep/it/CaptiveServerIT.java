@@ -70,7 +70,7 @@ class CaptiveServerIT {
                 "bash",
                 "-c",
                 "%s until [ -s %s ]; do sleep 0.1; done; kill -9 $$".formatted(String.join(" ", server), pidFile));
-        await().atMost(Duration.ofSeconds(30)).until(() -> !Files.exists(pidFile));
+        await().atMost(Duration.ofMinutes(1)).until(() -> !Files.exists(pidFile));
         assertFalse(Files.exists(socket));
     }
 }

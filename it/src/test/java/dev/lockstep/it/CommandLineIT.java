@@ -154,7 +154,7 @@ class CommandLineIT {
         try (Lockstep server = Lockstep.start("nbd", "-f", "raw", "-t", "-k", socket(), disk.toString())) {
             server.signal("INT");
             assertEquals(0, server.await(), server::errors);
-            await().atMost(Duration.ofSeconds(5)).until(() -> !Files.exists(folder.resolve("sock")));
+            await().atMost(Duration.ofMinutes(1)).until(() -> !Files.exists(folder.resolve("sock")));
         }
     }
 

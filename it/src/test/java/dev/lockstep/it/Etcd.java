@@ -128,7 +128,7 @@ final class Etcd implements AutoCloseable {
                     "--auth-token-ttl=1"));
         }
         Process started = Peer.start(folder.resolve("etcd.log"), command.toArray(String[]::new));
-        await().atMost(Duration.ofSeconds(20)).until(this::answers);
+        await().atMost(Duration.ofMinutes(1)).until(this::answers);
         return started;
     }
 

@@ -22,7 +22,7 @@ import org.junit.jupiter.api.io.TempDir;
 @NeedsPeers
 class FailureCasesIT {
     private static final long SIZE = 16 << 20;
-    private static final Duration SOON = Duration.ofSeconds(20);
+    private static final Duration SOON = Duration.ofMinutes(1);
 
     @TempDir
     Path folder;

@@ -6,6 +6,7 @@ import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.TimeUnit;
@@ -46,7 +47,7 @@ final class Fault implements AutoCloseable {
         try {
             Path log = Files.createTempFile("strace", ".log");
             Process strace = Peer.start(log, command.toArray(String[]::new));
-            await().atMost(10, TimeUnit.SECONDS)
+            await().atMost(Duration.ofMinutes(1))
                     .until(() -> Files.readString(log).contains("attached"));
             return new Fault(strace, log);
         } catch (IOException e) {
@@ -56,12 +57,17 @@ final class Fault implements AutoCloseable {
 
     /// Returns once a call was hit.
     void awaitHit() {
-        await().atMost(10, TimeUnit.SECONDS)
+        await().atMost(Duration.ofMinutes(1))
                 .pollInterval(5, TimeUnit.MILLISECONDS)
                 .until(() -> {
                     String calls = Files.readString(log);
                     return calls.contains("(DELAYED)") || calls.contains("(INJECTED)");
                 });
+    }
+
+    /// Returns once the process has entered a call whose name contains `call`. The call may still be delayed.
+    void awaitEntry(String call) {
+        await().until(() -> Files.readString(log).contains(call));
     }
 
     @Override

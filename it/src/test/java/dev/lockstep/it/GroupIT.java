@@ -34,7 +34,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 @NeedsPeers
 class GroupIT {
     private static final long SEED = Seeds.get();
-    private static final Duration SOON = Duration.ofSeconds(30);
+    private static final Duration SOON = Duration.ofMinutes(1);
     private static final List<String> NAMES = List.of("vda", "vdb", "vdc");
     private static final List<Long> SIZES = List.of(8L << 20, 32L << 20, (5L << 20) + 512);
     private static final int BLOCK = 4096;

@@ -106,7 +106,7 @@ class LauncherIT {
                 socket,
                 disk.toString());
         try {
-            await().atMost(Duration.ofSeconds(30))
+            await().atMost(Duration.ofMinutes(1))
                     .pollInterval(Duration.ofMillis(5))
                     .until(() -> Files.exists(classes) && reads(classes));
             server.destroy();

@@ -12,9 +12,11 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 
-/// A cable on loopback: forwards every connection made to its port to another port. It can be cut,
-/// which lets nothing through and tells nobody (as pulling the plug does), and severed, which
-/// resets every connection.
+/// A TCP relay on loopback that stands for the network between two hosts. [#cut] stalls all traffic
+/// silently, like an unplugged cable; [#sever] closes every connection.
+///
+/// It relays on platform threads. Virtual threads are not preempted, so two busy ones of any test in
+/// this JVM would stall the heartbeats of every pair on a two-core machine.
 final class Link implements AutoCloseable {
     private final ServerSocket listener;
     private final int targetPort;
@@ -33,7 +35,7 @@ final class Link implements AutoCloseable {
         } catch (IOException e) {
             throw new UncheckedIOException(e);
         }
-        Thread.ofVirtual().start(this::accept);
+        Thread.ofPlatform().daemon().start(this::accept);
     }
 
     int port() {
@@ -92,7 +94,7 @@ final class Link implements AutoCloseable {
             try {
                 Socket near = listener.accept();
                 sockets.add(near);
-                Thread.ofVirtual().start(() -> connect(near));
+                Thread.ofPlatform().daemon().start(() -> connect(near));
             } catch (IOException e) {
                 return;
             }
@@ -106,7 +108,7 @@ final class Link implements AutoCloseable {
             sockets.add(far);
             near.setTcpNoDelay(true);
             far.setTcpNoDelay(true);
-            Thread.ofVirtual().start(() -> forward(near, far));
+            Thread.ofPlatform().daemon().start(() -> forward(near, far));
             forward(far, near);
         } catch (IOException e) {
             closeQuietly(near);

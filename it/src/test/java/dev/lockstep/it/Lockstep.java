@@ -73,7 +73,6 @@ final class Lockstep implements AutoCloseable {
             Process process =
                     builder(command, environment).redirectError(errors.toFile()).start();
             BlockingQueue<String> lines = new LinkedBlockingQueue<>();
-            // Reading a pipe would keep a carrier from the virtual threads of all tests.
             Thread.ofPlatform().daemon().start(() -> drain(process, lines));
             String first = lines.poll(START_LIMIT.toMillis(), TimeUnit.MILLISECONDS);
             if (first == null || !first.startsWith("ready: ")) {

@@ -14,7 +14,7 @@ import java.util.stream.Stream;
 /// in it.
 final class Namespace implements AutoCloseable {
     private static final AtomicInteger COUNT = new AtomicInteger();
-    private static final Duration END_LIMIT = Duration.ofSeconds(30);
+    private static final Duration END_LIMIT = Duration.ofMinutes(1);
 
     private final String name =
             "lockstep-%d-%d".formatted(ProcessHandle.current().pid(), COUNT.incrementAndGet());

@@ -20,7 +20,7 @@ import org.junit.jupiter.api.io.TempDir;
 @NeedsPeers
 class NbdDropInIT {
     private static final int SIZE = 1 << 20;
-    private static final Duration PATIENCE = Duration.ofSeconds(30);
+    private static final Duration PATIENCE = Duration.ofMinutes(1);
 
     @TempDir
     Path folder;

@@ -44,7 +44,7 @@ class NbdfuseIT {
         server = Lockstep.start("nbd", "-f", "raw", "-t", "-e", "0", "--discard=unmap", "-k", socket, disk.toString());
         Path file = Files.createDirectory(folder.resolve("fuse")).resolve("nbd");
         fuse = Peer.start(folder.resolve("fuse.log"), "nbdfuse", file.toString(), server.uri());
-        await().atMost(Duration.ofSeconds(20)).until(() -> Files.exists(file) && Files.size(file) == SIZE);
+        await().atMost(Duration.ofMinutes(1)).until(() -> Files.exists(file) && Files.size(file) == SIZE);
         loop = run("losetup", "--find", "--show", file.toString()).strip();
         mounted = Files.createDirectory(folder.resolve("mnt"));
     }

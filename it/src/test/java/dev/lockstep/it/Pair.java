@@ -185,7 +185,7 @@ final class Pair implements AutoCloseable {
 
     /// Returns once a side is in a state.
     static void awaitState(String monitor, String state) {
-        await().atMost(Duration.ofSeconds(30))
+        await().atMost(Duration.ofMinutes(1))
                 .pollInterval(Duration.ofMillis(20))
                 .untilAsserted(() -> {
                     JsonNode status = status(monitor);

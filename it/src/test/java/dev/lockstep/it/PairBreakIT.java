@@ -31,7 +31,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 @NeedsPeers
 class PairBreakIT {
     private static final long SIZE = 8 << 20;
-    private static final Duration SOON = Duration.ofSeconds(30);
+    private static final Duration SOON = Duration.ofMinutes(1);
 
     /// Slow enough for a test to act in the middle, in strace's words.
     private static final String SLOW = "delay_enter=200000";

@@ -35,7 +35,7 @@ class PairGuideIT {
                     + "|<!-- (?<where>\\w): (?<what>.*?) -->",
             Pattern.DOTALL);
     private static final Pattern VARIES = Pattern.compile("\\b[0-9a-f]{32}\\b|[0-9]+|(?<=\\n  error {7}).*");
-    private static final Duration SOON = Duration.ofSeconds(30);
+    private static final Duration SOON = Duration.ofMinutes(1);
 
     @TempDir
     Path home;

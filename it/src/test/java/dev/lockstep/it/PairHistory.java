@@ -27,7 +27,7 @@ final class PairHistory implements AutoCloseable {
     /// Small, so that a few thousand writes overlap each other and touch every cluster.
     private static final int SIZE = 2 << 20;
 
-    private static final Duration SOON = Duration.ofSeconds(30);
+    private static final Duration SOON = Duration.ofMinutes(1);
 
     /// How a history ends.
     enum Ending {

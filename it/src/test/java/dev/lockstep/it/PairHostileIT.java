@@ -228,7 +228,7 @@ class PairHostileIT {
         assertEquals("running", pair.primaryStatus().get("state").asText());
         assertEquals("running", pair.secondaryStatus().get("state").asText());
         pair.checkpoint();
-        await().atMost(Duration.ofSeconds(10)).until(() -> Files.mismatch(pair.primaryDisk, pair.secondaryDisk) < 0);
+        await().atMost(Duration.ofMinutes(1)).until(() -> Files.mismatch(pair.primaryDisk, pair.secondaryDisk) < 0);
         assertEquals("", primary.errors());
         assertEquals("", secondary.errors());
     }

@@ -57,7 +57,7 @@ class PairIT {
                 "read -P 3 12M 8k",
                 "write -P 4 1M 4k",
                 "flush");
-        await().atMost(Duration.ofSeconds(20))
+        await().atMost(Duration.ofMinutes(1))
                 .until(() -> pair.secondaryStatus().get("state").asText().equals("degraded"));
         assertEquals("primary", pair.secondaryStatus().get("role").asText());
         assertEquals(0, secondary.terminate(), secondary::errors);
@@ -91,7 +91,7 @@ class PairIT {
         pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "full");
         Guest.run(primary.uri(), "write -P 6 1M 64k");
-        await().atMost(Duration.ofSeconds(30))
+        await().atMost(Duration.ofMinutes(1))
                 .until(() -> pair.primaryStatus().get("state").asText().equals("running"));
         pair.checkpoint();
         assertDisksEqual();
@@ -115,12 +115,12 @@ class PairIT {
         Lockstep primary = pair.startPrimary("--sync", "none");
         pair.cutLink();
         Guest.run(primary.uri(), "write -P 2 0 1M", "flush");
-        await().atMost(Duration.ofSeconds(20))
+        await().atMost(Duration.ofMinutes(1))
                 .until(() -> pair.primaryStatus().get("state").asText().equals("degraded"));
         String advice = pair.primaryStatus().get("advice").asText();
         assertTrue(advice.contains("`lockstep colo resync`"), advice);
         pair.joinLink();
-        await().atMost(Duration.ofSeconds(20))
+        await().atMost(Duration.ofMinutes(1))
                 .until(() -> pair.secondaryStatus().get("state").asText().equals("stale"));
         pair.failover().expectOneSentence();
     }
@@ -160,7 +160,7 @@ class PairIT {
         String refusal = Lockstep.run(pair.primaryCommand()).expectOneSentence();
         assertTrue(refusal.contains("--sync"), refusal);
         pair.startPrimary("--sync", "full");
-        await().atMost(Duration.ofSeconds(30))
+        await().atMost(Duration.ofMinutes(1))
                 .until(() -> pair.primaryStatus().get("state").asText().equals("running"));
         assertDisksEqual();
     }
@@ -186,7 +186,7 @@ class PairIT {
                     "--monitor",
                     pair.secondaryMonitor());
             Guest.run(secondary.uri(), "write -P 8 2M 1M", "read -P 1 0 1M");
-            await().atMost(Duration.ofSeconds(30))
+            await().atMost(Duration.ofMinutes(1))
                     .until(() -> pair.secondaryStatus().get("state").asText().equals("running"));
             Lockstep.succeed("colo", "checkpoint", "--monitor", pair.secondaryMonitor());
             assertEquals(-1, Files.mismatch(pair.secondaryDisk, next.secondaryDisk));

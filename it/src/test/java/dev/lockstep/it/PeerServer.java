@@ -26,7 +26,7 @@ final class PeerServer implements AutoCloseable {
     static PeerServer start(Path socket, String... command) {
         Path log = socket.resolveSibling(socket.getFileName() + ".log");
         Process process = Peer.start(log, command);
-        await().atMost(Duration.ofSeconds(20))
+        await().atMost(Duration.ofMinutes(1))
                 .pollInterval(Duration.ofMillis(10))
                 .until(() -> listens(process, socket, log));
         return new PeerServer(process, socket);

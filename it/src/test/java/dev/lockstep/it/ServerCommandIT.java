@@ -136,7 +136,7 @@ class ServerCommandIT {
         assertTrue(Files.exists(socket), socket.toString());
         client.destroy();
         client.waitFor();
-        await().atMost(Duration.ofSeconds(30)).until(() -> !server.isAlive());
+        await().atMost(Duration.ofMinutes(1)).until(() -> !server.isAlive());
         assertFalse(Files.exists(socket.getParent()), socket + " stays behind");
     }
 

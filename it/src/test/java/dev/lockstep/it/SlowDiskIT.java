@@ -1,53 +1,54 @@
 package dev.lockstep.it;
 
+import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
-import org.junit.jupiter.api.parallel.Isolated;
 
-/// One slow disk stalls nobody else.
-@Isolated
+/// A write that is stuck in the secondary's disk blocks neither the heartbeats, the monitors nor the other guest.
 @NeedsPeers
 class SlowDiskIT {
-    private static final Duration DELAY = Duration.ofSeconds(2);
+    /// Longer than the heartbeat timeout.
+    private static final Duration STUCK_MIN = Duration.ofSeconds(2);
 
     @TempDir
     Path folder;
 
     @Test
-    void heartbeats_the_monitor_and_the_other_guest_go_on_while_a_write_takes_two_seconds() throws Exception {
-        try (Pair pair = new Pair(folder, 16 << 20)) {
+    void heartbeats_monitors_and_the_other_guest_continue_while_a_write_is_stuck() throws Exception {
+        try (ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor();
+                Pair pair = new Pair(folder, 16 << 20)) {
             Lockstep secondary = pair.startSecondary();
             Lockstep primary = pair.startPrimary("--sync", "none");
             Guest.run(primary.uri(), "write -P 1 0 64k");
-            // Its guest sees the last checkpoint.
             pair.checkpoint();
-            try (Fault _ = Fault.inject(
-                            secondary.pid(),
-                            pair.secondaryDisk,
-                            Fault.WRITES,
-                            "delay_enter=" + DELAY.toMillis() * 1000);
-                    Monitor primaryMonitor = new Monitor(pair.primaryMonitor());
-                    Monitor secondaryMonitor = new Monitor(pair.secondaryMonitor())) {
-                Thread slow = Thread.ofVirtual().start(() -> Guest.run(primary.uri(), "write -P 2 0 64k"));
-                long endNanos = System.nanoTime() + DELAY.toNanos();
-                int asked = 0;
-                while (System.nanoTime() < endNanos && slow.isAlive()) {
-                    primaryMonitor.execute("query-status", "{}");
-                    secondaryMonitor.execute("query-status", "{}");
-                    asked++;
-                }
-                assertTrue(asked > 3, "asked " + asked + " times");
-                Guest.run(secondary.uri(), "read -P 1 0 64k", "write -P 3 1M 4k");
-                slow.join();
+            Future<?> write;
+            try (Fault stuck = Fault.inject(secondary.pid(), pair.secondaryDisk, Fault.WRITES, "delay_enter=600s")) {
+                write = threads.submit(() -> Guest.run(primary.uri(), "write -P 2 0 64k"));
+                stuck.awaitEntry("write");
+                Guest.run(secondary.uri(), "write -P 3 1M 4k", "read -P 3 1M 4k");
+                await().during(STUCK_MIN)
+                        .pollInterval(Duration.ofMillis(100))
+                        .until(() -> isRunning(pair.primaryStatus()) && isRunning(pair.secondaryStatus()));
+                assertEquals(Future.State.RUNNING, write.state());
             }
-            assertEquals("running", pair.primaryStatus().get("state").asText());
-            assertEquals("running", pair.secondaryStatus().get("state").asText());
+            write.get();
+            // The secondary's guest sees the last checkpoint.
+            Guest.run(secondary.uri(), "read -P 1 0 64k");
+            assertTrue(isRunning(pair.primaryStatus()) && isRunning(pair.secondaryStatus()));
         }
+    }
+
+    private static boolean isRunning(JsonNode status) {
+        return status.get("state").asText().equals("running");
     }
 }

@@ -21,7 +21,7 @@ record ToolServer(Process process, Path socket, String uri) implements AutoClose
             words[i] = words[i].replace("SOCKET", socket.toString());
         }
         Process process = Peer.start(folder.resolve("peer.log"), words);
-        await().atMost(Duration.ofSeconds(30)).until(() -> Files.exists(socket));
+        await().atMost(Duration.ofMinutes(1)).until(() -> Files.exists(socket));
         return new ToolServer(process, socket, "nbd+unix:///%s?socket=%s".formatted(export, socket));
     }
 

@@ -73,7 +73,7 @@ class BegunCopyTest {
             public void zero(long offset, long length) {}
         };
         DeviceCopy copy = new DeviceCopy(source, sink, SIZE, CopyOptions.DEFAULT);
-        assertTimeoutPreemptively(Duration.ofSeconds(30), () -> assertThrows(BlockException.class, copy::run));
+        assertTimeoutPreemptively(Duration.ofMinutes(1), () -> assertThrows(BlockException.class, copy::run));
     }
 
     @Test
@@ -106,7 +106,7 @@ class BegunCopyTest {
         };
         Gate source = new Gate(new Remote(disk));
         DeviceCopy copy = new DeviceCopy(source, sink, SIZE, CopyOptions.DEFAULT, slow);
-        assertTimeoutPreemptively(Duration.ofSeconds(30), copy::run);
+        assertTimeoutPreemptively(Duration.ofMinutes(1), copy::run);
     }
 
     private void write(long offset) throws BlockException {

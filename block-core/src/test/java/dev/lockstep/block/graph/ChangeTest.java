@@ -49,7 +49,7 @@ import org.junit.jupiter.api.io.TempDir;
 
 class ChangeTest {
     private static final int SIZE = 1 << 20;
-    private static final Duration PATIENCE = Duration.ofSeconds(20);
+    private static final Duration PATIENCE = Duration.ofMinutes(1);
 
     @TempDir
     @SuppressWarnings("NullAway.Init")
@@ -182,7 +182,7 @@ class ChangeTest {
         });
         await().until(() -> root.inFlight() > 0);
         for (int round = 0; round < 20; round++) {
-            graph.change(Duration.ofSeconds(5), disk).close();
+            graph.change(PATIENCE, disk).close();
         }
         group.limit(limits(0));
         assertTrue(reader.join(PATIENCE));
@@ -320,7 +320,7 @@ class ChangeTest {
             @Override
             public void flush() throws BlockException {
                 try {
-                    assertTrue(renewed.await(20, TimeUnit.SECONDS));
+                    assertTrue(renewed.await(1, TimeUnit.MINUTES));
                 } catch (InterruptedException e) {
                     throw new IllegalStateException(e);
                 }

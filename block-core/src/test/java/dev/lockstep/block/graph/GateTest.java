@@ -42,7 +42,7 @@ class GateTest {
         Thread reader = inBackground(() -> gate.read(0, ByteBuffer.allocate(1)), null);
         assertFalse(reader.join(Duration.ofMillis(20)));
         gate.open();
-        assertTrue(reader.join(Duration.ofSeconds(10)));
+        assertTrue(reader.join(Duration.ofMinutes(1)));
         assertEquals(0, gate.inFlight());
     }
 
@@ -66,8 +66,8 @@ class GateTest {
         assertFalse(drainer.join(Duration.ofMillis(20)));
         assertEquals(1, gate.inFlight());
         held.remove();
-        assertTrue(drainer.join(Duration.ofSeconds(10)));
-        assertTrue(flusher.join(Duration.ofSeconds(10)));
+        assertTrue(drainer.join(Duration.ofMinutes(1)));
+        assertTrue(flusher.join(Duration.ofMinutes(1)));
     }
 
     @Test
@@ -82,8 +82,8 @@ class GateTest {
         assertFalse(reader.join(Duration.ofMillis(20)));
         gate.fail(new BlockException(Kind.TIMEOUT, "too slow"));
         gate.fail(new BlockException(Kind.IO, "not the first"));
-        assertTrue(reader.join(Duration.ofSeconds(10)));
-        assertTrue(flusher.join(Duration.ofSeconds(10)));
+        assertTrue(reader.join(Duration.ofMinutes(1)));
+        assertTrue(flusher.join(Duration.ofMinutes(1)));
         assertEquals(Kind.TIMEOUT, outside.get());
         assertEquals(Kind.TIMEOUT, inside.get());
         gate.open();
@@ -138,7 +138,7 @@ class GateTest {
             shrinking.resize(SIZE / 2);
             shrinking.open();
             for (int index = 0; index < late.size(); index++) {
-                assertTrue(waiting.get(index).join(Duration.ofSeconds(10)));
+                assertTrue(waiting.get(index).join(Duration.ofMinutes(1)));
                 assertEquals(Kind.OUT_OF_RANGE, failures.get(index).get(), "request " + index);
             }
             assertEquals(0, shrinking.inFlight());

@@ -86,7 +86,7 @@ class GraphTest {
             });
             assertFalse(other.join(Duration.ofMillis(20)));
         }
-        assertTrue(other.join(Duration.ofSeconds(10)));
+        assertTrue(other.join(Duration.ofMinutes(1)));
         assertTrue(drained.get());
     }
 
@@ -136,7 +136,7 @@ class GraphTest {
         await().until(() -> held.hits() == 1);
         graph.disconnect(root);
         held.remove();
-        assertTrue(flusher.join(Duration.ofSeconds(10)));
+        assertTrue(flusher.join(Duration.ofMinutes(1)));
     }
 
     @Test

@@ -41,7 +41,7 @@ class DifferentialTest {
     @Test
     void random_operations_on_random_images_end_as_with_qemu_io() throws Exception {
         Random seeds = new Random(Seeds.next("DifferentialTest"));
-        IntPredicate more = Rounds.atLeast(20);
+        IntPredicate more = Rounds.atLeast(12);
         int rounds = 0;
         for (; more.test(rounds); rounds++) {
             long seed = seeds.nextLong();

@@ -56,7 +56,7 @@ class HostileImageTest {
     void random_damage_is_met_with_sentences() throws Exception {
         Random seeds = new Random(Seeds.next("HostileImageTest"));
         List<byte[]> images = images();
-        IntPredicate more = Rounds.atLeast(500);
+        IntPredicate more = Rounds.atLeast(1000);
         int probed = 0;
         int opened = 0;
         for (; more.test(probed); probed++) {

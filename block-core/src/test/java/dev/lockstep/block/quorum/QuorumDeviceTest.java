@@ -173,7 +173,7 @@ class QuorumDeviceTest extends BlockDeviceContract {
         await().until(() -> DiskModel.read(disks.get(2), 0, 1)[0] == 1);
         assertFalse(writer.join(Duration.ofMillis(20)), "every child is waited for");
         slow.remove();
-        assertTrue(writer.join(Duration.ofSeconds(10)));
+        assertTrue(writer.join(Duration.ofMinutes(1)));
         assertEquals(1, DiskModel.read(disks.get(0), 0, 1)[0]);
     }
 

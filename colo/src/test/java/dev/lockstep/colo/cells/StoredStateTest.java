@@ -41,7 +41,7 @@ import org.junit.jupiter.params.provider.MethodSource;
 /// Every stored state under every command, on sides that really start, join and fail over. What has
 /// to come of it is what `docs/replication-states.md` says in the cell of the test's name.
 class StoredStateTest {
-    private static final Duration SOON = Duration.ofSeconds(20);
+    private static final Duration SOON = Duration.ofMinutes(1);
     private static final String ON_DISK = "buffers on disk";
 
     /// States in which `colo secondary` without `--force` is refused, or serves on as a primary.

@@ -82,7 +82,7 @@ class PairDeviceTest {
         }
 
         void stillWaits() {
-            await().during(SHORT).atMost(SHORT.multipliedBy(20)).until(() -> !done());
+            await().during(SHORT).until(() -> !done());
         }
     }
 

@@ -54,7 +54,7 @@ import org.junit.jupiter.api.io.TempDir;
 /// A primary as its operator and its guest see it, over loopback.
 class PrimaryNodeTest {
     private static final int SIZE = 8 << 20;
-    private static final Duration SOON = Duration.ofSeconds(20);
+    private static final Duration SOON = Duration.ofMinutes(1);
 
     @TempDir
     Path folder;

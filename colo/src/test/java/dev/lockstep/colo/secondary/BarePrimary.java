@@ -28,7 +28,7 @@ import java.util.concurrent.locks.LockSupport;
 /// A primary without a disk or a mind: it says what the test tells it to, over the real monitor and
 /// the real target. It ticks as long as it is alive.
 final class BarePrimary implements AutoCloseable {
-    private static final Duration PATIENCE = Duration.ofSeconds(20);
+    private static final Duration PATIENCE = Duration.ofMinutes(1);
 
     private final Address monitor;
     private final NbdUri target;

@@ -168,7 +168,7 @@ class FailureCasesTest {
         assertThrows(BlockException.class, () -> guest.write(CLUSTER, BarePrimary.filled(4, 512), WriteFlag.NONE));
         assertThrows(BlockException.class, () -> guest.flush());
         rule.remove();
-        await().atMost(Duration.ofSeconds(20)).until(() -> node.status().state() == State.DEGRADED);
+        await().atMost(Duration.ofMinutes(1)).until(() -> node.status().state() == State.DEGRADED);
         assertNull(node.status().error());
         guest.write(CLUSTER, BarePrimary.filled(4, 512), WriteFlag.NONE);
         guest.flush();
@@ -188,7 +188,7 @@ class FailureCasesTest {
         assertGuestReads(1, 0, 4 * CLUSTER);
         awaitError();
         rule.remove();
-        await().atMost(Duration.ofSeconds(20)).until(() -> node.status().state() == State.DEGRADED);
+        await().atMost(Duration.ofMinutes(1)).until(() -> node.status().state() == State.DEGRADED);
         assertNull(node.status().error());
         guest.flush();
         assertReads(disk, 1, 0, 4 * CLUSTER);
@@ -204,7 +204,7 @@ class FailureCasesTest {
         awaitError();
         FaultDevice.Rule rule = disk.add(Fault.error(Kind.IO).on(Operation.FLUSH));
         full.remove();
-        await().atMost(Duration.ofSeconds(20)).until(() -> node.status().state() == State.DEGRADED);
+        await().atMost(Duration.ofMinutes(1)).until(() -> node.status().state() == State.DEGRADED);
         assertGuestReads(1, 0, 4 * CLUSTER);
         assertThrows(BlockException.class, () -> guest.flush());
         guest.write(0, BarePrimary.filled(3, 4096), WriteFlag.NONE);

@@ -47,7 +47,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 class SecondaryNodeTest {
     private static final int SIZE = 4 << 20;
     private static final int CLUSTER = 64 << 10;
-    private static final Duration SOON = Duration.ofSeconds(20);
+    private static final Duration SOON = Duration.ofMinutes(1);
 
     @TempDir
     Path folder;

@@ -284,17 +284,15 @@ class SecondaryStackTest {
     }
 
     private static void commitUntilDone(SecondaryStack stack) {
-        await().atMost(Duration.ofSeconds(30))
-                .pollInterval(Duration.ofMillis(2))
-                .until(() -> {
-                    try {
-                        stack.commit((_, _) -> {});
-                        stack.settle();
-                        return true;
-                    } catch (BlockException e) {
-                        return false;
-                    }
-                });
+        await().atMost(Duration.ofMinutes(1)).pollInterval(Duration.ofMillis(2)).until(() -> {
+            try {
+                stack.commit((_, _) -> {});
+                stack.settle();
+                return true;
+            } catch (BlockException e) {
+                return false;
+            }
+        });
     }
 
     private static void assertThrowsOrNot(Future<?> commit) throws InterruptedException {

@@ -174,7 +174,7 @@ class StateFileTest {
                     .redirectErrorStream(true)
                     .start();
             String said = new String(second.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
-            assertTrue(second.waitFor(30, TimeUnit.SECONDS));
+            assertTrue(second.waitFor(1, TimeUnit.MINUTES));
             assertTrue(said.contains("in use by another process"), said);
             first.store(following(1));
         }

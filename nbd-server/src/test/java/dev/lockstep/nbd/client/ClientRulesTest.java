@@ -29,10 +29,8 @@ import java.util.Queue;
 import java.util.Set;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.Timeout;
 
 /// The protocol's demands on a client that no other test shows.
-@Timeout(60)
 class ClientRulesTest {
     private static final OptionReply NO = new OptionReply.Refusal(NbdProtocol.REP_ERR_UNSUP, "");
     private static final int FLAGS = NbdProtocol.FLAG_HAS_FLAGS | NbdProtocol.FLAG_SEND_FLUSH;
@@ -62,34 +60,32 @@ class ClientRulesTest {
     @Test
     @Shows("fixed.one-at-a-time")
     void no_option_is_sent_before_the_last_reply_to_the_one_before() throws Exception {
-        Queue<Integer> early = new ConcurrentLinkedQueue<>();
+        Queue<Integer> answered = new ConcurrentLinkedQueue<>();
         try (FakeServer server = new FakeServer(wire -> {
                     wire.greet();
                     int option = wire.option();
                     while (option != NbdProtocol.OPT_GO) {
-                        early.add(bytesThatCome(wire));
+                        assertClientIsSilent(wire);
+                        answered.add(option);
                         wire.answer(option, NO);
                         option = wire.option();
                     }
                     wire.answer(option, new OptionReply.InfoName("x"));
-                    early.add(bytesThatCome(wire));
+                    assertClientIsSilent(wire);
                     wire.answer(option, new OptionReply.InfoExport(4096, FLAGS));
                     wire.answer(option, new OptionReply.Ack());
                 });
                 RemoteDevice device = RemoteDevice.open(server.options())) {
             assertEquals(4096, device.size());
-            assertFalse(early.isEmpty());
-            assertEquals(Set.of(0), new HashSet<>(early));
+            assertFalse(answered.isEmpty());
         }
     }
 
-    private static int bytesThatCome(Wire wire) {
-        await().during(Duration.ofMillis(50)).until(() -> wire.in.available() >= 0);
-        try {
-            return wire.in.available();
-        } catch (IOException e) {
-            throw new AssertionError(e);
-        }
+    /// Fails the handshake if the client has sent a byte, or sends one within 50 ms.
+    private static void assertClientIsSilent(Wire wire) {
+        await().during(Duration.ofMillis(50))
+                .failFast("the client sent an option before the final reply", () -> wire.in.available() > 0)
+                .until(() -> wire.in.available() == 0);
     }
 
     @Test

@@ -17,15 +17,13 @@ import java.nio.channels.SocketChannel;
 import java.time.Duration;
 import jdk.net.ExtendedSocketOptions;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.Timeout;
 
 /// What a server may and may not say before the first request.
-@Timeout(30)
 class HandshakeTest {
     private static void handshakeFails(Kind kind, String words, Script script) throws Exception {
-        Duration patience = kind == Kind.TIMEOUT ? Duration.ofMillis(500) : Duration.ofSeconds(20);
+        Duration patience = kind == Kind.TIMEOUT ? Duration.ofMillis(500) : Duration.ofMinutes(1);
         try (FakeServer server = new FakeServer(script)) {
-            RemoteOptions options = server.options().withDeadlines(patience, Duration.ofSeconds(9));
+            RemoteOptions options = server.options().withDeadlines(patience, Duration.ofMinutes(1));
             BlockException failure = assertThrows(BlockException.class, () -> RemoteDevice.open(options));
             assertEquals(kind, failure.kind(), failure::getMessage);
             assertSays(words, failure);

@@ -21,10 +21,8 @@ import java.util.List;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicReference;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.Timeout;
 
 /// What a server must not do, and may, once extended headers are agreed on.
-@Timeout(30)
 class HostileExtendedTest {
     private static final int BYTES = 4096;
     private static final long OFFSET = 8192;

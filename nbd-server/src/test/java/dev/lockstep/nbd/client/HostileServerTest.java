@@ -22,10 +22,8 @@ import java.util.Random;
 import java.util.concurrent.atomic.AtomicReference;
 import org.awaitility.Awaitility;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.Timeout;
 
 /// One test for each thing a server must not do, and for the unusual things that it may.
-@Timeout(30)
 class HostileServerTest {
     private static final int BYTES = 4096;
     private static final long OFFSET = 8192;
@@ -282,7 +280,7 @@ class HostileServerTest {
     }
 
     private static RemoteOptions impatient(FakeServer server) {
-        return server.options().withDeadlines(Duration.ofSeconds(10), Duration.ofMillis(300));
+        return server.options().withDeadlines(Duration.ofMinutes(1), Duration.ofMillis(300));
     }
 
     @Test

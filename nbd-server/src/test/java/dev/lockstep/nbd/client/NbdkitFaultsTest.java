@@ -2,7 +2,6 @@ package dev.lockstep.nbd.client;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
-import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -71,30 +70,30 @@ class NbdkitFaultsTest {
         }
     }
 
+    /// No read is answered during the test, so the write completes only if it overtakes all of them.
     @Test
-    void slow_replies_are_waited_for_together() throws Exception {
-        try (PeerServer server = nbdkit("--filter=delay", "memory", "1M", "rdelay=3");
+    void slow_replies_do_not_delay_later_requests() throws Exception {
+        try (PeerServer server = nbdkit("--filter=delay", "memory", "1M", "rdelay=3600");
                 RemoteDevice device = RemoteDevice.open(server.options())) {
-            long begun = System.nanoTime();
             List<Pending> reads = new ArrayList<>();
             for (int index = 0; index < 8; index++) {
                 reads.add(device.startRead((long) index * BLOCK, block()));
             }
             device.write(0, block(), Set.of());
-            assertTrue(System.nanoTime() - begun < 3_000_000_000L, "a write waits for no read");
+            server.kill();
             for (Pending read : reads) {
-                read.await();
+                assertEquals(
+                        Kind.GONE,
+                        assertThrows(BlockException.class, read::await).kind());
             }
-            Duration took = Duration.ofNanos(System.nanoTime() - begun);
-            assertTrue(took.toSeconds() < 12, () -> "8 reads of 3 s each took " + took);
         }
     }
 
     @Test
     void a_reply_that_comes_too_late_is_a_timeout() throws Exception {
-        try (PeerServer server = nbdkit("--filter=delay", "memory", "1M", "rdelay=20");
+        try (PeerServer server = nbdkit("--filter=delay", "memory", "1M", "rdelay=3600");
                 RemoteDevice device = RemoteDevice.open(
-                        server.options().withDeadlines(Duration.ofSeconds(10), Duration.ofSeconds(1)))) {
+                        server.options().withDeadlines(Duration.ofMinutes(1), Duration.ofSeconds(1)))) {
             BlockException late = assertThrows(BlockException.class, () -> device.read(0, block()));
             assertEquals(Kind.TIMEOUT, late.kind());
         }

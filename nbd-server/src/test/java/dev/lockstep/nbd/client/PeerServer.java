@@ -57,7 +57,7 @@ final class PeerServer implements AutoCloseable {
 
     private void awaitListening() {
         Awaitility.await()
-                .atMost(Duration.ofSeconds(20))
+                .atMost(Duration.ofMinutes(1))
                 .pollInterval(Duration.ofMillis(10))
                 .until(this::isListening);
     }

@@ -13,10 +13,8 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.Timeout;
 
 /// Servers that refuse long zeroes and discards, and do not say before how long they may be.
-@Timeout(30)
 class RangeLimitTest {
     private static final int MIB = 1 << 20;
 

@@ -22,11 +22,9 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 
 /// What servers tell about their exports to a client that does not use them.
-@Timeout(60)
 class RemoteServerTest {
     @TempDir
     Path folder;

@@ -290,7 +290,7 @@ class TlsClientTest {
             int port = ((InetSocketAddress) listener.getLocalAddress()).getPort();
             NbdUri uri = new NbdUri(new Address.Tcp("127.0.0.1", port), "x");
             RemoteServer.connect(RemoteOptions.of(uri).withTls(x509())).close();
-            assertTrue(ended.get(10, TimeUnit.SECONDS), "close_notify came");
+            assertTrue(ended.get(1, TimeUnit.MINUTES), "close_notify came");
         }
     }
 

@@ -93,7 +93,7 @@ class WaitersReadTest {
                     }
                 });
                 RemoteDevice device = RemoteDevice.open(server.options()
-                        .withDeadlines(Duration.ofSeconds(10), Duration.ofSeconds(4))
+                        .withDeadlines(Duration.ofMinutes(1), Duration.ofSeconds(4))
                         .withWaitersRead())) {
             ConcurrentLinkedQueue<BlockException> late = new ConcurrentLinkedQueue<>();
             Thread first = Thread.ofPlatform().start(() -> late.add(failure(device.startFlush())));

@@ -1,18 +1,19 @@
 package dev.lockstep.nbd.fuzz;
 
 import dev.lockstep.block.Fuzzing;
+import dev.lockstep.block.Slow;
 import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.ValueSource;
+import org.junit.jupiter.params.provider.CsvSource;
 
+@Slow
 class FuzzTest {
     @ParameterizedTest
-    @ValueSource(
-            strings = {
-                "dev.lockstep.nbd.CodecFuzz",
-                "dev.lockstep.nbd.server.ServerFuzz",
-                "dev.lockstep.nbd.client.ClientFuzz"
-            })
-    void no_bytes_do_harm(String target) throws Exception {
-        Fuzzing.run(target, "dev.lockstep.nbd.**", 2048);
+    @CsvSource({
+        "dev.lockstep.nbd.CodecFuzz, 50000",
+        "dev.lockstep.nbd.server.ServerFuzz, 300",
+        "dev.lockstep.nbd.client.ClientFuzz, 300"
+    })
+    void no_bytes_do_harm(String target, int runs) throws Exception {
+        Fuzzing.run(target, "dev.lockstep.nbd.**", 2048, runs);
     }
 }

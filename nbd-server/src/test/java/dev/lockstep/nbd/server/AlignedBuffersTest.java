@@ -92,7 +92,7 @@ class AlignedBuffersTest {
 
         private void awaitOthers() throws BlockException {
             try {
-                together.await(30, TimeUnit.SECONDS);
+                together.await(1, TimeUnit.MINUTES);
             } catch (Exception e) {
                 throw new BlockException(Kind.TIMEOUT, "the others did not come", e);
             }

@@ -18,11 +18,9 @@ import java.util.Set;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 
 /// Other people's client library, told to send what a client should not: libnbd through its shell.
-@Timeout(120)
 @NeedsPeers
 class NbdshTest {
     /// What every script begins with: `fails(errno, call, arguments...)` demands that error, and

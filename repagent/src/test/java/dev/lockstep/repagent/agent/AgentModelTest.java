@@ -189,7 +189,7 @@ class AgentModelTest {
             try {
                 Awaitility.await()
                         .pollInterval(Duration.ofMillis(5))
-                        .atMost(Duration.ofSeconds(missesMarks ? 3 : 30))
+                        .atMost(Duration.ofSeconds(missesMarks ? 3 : 60))
                         .until(hub::hasTheEnd);
             } catch (ConditionTimeoutException e) {
                 throw new AssertionError("%s; %s".formatted(agent.progress(), hub), e);

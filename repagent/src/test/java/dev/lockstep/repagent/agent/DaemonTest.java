@@ -27,7 +27,7 @@ import org.junit.jupiter.api.io.TempDir;
 
 /// An agent and its disks as an object and nodes of a daemon.
 class DaemonTest {
-    private static final Duration SOON = Duration.ofSeconds(30);
+    private static final Duration SOON = Duration.ofMinutes(1);
 
     @TempDir
     private Path folder;

@@ -23,7 +23,7 @@ import org.jspecify.annotations.Nullable;
 final class FakeAgent implements Closeable {
     static final UUID NOBODY = new UUID(0, 0);
     private static final int CLUSTER = Protocol.CLUSTER_BYTES;
-    private static final Duration PATIENCE = Duration.ofSeconds(10);
+    private static final Duration PATIENCE = Duration.ofMinutes(1);
 
     private final MessageChannel channel;
     private final byte[][] disks;

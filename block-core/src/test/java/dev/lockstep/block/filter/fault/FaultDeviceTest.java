@@ -93,7 +93,7 @@ class FaultDeviceTest extends BlockDeviceContract {
         write(0, 1);
         assertFalse(flusher.join(Duration.ofMillis(20)));
         rule.remove();
-        assertTrue(flusher.join(Duration.ofSeconds(10)));
+        assertTrue(flusher.join(Duration.ofMinutes(1)));
     }
 
     @Test
@@ -109,7 +109,7 @@ class FaultDeviceTest extends BlockDeviceContract {
         });
         await().until(() -> rule.hits() == 1);
         gate.fail(new BlockException(Kind.TIMEOUT, "too slow"));
-        assertTrue(reader.join(Duration.ofSeconds(10)));
+        assertTrue(reader.join(Duration.ofMinutes(1)));
         assertEquals(Kind.TIMEOUT, kind.get());
         assertEquals(0, gate.inFlight());
     }

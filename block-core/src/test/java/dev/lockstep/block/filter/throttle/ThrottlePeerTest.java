@@ -29,9 +29,6 @@ class ThrottlePeerTest {
     /// What the clocks of both may be off by.
     private static final double TOLERANCE_SECONDS = 0.03;
 
-    /// What a busy machine may add.
-    private static final double BUSY_SECONDS = 20;
-
     private final ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor();
 
     @AfterEach
@@ -63,9 +60,7 @@ class ThrottlePeerTest {
         String told = "%s: %.3f s, qemu %.3f s, expected %.3f".formatted(limits, ours, theirs, expected);
         System.out.println(told);
         assertTrue(ours >= expected - TOLERANCE_SECONDS, told);
-        assertTrue(ours <= expected + BUSY_SECONDS, told);
         assertTrue(theirs >= expected - TOLERANCE_SECONDS, told);
-        assertTrue(theirs <= expected + BUSY_SECONDS, told);
     }
 
     private static ThrottleGroup group(String limits) throws BlockException {

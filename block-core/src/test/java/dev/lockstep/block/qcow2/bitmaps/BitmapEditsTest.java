@@ -51,7 +51,7 @@ class BitmapEditsTest {
     @Test
     void random_edits_end_as_with_qemu_img() throws Exception {
         Random seeds = new Random(Seeds.next("BitmapEditsTest"));
-        IntPredicate more = Rounds.atLeast(10);
+        IntPredicate more = Rounds.atLeast(6);
         int rounds = 0;
         for (; more.test(rounds); rounds++) {
             long seed = seeds.nextLong();

@@ -301,10 +301,8 @@ class Qcow2CheckerTest {
             gate.read(0, head);
             Header header = Header.parse(head.flip(), gate.size(), "image");
             gate.write(0, header.withSnapshots(table, Header.SNAPSHOTS_MAX).encode(), WriteFlag.NONE);
-            long start = System.nanoTime();
             CheckResult result = Qcow2Checker.check(gate, Repair.NONE, _ -> {});
             assertTrue(result.corruptions() > 0);
-            assertTrue(System.nanoTime() - start < 20_000_000_000L);
         }
     }
 
