@@ -36,17 +36,22 @@
     <junit.version>6.1.3</junit.version>
     <jazzer.version>0.30.0</jazzer.version>
     <awaitility.version>4.3.0</awaitility.version>
-    <!-- Half of the time that compiling takes. The launcher, whose user changes nothing, does without: see there. -->
+    <!-- These checks double the compile time. The launcher and the default test tier omit them. -->
     <compiler.checks>-Xplugin:ErrorProne -Xep:NotJavadoc:OFF -Xep:InvalidBlockTag:OFF -Xep:InlineMeSuggester:OFF -Xep:FutureReturnValueIgnored:OFF -Xep:NullAway:ERROR -Xep:RequireExplicitNullMarking:ERROR -XepOpt:NullAway:OnlyNullMarked=true -XepOpt:NullAway:JSpecifyMode=true</compiler.checks>
     <errorprone.version>2.50.0</errorprone.version>
     <nullaway.version>0.13.8</nullaway.version>
     <archunit.version>1.5.1</archunit.version>
     <!-- The flags every JVM of ours runs with: no warning about native access or Unsafe ever reaches a user. -->
     <lockstep.jvm.flags>--enable-native-access=ALL-UNNAMED --sun-misc-unsafe-memory-access=allow</lockstep.jvm.flags>
-    <!-- Most JVMs of the build and the tests are over before the second compiler pays off, which takes a third of two cores. The soak has both. -->
+    <!-- Most JVMs of the build and the tests exit before C2 pays off, so they use C1 only. EndToEndIT and the soak use both. -->
     <lockstep.jit>-XX:TieredStopAtLevel=1</lockstep.jit>
-    <!-- Two test classes run beside each other, since most keep one core busy or wait. With three on two cores a heartbeat once came
-         a second late. What measures the machine is @Isolated. -->
+    <!-- The default test tier. ./verify sets this for the other tiers; see CONTRIBUTING.md. -->
+    <excludedGroups>peers,root,slow,soak</excludedGroups>
+    <!-- A test that takes longer fails with a thread dump. -->
+    <lockstep.timeout>10m</lockstep.timeout>
+    <!-- The coverage profile puts JaCoCo's agent here. -->
+    <argLine/>
+    <!-- Two test classes run at a time, because most keep one core busy. A class that measures the machine is @Isolated. -->
     <lockstep.junit>
       junit.jupiter.extensions.autodetection.enabled = true
       junit.jupiter.execution.parallel.enabled = true
@@ -56,7 +61,7 @@
       junit.jupiter.execution.parallel.config.strategy = fixed
       junit.jupiter.execution.parallel.config.fixed.parallelism = 2
       junit.jupiter.execution.parallel.config.fixed.max-pool-size = 2
-      junit.jupiter.execution.timeout.default = 10 m
+      junit.jupiter.execution.timeout.default = ${lockstep.timeout}
       junit.jupiter.execution.timeout.thread.mode.default = SEPARATE_THREAD
       junit.jupiter.execution.timeout.threaddump.enabled = true
     </lockstep.junit>
@@ -245,7 +250,7 @@
           <artifactId>maven-failsafe-plugin</artifactId>
           <version>3.5.4</version>
           <configuration>
-            <argLine>${lockstep.jvm.flags} ${lockstep.jit}</argLine>
+            <argLine>@{argLine} ${lockstep.jvm.flags} ${lockstep.jit}</argLine>
             <environmentVariables>
               <LOCKSTEP_JAVA_OPTS>${lockstep.jit}</LOCKSTEP_JAVA_OPTS>
             </environmentVariables>
@@ -260,7 +265,7 @@
           <artifactId>maven-surefire-plugin</artifactId>
           <version>3.5.4</version>
           <configuration>
-            <argLine>${lockstep.jvm.flags} ${lockstep.jit}</argLine>
+            <argLine>@{argLine} ${lockstep.jvm.flags} ${lockstep.jit}</argLine>
             <trimStackTrace>false</trimStackTrace>
             <properties>
               <configurationParameters>${lockstep.junit}</configurationParameters>
@@ -314,7 +319,7 @@
     </pluginManagement>
     <plugins>
       <plugin>
-        <!-- ./verify formats the sources, and in CI checks that they are. -->
+        <!-- The lint step of ./verify formats the sources, or in CI checks their format. -->
         <groupId>com.diffplug.spotless</groupId>
         <artifactId>spotless-maven-plugin</artifactId>
         <version>3.11.0</version>
@@ -347,6 +352,54 @@
     </plugins>
   </build>
   <profiles>
+    <profile>
+      <!-- A test that is selected by name runs whatever its tier. -->
+      <id>named-test</id>
+      <activation>
+        <property>
+          <name>test</name>
+        </property>
+      </activation>
+      <properties>
+        <excludedGroups/>
+      </properties>
+    </profile>
+    <profile>
+      <id>named-it</id>
+      <activation>
+        <property>
+          <name>it.test</name>
+        </property>
+      </activation>
+      <properties>
+        <excludedGroups/>
+      </properties>
+    </profile>
+    <profile>
+      <!-- The module "it" merges the results into one report. -->
+      <id>coverage</id>
+      <build>
+        <plugins>
+          <plugin>
+            <groupId>org.jacoco</groupId>
+            <artifactId>jacoco-maven-plugin</artifactId>
+            <version>0.8.14</version>
+            <configuration>
+              <includes>
+                <include>dev/lockstep/**</include>
+              </includes>
+            </configuration>
+            <executions>
+              <execution>
+                <goals>
+                  <goal>prepare-agent</goal>
+                </goals>
+              </execution>
+            </executions>
+          </plugin>
+        </plugins>
+      </build>
+    </profile>
     <profile>
       <!-- Who builds on the modules reads their sources and comments: `./package library`. -->
       <id>library</id>

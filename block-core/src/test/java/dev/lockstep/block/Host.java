@@ -49,7 +49,7 @@ public final class Host {
                     .start();
         } catch (IOException e) {
             throw new AssertionError(
-                    "this test needs the program %s: run ./verify, which installs it".formatted(command[0]), e);
+                    "this test needs the program %s: run ./verify --all, which installs it".formatted(command[0]), e);
         }
     }
 
@@ -59,7 +59,7 @@ public final class Host {
             return new ProcessBuilder(command).redirectErrorStream(true).start();
         } catch (IOException e) {
             throw new AssertionError(
-                    "this test needs the program %s: run ./verify, which installs it".formatted(command[0]), e);
+                    "this test needs the program %s: run ./verify --all, which installs it".formatted(command[0]), e);
         }
     }
 

@@ -1,5 +1,8 @@
 package dev.lockstep.block;
 
+import java.util.Random;
+import java.util.SplittableRandom;
+
 /// The seed of every randomised test: the system property `lockstep.seed`, or 1.
 ///
 /// `./verify --soak` chooses a new seed and prints it. [Rounds] supplies the number of iterations.
@@ -11,6 +14,12 @@ public final class Seeds {
     /// Returns the seed of this run.
     public static long get() {
         return Long.parseLong(System.getProperty(PROPERTY, "1"));
+    }
+
+    /// Returns a generator for one of a series of consecutive seeds. `new Random(seed)` would begin with
+    /// nearly the same values for all of them.
+    public static Random scrambled(long seed) {
+        return new Random(new SplittableRandom(seed).nextLong());
     }
 
     /// Returns the seed of this run, and prints it with the name of the test unless it is the default.

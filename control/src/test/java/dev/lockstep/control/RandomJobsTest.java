@@ -66,7 +66,7 @@ class RandomJobsTest {
     @ParameterizedTest(name = "-Dlockstep.seed={0}")
     @MethodSource("seeds")
     void the_disk_stays_the_same(long seed) throws Exception {
-        random = new Random(seed);
+        random = Seeds.scrambled(seed);
         chain.add(make(null, true));
         open();
         try {

@@ -7,7 +7,9 @@ import java.util.List;
 import java.util.Queue;
 import java.util.Set;
 import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.Predicate;
 
 /// What one guest wrote, and when, so that a disk can be judged afterwards sector by sector.
 ///
@@ -27,6 +29,7 @@ final class History {
     private static final AtomicLong TAGS = new AtomicLong(1);
 
     private final Queue<Write> writes = new ConcurrentLinkedQueue<>();
+    private final AtomicInteger count = new AtomicInteger();
 
     /// One write; times are of one monotonic clock.
     static final class Write {
@@ -83,6 +86,7 @@ final class History {
     private Write add(long tag, long offset, int length) {
         Write write = new Write(tag, offset, length, System.nanoTime());
         writes.add(write);
+        count.incrementAndGet();
         return write;
     }
 
@@ -96,7 +100,7 @@ final class History {
     }
 
     int size() {
-        return writes.size();
+        return count.get();
     }
 
     /// Judges a disk that must hold what the primary's guest had written by the cut, and on top of
@@ -136,25 +140,31 @@ final class History {
         before.add(new Write(ZEROES, 0, 0, Long.MIN_VALUE));
         before.getLast().acknowledgedNanos = Long.MIN_VALUE;
         boolean surelyReplaced = since.stream().anyMatch(w -> w.isAcknowledged() && w.beganNanos > cut.latestNanos());
+        // A write is replaced by one that began after it was acknowledged.
+        long replacedBefore = lastStart(before, later -> later.acknowledgedNanos < cut.earliestNanos());
         for (Write write : before) {
-            boolean replaced = before.stream()
-                    .anyMatch(later -> later.isAcknowledged()
-                            && later.beganNanos > write.acknowledgedNanos
-                            && later.acknowledgedNanos < cut.earliestNanos());
-            if (!surelyReplaced && !replaced && write.beganNanos < cut.latestNanos()) {
+            if (!surelyReplaced && replacedBefore <= write.acknowledgedNanos && write.beganNanos < cut.latestNanos()) {
                 legal.add(write.tag);
             }
         }
+        long replacedSince = lastStart(since, later -> later.beganNanos > cut.latestNanos());
         for (Write write : since) {
-            boolean replaced = since.stream()
-                    .anyMatch(later -> later.isAcknowledged()
-                            && later.beganNanos > write.acknowledgedNanos
-                            && later.beganNanos > cut.latestNanos());
-            if (!replaced && write.acknowledgedNanos > cut.earliestNanos()) {
+            if (replacedSince <= write.acknowledgedNanos && write.acknowledgedNanos > cut.earliestNanos()) {
                 legal.add(write.tag);
             }
         }
         return legal;
+    }
+
+    /// Returns when the last of the matching acknowledged writes began, or `Long.MIN_VALUE`.
+    private static long lastStart(List<Write> writes, Predicate<Write> matching) {
+        long last = Long.MIN_VALUE;
+        for (Write write : writes) {
+            if (write.isAcknowledged() && matching.test(write)) {
+                last = Math.max(last, write.beganNanos);
+            }
+        }
+        return last;
     }
 
     /// The writes that cover each sector until now.

@@ -4,7 +4,6 @@ import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import java.nio.file.Path;
-import java.util.Random;
 import java.util.stream.LongStream;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Execution;
@@ -34,7 +33,7 @@ class PairHistoryIT {
         PairHistory.Ending[] endings = PairHistory.Ending.values();
         PairHistory.Ending ending = endings[Math.floorMod(seed, endings.length)];
         System.out.printf("history: -Dlockstep.seed=%d -Dlockstep.rounds=1 %s%n", seed, ending);
-        try (PairHistory history = new PairHistory(folder, new Random(seed), ending)) {
+        try (PairHistory history = new PairHistory(folder, Seeds.scrambled(seed), ending)) {
             try {
                 history.play(ending);
             } catch (AssertionError e) {

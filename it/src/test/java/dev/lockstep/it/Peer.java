@@ -90,7 +90,7 @@ final class Peer {
                 || Stream.concat(Stream.of(System.getenv("PATH").split(":")), Stream.of("/usr/sbin", "/sbin"))
                         .anyMatch(folder -> Files.isExecutable(Path.of(folder, program)));
         if (!found) {
-            fail("%s is not installed: apt-get install %s, or run ./verify, which does"
+            fail("%s is not installed: apt-get install %s, or run ./verify --all, which does"
                     .formatted(program, PACKAGES.getOrDefault(program, program)));
         }
     }

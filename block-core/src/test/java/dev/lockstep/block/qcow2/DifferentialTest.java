@@ -81,7 +81,7 @@ class DifferentialTest {
                 "cluster_size=4096,preallocation=full"
             })
     void every_feature_ends_as_with_qemu_io(String options) throws Exception {
-        long seed = Seeds.next("DifferentialTest " + options);
+        long seed = Seeds.next("DifferentialTest " + options) + options.hashCode();
         Recipe recipe = Recipe.of(options, (5 << 20) - 512);
         compare(seed, recipe, new Random(seed));
         if (!options.contains("preallocation") && !options.contains("raw=on")) {

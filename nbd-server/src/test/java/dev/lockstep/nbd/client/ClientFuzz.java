@@ -27,7 +27,7 @@ final class ClientFuzz {
         boolean well = data.consumeBoolean();
         try (FakeServer server = new FakeServer(wire -> speak(wire, style, well, data))) {
             RemoteOptions options =
-                    server.options().withHeaders(style).withDeadlines(Duration.ofSeconds(20), Duration.ofSeconds(20));
+                    server.options().withHeaders(style).withDeadlines(Duration.ofSeconds(1), Duration.ofSeconds(1));
             try (RemoteDevice device = RemoteDevice.open(options)) {
                 use(device);
             } catch (BlockException _) {

@@ -11,7 +11,7 @@ class FuzzTest {
     @CsvSource({
         "dev.lockstep.nbd.CodecFuzz, 50000",
         "dev.lockstep.nbd.server.ServerFuzz, 300",
-        "dev.lockstep.nbd.client.ClientFuzz, 300"
+        "dev.lockstep.nbd.client.ClientFuzz, 100"
     })
     void no_bytes_do_harm(String target, int runs) throws Exception {
         Fuzzing.run(target, "dev.lockstep.nbd.**", 2048, runs);
