@@ -51,7 +51,8 @@
     <lockstep.timeout>10m</lockstep.timeout>
     <!-- The coverage profile puts JaCoCo's agent here. -->
     <argLine/>
-    <!-- Two test classes run at a time, because most keep one core busy. A class that measures the machine is @Isolated. -->
+    <!-- The number of test classes that run at a time. A class that measures the machine is @Isolated. -->
+    <lockstep.parallel>2</lockstep.parallel>
     <lockstep.junit>
       junit.jupiter.extensions.autodetection.enabled = true
       junit.jupiter.execution.parallel.enabled = true
@@ -59,8 +60,8 @@
       junit.jupiter.execution.parallel.mode.classes.default = concurrent
       junit.jupiter.execution.parallel.config.executor-service = WORKER_THREAD_POOL
       junit.jupiter.execution.parallel.config.strategy = fixed
-      junit.jupiter.execution.parallel.config.fixed.parallelism = 2
-      junit.jupiter.execution.parallel.config.fixed.max-pool-size = 2
+      junit.jupiter.execution.parallel.config.fixed.parallelism = ${lockstep.parallel}
+      junit.jupiter.execution.parallel.config.fixed.max-pool-size = ${lockstep.parallel}
       junit.jupiter.execution.timeout.default = ${lockstep.timeout}
       junit.jupiter.execution.timeout.thread.mode.default = SEPARATE_THREAD
       junit.jupiter.execution.timeout.threaddump.enabled = true

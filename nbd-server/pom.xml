@@ -10,6 +10,8 @@
   <description>The NBD protocol: server, client, and the block device whose bytes are remote.</description>
 
   <properties>
+    <!-- Many tests of this module wait for a timeout or a rate limit. -->
+    <lockstep.parallel>3</lockstep.parallel>
     <lockstep.module>dev.lockstep.nbd</lockstep.module>
   </properties>
 

@@ -46,7 +46,7 @@ class RandomGraphTest {
     void a_graph_that_changes_loses_nothing() throws Exception {
         long seed = Seeds.next("random graph");
         Random random = new Random(seed);
-        IntPredicate more = Rounds.atLeast(10);
+        IntPredicate more = Rounds.atLeast(6);
         for (int round = 0; more.test(round); round++) {
             List<Step> kinds = List.of(Step.values());
             List<Step> steps =

@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
@@ -283,6 +284,7 @@ class QmpServerTest {
     }
 
     @Test
+    @Slow
     void a_client_that_reads_no_replies_is_not_read_either_until_it_is_dropped() throws IOException {
         try (RawClient deaf = RawClient.negotiated(address);
                 RawClient client = RawClient.negotiated(address)) {

@@ -1,9 +1,7 @@
 package dev.lockstep.it;
 
-import static org.awaitility.Awaitility.await;
-
+import dev.lockstep.block.Processes;
 import java.nio.file.Path;
-import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -14,7 +12,6 @@ import java.util.stream.Stream;
 /// in it.
 final class Namespace implements AutoCloseable {
     private static final AtomicInteger COUNT = new AtomicInteger();
-    private static final Duration END_LIMIT = Duration.ofMinutes(1);
 
     private final String name =
             "lockstep-%d-%d".formatted(ProcessHandle.current().pid(), COUNT.incrementAndGet());
@@ -90,12 +87,7 @@ final class Namespace implements AutoCloseable {
         if (killed.isEmpty()) {
             throw new IllegalStateException("nothing runs whose command line has " + text);
         }
-        kill(killed);
-    }
-
-    private static void kill(List<ProcessHandle> processes) {
-        processes.forEach(ProcessHandle::destroyForcibly);
-        await().atMost(END_LIMIT).until(() -> processes.stream().noneMatch(ProcessHandle::isAlive));
+        Processes.kill(killed);
     }
 
     private static String commandLine(ProcessHandle process) {
@@ -112,7 +104,7 @@ final class Namespace implements AutoCloseable {
 
     @Override
     public void close() {
-        kill(processes().toList());
+        Processes.kill(processes().toList());
         Peer.run("ip", "netns", "del", name).expectSuccess();
     }
 }

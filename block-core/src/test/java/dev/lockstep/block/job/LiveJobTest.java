@@ -13,6 +13,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.filter.FilterDevice;
@@ -173,6 +174,7 @@ class LiveJobTest {
     /// Has the k-th request of one side fail, for every k until a job ends before that.
     @ParameterizedTest
     @EnumSource
+    @Slow
     void every_request_may_fail(Kinds kind) throws Exception {
         for (boolean reads : new boolean[] {true, false}) {
             for (OnError what : EnumSet.of(OnError.REPORT, OnError.IGNORE, OnError.STOP)) {

@@ -2,12 +2,14 @@ package dev.lockstep.block.luks;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockDeviceContract;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 
+@Slow
 class LuksContractTest extends BlockDeviceContract {
     private static final byte[] PASSWORD = {1, 2, 3};
 

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.RecordingDevice;
 import dev.lockstep.block.format.DiskFormat.Image;
@@ -36,6 +37,7 @@ class HostileFormatsTest {
         "parallels, ''",
         "qcow, ''"
     })
+    @Slow
     void no_change_of_a_field_does_harm(String format, String settings) throws Exception {
         long seed = Seeds.next("HostileFormatsTest");
         Random random = new Random(seed);

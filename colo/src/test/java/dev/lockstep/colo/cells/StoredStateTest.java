@@ -9,6 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Slow;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.machine.DurableRecord;
@@ -40,6 +41,7 @@ import org.junit.jupiter.params.provider.MethodSource;
 
 /// Every stored state under every command, on sides that really start, join and fail over. What has
 /// to come of it is what `docs/replication-states.md` says in the cell of the test's name.
+@Slow
 class StoredStateTest {
     private static final Duration SOON = Duration.ofMinutes(1);
     private static final String ON_DISK = "buffers on disk";

@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
@@ -223,6 +224,7 @@ class PrimaryNodeTest {
     }
 
     @Test
+    @Slow
     void a_monitor_that_takes_longer_to_greet_than_silence_may_last_is_no_obstacle() throws Exception {
         BareSecondary secondary = secondary();
         Peer near = secondary.address();
@@ -261,6 +263,7 @@ class PrimaryNodeTest {
 
     /// What stands on the secondary where the primary wrote nothing shows that it was left alone.
     @Test
+    @Slow
     void a_secondary_that_returns_is_given_what_it_lacks_unasked() throws Exception {
         autoResync = true;
         BareSecondary secondary = secondary();
@@ -300,6 +303,7 @@ class PrimaryNodeTest {
 
     /// As an operator does who breaks a resync off, which goes on, and asks again.
     @Test
+    @Slow
     void a_resync_that_is_asked_for_twice_at_once_pairs_the_sides_once() throws Exception {
         BareSecondary secondary = secondary();
         PrimaryNode node = primary(secondary, SyncMode.NONE);

@@ -1,5 +1,6 @@
 package dev.lockstep.nbd.client;
 
+import dev.lockstep.block.Processes;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import java.io.IOException;
@@ -171,8 +172,7 @@ final class PeerServer implements AutoCloseable {
     void kill() {
         List<ProcessHandle> all = new ArrayList<>(process.descendants().toList());
         all.add(process);
-        all.forEach(ProcessHandle::destroyForcibly);
-        all.forEach(each -> each.onExit().join());
+        Processes.kill(all);
     }
 
     @Override

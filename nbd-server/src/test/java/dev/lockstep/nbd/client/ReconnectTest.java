@@ -12,6 +12,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
@@ -244,6 +245,7 @@ class ReconnectTest {
     }
 
     @Test
+    @Slow
     void a_server_that_dies_of_each_request_is_given_up_in_the_end() throws Exception {
         Script dies = wire -> {
             wire.handshake(true, FLAGS);

@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
@@ -190,6 +191,7 @@ class ClosingTest extends TlsServing {
 
     /// It would keep whoever restarts the server waiting.
     @Test
+    @Slow
     void a_client_that_reads_nothing_is_given_up_after_a_while() throws Exception {
         device.letGo.countDown();
         try (RawClient client = connect(Way.TCP)) {

@@ -9,6 +9,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Folder;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
@@ -44,6 +45,7 @@ class AgentModelTest {
     private Path folder;
 
     @Test
+    @Slow
     void every_exact_point_is_a_moment_of_the_guest() throws Exception {
         long seed = Seeds.next("AgentModelTest");
         int exact = 0;

@@ -13,6 +13,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Folder;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
@@ -167,6 +168,7 @@ class ProtectionTest {
     }
 
     @Test
+    @Slow
     void a_bad_sector_is_named_and_the_rest_is_protected() throws Exception {
         disk.bad = 3 * CLUSTER + 5;
         BlockDevice guest = protect(null);
@@ -225,6 +227,7 @@ class ProtectionTest {
     }
 
     @Test
+    @Slow
     void a_machine_goes_home_however_often_the_link_is_cut() throws Exception {
         BlockDevice guest = protect(null);
         awaitProtected();
@@ -267,6 +270,7 @@ class ProtectionTest {
     }
 
     @Test
+    @Slow
     void a_disk_that_ran_without_its_agent_is_compared() throws Exception {
         BlockDevice guest = protect(null);
         awaitProtected();

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
@@ -227,6 +228,7 @@ class HubTest {
     }
 
     @Test
+    @Slow
     void a_recovered_machine_goes_home_with_what_differs() throws Exception {
         FakeAgent agent = protectedAgent();
         reach(agent, second(5));

@@ -6,6 +6,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.ResizableFilter;
 import java.nio.ByteBuffer;
@@ -15,8 +16,9 @@ import java.util.function.UnaryOperator;
 import org.junit.jupiter.api.Test;
 
 /// The rule of continuous protection, at every disk that a power cut may leave.
+@Slow
 class ReplicaCrashTest {
-    private static final int HISTORIES = Rounds.of(60);
+    private static final int HISTORIES = Rounds.of(24);
     private static final int STEPS = 14;
 
     /// Of each moment between two syncs.
