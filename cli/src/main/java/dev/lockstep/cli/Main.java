@@ -6,6 +6,7 @@ import dev.lockstep.cli.common.CalledAs;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.Failure;
 import dev.lockstep.cli.common.Log;
+import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.cli.common.OptionFile;
 import dev.lockstep.cli.common.ServerPlace;
 import dev.lockstep.cli.common.UsageError;
@@ -60,11 +61,13 @@ public final class Main implements Callable<Integer> {
     /// Prints what completes all commands in bash, for who packs the program.
     private static final String COMPLETION = "generate-completion";
 
+    private static final String HELP = "help";
+
     private static final String VERBOSE = "--verbose";
 
     /// In the order of the help.
     private static final List<String> COMMANDS =
-            List.of("nbd", "info", "copy", "img", "io", "daemon", "ctl", "top", "colo", "hub", "agent", "demo");
+            List.of("nbd", "info", "copy", "img", "io", "daemon", "ctl", "top", "colo", "hub", "agent", "demo", HELP);
 
     /// Those that stand in for tools of others.
     private static final List<String> AS_PEERS = List.of("nbd", "info", "copy", "img", "io", "daemon", STORAGE_DAEMON);
@@ -109,23 +112,28 @@ public final class Main implements Callable<Integer> {
         System.exit(status);
     }
 
-    private static int execute(String... arguments) {
+    static int execute(String... arguments) {
         CommandLine commandLine = commandLine(arguments);
         CommandLine used = commandLine.getSubcommands().get(arguments.length == 0 ? "" : arguments[0]);
         if (used == null) {
             return commandLine.execute(arguments);
         }
         try {
-            String[] ours = WITH_SERVERS.contains(used.getCommandName())
-                    ? ServerPlace.fold(arguments)
-                    : ImgCommand.separated(arguments);
-            String[] completed = ShortenedOptions.complete(commandLine, ours);
-            return commandLine.execute(OptionFile.insert(commandLine, completed));
+            return commandLine.execute(expand(commandLine, arguments));
         } catch (UsageError e) {
             return Failure.of(e, used);
         } catch (ParameterException e) {
             return Failure.ofParsing(e, arguments);
         }
+    }
+
+    /// Rewrites what picocli cannot parse: commands in brackets, abbreviated options, the name of a
+    /// pair, and configuration files.
+    static String[] expand(CommandLine program, String... arguments) {
+        String[] separated =
+                WITH_SERVERS.contains(arguments[0]) ? ServerPlace.fold(arguments) : ImgCommand.separated(arguments);
+        String[] completed = ShortenedOptions.complete(program, separated);
+        return OptionFile.insert(program, MonitorOption.expandPairName(program, completed));
     }
 
     @Override
@@ -140,8 +148,9 @@ public final class Main implements Callable<Integer> {
         CommandLine commandLine = new CommandLine(new Main());
         String first = arguments.length == 0 ? "" : arguments[0];
         String second = arguments.length < 2 ? "" : arguments[1];
-        (COMMANDS.contains(first) || first.equals(STORAGE_DAEMON) ? List.of(first) : COMMANDS)
-                .forEach(name -> commandLine.addSubcommand(name, command(name, second)));
+        boolean single = (COMMANDS.contains(first) && !first.equals(HELP)) || first.equals(STORAGE_DAEMON);
+        (single ? List.of(first) : COMMANDS)
+                .forEach(name -> commandLine.addSubcommand(name, command(name, single ? second : "")));
         if (first.equals(COMPLETION)) {
             commandLine.addSubcommand(COMPLETION, new AutoComplete.GenerateCompletion());
         }
@@ -172,6 +181,7 @@ public final class Main implements Callable<Integer> {
             case "hub" -> new HubCommand();
             case "agent" -> new AgentCommand();
             case "demo" -> new DemoCommand();
+            case HELP -> new HelpCommand();
             default -> throw new IllegalArgumentException(name);
         };
     }
@@ -182,6 +192,10 @@ public final class Main implements Callable<Integer> {
         if (AS_PEERS.contains(spec.name())) {
             // As with QEMU's and libnbd's tools, the last of repeated options counts.
             commandLine.setOverwrittenOptionsAllowed(true);
+        }
+        CommandSpec parent = spec.parent();
+        if (parent != null && EarlyEnd.isServer(parent.parent() == null ? spec.name() : parent.name(), spec.name())) {
+            OptionFile.addTo(spec);
         }
         spec.mixinStandardHelpOptions(true);
         spec.versionProvider(new Version());

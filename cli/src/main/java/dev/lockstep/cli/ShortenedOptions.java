@@ -1,8 +1,11 @@
 package dev.lockstep.cli;
 
+import dev.lockstep.cli.common.MonitorOption;
+import dev.lockstep.cli.common.OptionFile;
 import dev.lockstep.cli.common.UsageError;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.TreeMap;
 import picocli.CommandLine;
 import picocli.CommandLine.Model.OptionSpec;
@@ -11,6 +14,10 @@ import picocli.CommandLine.Model.OptionSpec;
 /// could do that, but stumbles over arguments that are empty or a lone '-'.
 final class ShortenedOptions {
     private static final String LONG = "--";
+
+    /// Options that many commands share. They do not make the abbreviation of a command's own option
+    /// ambiguous: `nbd --con` means `--connect`, as in qemu-nbd.
+    private static final Set<String> SHARED = Set.of(OptionFile.OPTION, MonitorOption.PAIR);
 
     private ShortenedOptions() {}
 
@@ -51,6 +58,9 @@ final class ShortenedOptions {
         }
         List<String> meant =
                 options.keySet().stream().filter(o -> o.startsWith(name)).toList();
+        if (!SHARED.containsAll(meant)) {
+            meant = meant.stream().filter(option -> !SHARED.contains(option)).toList();
+        }
         if (meant.stream().map(options::get).distinct().count() > 1) {
             throw new UsageError("'%s' is not clear: it may be %s".formatted(name, String.join(" or ", meant)));
         }

@@ -9,7 +9,6 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.cli.common.Converters;
-import dev.lockstep.cli.common.OptionFile;
 import dev.lockstep.cli.img.ImgCommand;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.PairTls;
@@ -114,7 +113,7 @@ class CommandLineTest {
                 .map(word -> word.group().replace("'", ""))
                 .toArray(String[]::new);
         CommandLine program = Main.commandLine(words);
-        assertDoesNotThrow(() -> program.parseArgs(OptionFile.insert(program, words)), command);
+        assertDoesNotThrow(() -> program.parseArgs(Main.expand(program, words)), command);
     }
 
     @Test

@@ -7,7 +7,10 @@ import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
 import java.util.List;
 
-/// Statistics and health queries for a server that has fixed exports and no [Daemon]. Internal.
+/// Statistics and health queries for a server that has fixed exports and no [Daemon].
+///
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
 public final class ExportQueries {
     private ExportQueries() {}
 

@@ -20,10 +20,13 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import org.jspecify.annotations.Nullable;
 
-/// Checks whether the disks of a server work, for `query-disk-health`. Internal; thread-safe.
+/// Checks whether the disks of a server work, for `query-disk-health`. Thread-safe.
 ///
 /// Each check runs on its own virtual thread. A disk has at most one check in flight, so a disk
 /// that hangs does not accumulate threads.
+///
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
 public final class DiskHealth {
     /// The monitor command.
     public static final String COMMAND = "query-disk-health";

@@ -14,6 +14,7 @@ import java.nio.channels.ByteChannel;
 import java.nio.channels.Channels;
 import java.nio.channels.ReadableByteChannel;
 import java.nio.channels.SocketChannel;
+import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.Map;
 import java.util.concurrent.ArrayBlockingQueue;
@@ -47,6 +48,7 @@ public final class QmpClient implements AutoCloseable {
     private static final int MESSAGE_BYTES_MAX = 16 << 20;
 
     private static final String ID = "id";
+    private static final Duration TLS_PROBE_DELAY = Duration.ofSeconds(1);
 
     static {
         rehearse();
@@ -108,10 +110,9 @@ public final class QmpClient implements AutoCloseable {
         boolean usable = false;
         try {
             boolean mayExpectTls = tls == null && address instanceof Address.Tcp;
-            ObjectNode first = client.await(
-                    mayExpectTls ? "sent no greeting (it is very busy, or expects TLS)" : "sent no greeting",
-                    greeting,
-                    timeout);
+            ObjectNode first = mayExpectTls
+                    ? client.awaitPlainGreeting(greeting, timeout)
+                    : client.await("sent no greeting", greeting, timeout);
             if (!first.has("QMP")) {
                 throw new IOException(address + " does not greet as a QMP monitor");
             }
@@ -122,6 +123,32 @@ public final class QmpClient implements AutoCloseable {
             if (!usable) {
                 client.close();
             }
+        }
+    }
+
+    /// Waits for the greeting on TCP without TLS. A TLS server waits for its client to begin, so
+    /// after a second the client sends white space: a monitor ignores it, and a TLS server closes
+    /// the connection.
+    private ObjectNode awaitPlainGreeting(BlockingQueue<Outcome> greeting, Duration timeout)
+            throws IOException, InterruptedException {
+        String failing = "sent no greeting (it is very busy, or expects TLS)";
+        if (timeout.compareTo(TLS_PROBE_DELAY) <= 0) {
+            return await(failing, greeting, timeout);
+        }
+        try {
+            return await(failing, greeting, TLS_PROBE_DELAY);
+        } catch (SocketTimeoutException _) {
+            boolean _ = outbox.offer(" ".repeat(16).getBytes(StandardCharsets.US_ASCII));
+        }
+        try {
+            return await(failing, greeting, timeout.minus(TLS_PROBE_DELAY));
+        } catch (SocketTimeoutException e) {
+            throw e;
+        } catch (IOException e) {
+            throw new IOException(
+                    address + " closed the connection without a greeting, so it probably requires TLS;"
+                            + " pass --tls-psk or --tls-certificates on both sides",
+                    e);
         }
     }
 

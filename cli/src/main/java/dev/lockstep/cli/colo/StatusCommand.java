@@ -1,7 +1,9 @@
 package dev.lockstep.cli.colo;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
 import dev.lockstep.cli.common.MonitorOption;
+import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -18,6 +20,9 @@ import picocli.CommandLine.Option;
         description = {
             "Show what a side is, what it is doing, and what it holds.",
             "",
+            "Without a pair's name, --config or --monitor, list all pairs configured in /etc/lockstep;"
+                    + " --json then prints an array.",
+            "",
             "With --json one object, with at least role, state (waiting, syncing, running, degraded,"
                     + " failing-over, stale, inconsistent, failed), epoch, generation, inSync,"
                     + " holdsWrites, bufferedBytes and peer (address, connected, lastHeardMs; or null)."
@@ -25,6 +30,7 @@ import picocli.CommandLine.Option;
         footer = {
             "",
             "Examples:",
+            "  lockstep colo status vm1",
             "  lockstep colo status --monitor unix:/run/vm1.mon",
             "  lockstep colo status --json --monitor 127.0.0.1:4444 | jq -r .state"
         })
@@ -45,6 +51,11 @@ final class StatusCommand implements Callable<Integer> {
 
     @Override
     public Integer call() throws IOException, InterruptedException {
+        if (!monitor.isGiven() && !wait) {
+            ArrayNode pairs = PairList.query(ServerConfig.directory());
+            System.out.println(json ? Json.text(pairs) : PairList.format(pairs));
+            return 0;
+        }
         RunningPair.Question side = () -> monitor.execute("colo-status", Json.object());
         JsonNode status = wait ? RunningPair.await("lockstep colo status", side) : side.ask();
         System.out.println(json ? Json.text(status) : forPeople(status));

@@ -10,6 +10,7 @@ import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Degradation;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.server.ServerFault;
+import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -50,6 +51,7 @@ public final class Converters {
         commandLine.registerConverter(NbdUri.class, text -> refusing(text, NbdUri::parse));
         commandLine.registerConverter(ServerPlace.class, text -> refusing(text, ServerPlace::parse));
         commandLine.registerConverter(Path.class, text -> refusing(text, Converters::path));
+        commandLine.registerConverter(ServerConfig.class, text -> refusing(text, Converters::serverConfig));
         commandLine.registerConverter(Disk.class, text -> refusing(text, Converters::disk));
         commandLine.registerConverter(Bytes.class, text -> refusing(text, Converters::bytes));
         commandLine.registerConverter(int.class, text -> refusing(text, Converters::whole));
@@ -85,6 +87,14 @@ public final class Converters {
             return address;
         }
         throw new IllegalArgumentException("HTTP needs a TCP port: write HOST:PORT");
+    }
+
+    private static ServerConfig serverConfig(String text) {
+        try {
+            return ServerConfig.read(path(text));
+        } catch (IOException e) {
+            throw new IllegalArgumentException(Failure.sentence(e), e);
+        }
     }
 
     static Bytes bytes(String text) {

@@ -12,6 +12,7 @@ import java.util.Locale;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine;
+import picocli.CommandLine.MissingParameterException;
 import picocli.CommandLine.Model.OptionSpec;
 import picocli.CommandLine.ParameterException;
 import picocli.CommandLine.ParseResult;
@@ -26,14 +27,22 @@ public final class Failure {
     /// The command line could not be understood.
     public static int ofParsing(ParameterException e, String[] arguments) {
         CommandLine command = e.getCommandLine();
-        return tell(command, sentence(e) + seeHelp(command));
+        String sentence = sentence(e);
+        return tell(
+                command,
+                sentence.endsWith("?") ? sentence + " See" + helpCommand(command) : sentence + seeHelp(command));
     }
 
     /// What was not understood.
     static String sentence(ParameterException e) {
         String message = firstLine(e.getMessage());
         if (e instanceof UnmatchedArgumentException unmatched) {
-            return unmatched(e.getCommandLine(), unmatched);
+            return unmatched(e.getCommandLine(), unmatched.getUnmatched());
+        }
+        // picocli checks required options first, and would report a misspelt one as missing.
+        List<String> unknown = e.getCommandLine().getUnmatchedArguments();
+        if (e instanceof MissingParameterException && !unknown.isEmpty()) {
+            return unmatched(e.getCommandLine(), unknown);
         }
         return e.getArgSpec() instanceof OptionSpec option && e.getValue() != null
                 ? wrongValue(option, e.getValue(), message)
@@ -97,14 +106,21 @@ public final class Failure {
     }
 
     private static String seeHelp(CommandLine command) {
-        return "; see %s --help".formatted(command.getCommandSpec().qualifiedName());
+        return "; see" + helpCommand(command);
     }
 
-    private static String unmatched(CommandLine command, UnmatchedArgumentException e) {
-        String first = e.getUnmatched().getFirst();
+    private static String helpCommand(CommandLine command) {
+        return " %s --help".formatted(command.getCommandSpec().qualifiedName());
+    }
+
+    private static String unmatched(CommandLine command, List<String> arguments) {
+        String first = arguments.getFirst();
         boolean option = first.startsWith("-");
-        List<String> candidates = e.getSuggestions().stream().limit(1).toList();
-        String hint = candidates.isEmpty() ? "" : ", did you mean '%s'?".formatted(candidates.getFirst());
+        String hint = Spelling.nearest(
+                        first.split("=", 2)[0],
+                        (option ? command.getCommandSpec().optionsMap() : command.getSubcommands()).keySet())
+                .map(", did you mean '%s'?"::formatted)
+                .orElse("");
         String what = option ? "option" : command.getSubcommands().isEmpty() ? "argument" : "command";
         return "unknown %s '%s'%s".formatted(what, first, hint);
     }

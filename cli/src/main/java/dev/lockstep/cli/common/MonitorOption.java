@@ -1,42 +1,82 @@
 package dev.lockstep.cli.common;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.nbd.Address;
-import dev.lockstep.qmp.QmpClient;
 import java.io.IOException;
-import java.time.Duration;
-import picocli.CommandLine.Mixin;
+import java.util.regex.Pattern;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine;
+import picocli.CommandLine.Model.CommandSpec;
 import picocli.CommandLine.Option;
 
-/// The monitor that a command talks to.
-public final class MonitorOption {
-    public static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(30);
+/// The monitor that a control command connects to, which may be chosen by the name of a pair.
+public final class MonitorOption extends MonitorClientOptions {
+    /// The option that names a pair.
+    public static final String PAIR = "--pair";
 
-    /// The side has deadlines of its own (`--io-timeout`), and who asked can interrupt: a day is as
-    /// good as forever.
-    public static final Duration ANSWER_TIMEOUT = Duration.ofDays(1);
+    private static final Pattern PAIR_NAME = Pattern.compile("[A-Za-z][\\w.-]*");
 
     @Option(
-            names = "--monitor",
-            required = true,
-            paramLabel = "ADDRESS",
-            description = "The monitor of the side: unix:PATH or HOST:PORT.")
-    @SuppressWarnings("NullAway.Init")
-    private Address address;
+            names = PAIR,
+            paramLabel = "NAME",
+            description = "Use the configuration of this pair in /etc/lockstep, or in $LOCKSTEP_CONFIG_DIR."
+                    + " 'lockstep colo' and 'lockstep top' also accept NAME as an argument.")
+    private @Nullable String pair;
 
-    @Mixin
-    private PairTlsOptions tls = new PairTlsOptions();
-
-    /// Runs one command there.
-    public JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException {
-        try (QmpClient client = connect()) {
-            return client.execute(command, arguments, ANSWER_TIMEOUT);
-        }
+    /// Returns the options for the server that a configuration file describes.
+    public static MonitorOption of(ServerConfig file) {
+        MonitorOption monitor = new MonitorOption();
+        monitor.setConfig(file);
+        return monitor;
     }
 
-    /// Connects, for more than one command.
-    public QmpClient connect() throws IOException, InterruptedException {
-        return QmpClient.connect(address, CONNECT_TIMEOUT, tls.tls().client(address), new QmpClient.Listener() {});
+    /// Rewrites `colo status vm1` to `colo status --pair=vm1`. Commands that have textual operands
+    /// of their own are left unchanged.
+    public static String[] expandPairName(CommandLine program, String... arguments) {
+        ScannedArguments scanned = ScannedArguments.of(program, arguments);
+        CommandSpec command = scanned.command().getCommandSpec();
+        if (command.findOption(PAIR) == null
+                || scanned.operands().isEmpty()
+                || command.positionalParameters().stream()
+                        .anyMatch(operand -> operand.type() != Converters.Bytes.class)) {
+            return arguments;
+        }
+        int at = scanned.operands().getFirst();
+        String[] expanded = arguments.clone();
+        if (PAIR_NAME.matcher(arguments[at]).matches()) {
+            expanded[at] = PAIR + "=" + arguments[at];
+        }
+        return expanded;
+    }
+
+    @Override
+    public boolean isGiven() {
+        return pair != null || super.isGiven();
+    }
+
+    @Override
+    public Address address() throws IOException {
+        // Rejects an unknown pair even if --monitor is given.
+        ServerConfig _ = config();
+        return super.address();
+    }
+
+    @Override
+    protected @Nullable ServerConfig config() throws IOException {
+        if (pair == null) {
+            return super.config();
+        }
+        if (super.config() != null) {
+            throw new UsageError("pass either the name of a pair or --config, not both");
+        }
+        return ServerConfig.ofPair(ServerConfig.directory(), pair);
+    }
+
+    @Override
+    protected Address defaultAddress(@Nullable ServerConfig file) {
+        throw new UsageError(
+                file == null
+                        ? "no server is specified: pass --monitor ADDRESS, --config FILE or --pair NAME, or set "
+                                + VARIABLE
+                        : "%s has no 'monitor' line; add one and restart the server".formatted(file));
     }
 }

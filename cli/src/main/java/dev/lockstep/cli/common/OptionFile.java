@@ -3,10 +3,10 @@ package dev.lockstep.cli.common;
 import dev.lockstep.block.text.TextFile;
 import dev.lockstep.block.text.TextFile.Line;
 import java.io.IOException;
+import java.lang.reflect.Method;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.HashMap;
-import java.util.HashSet;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
@@ -15,6 +15,7 @@ import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine;
+import picocli.CommandLine.Model.CommandSpec;
 import picocli.CommandLine.Model.OptionSpec;
 import picocli.CommandLine.ParameterException;
 import picocli.CommandLine.UnmatchedArgumentException;
@@ -37,6 +38,9 @@ public final class OptionFile {
     /// The `paramLabel` of options whose value is passed to a shell.
     private static final String SHELL_COMMAND = "COMMAND";
 
+    /// The key for a command's positional argument, which is the image of `lockstep nbd`.
+    private static final String OPERAND = "file";
+
     /// The accepted values of a flag.
     private static final Map<String, Boolean> WORDS = Map.of(
             "", true, "yes", true, "on", true, "true", true, "1", true, "no", false, "off", false, "false", false, "0",
@@ -52,13 +56,19 @@ public final class OptionFile {
     /// The first occurrence of each option that cannot be repeated.
     private final Map<OptionSpec, Setting> settings = new HashMap<>();
 
+    private @Nullable String operand;
+
     private record Setting(int line, String value) {}
 
     private OptionFile(CommandLine command, Path file, Set<OptionSpec> overridden) {
         this.command = command;
         try {
-            for (Line line : TextFile.read(file).statements("#", ";", "//")) {
-                add(line, overridden);
+            for (Line line : statements(file)) {
+                try {
+                    add(line, overridden);
+                } catch (IllegalArgumentException e) {
+                    throw error(line, String.valueOf(e.getMessage()));
+                }
             }
         } catch (IOException e) {
             throw new ParameterException(command, Failure.sentence(e), e);
@@ -69,43 +79,96 @@ public final class OptionFile {
     ///
     /// @throws ParameterException if the file cannot be read or parsed
     public static String[] insert(CommandLine program, String... arguments) {
-        CommandLine command = program;
-        int end = 0;
-        for (; end < arguments.length; end++) {
-            CommandLine next = command.getSubcommands().get(arguments[end]);
-            if (next == null) {
-                break;
-            }
-            command = next;
-        }
-        Map<String, OptionSpec> known = command.getCommandSpec().optionsMap();
-        Set<OptionSpec> given = new HashSet<>();
-        @Nullable String file = null;
-        for (int at = end; known.containsKey(OPTION) && at < arguments.length; at++) {
-            String[] parts = arguments[at].split("=", 2);
-            if (known.containsKey(parts[0])) {
-                given.add(known.get(parts[0]));
-            }
-            if (parts[0].equals(OPTION) && (parts.length > 1 || at + 1 < arguments.length)) {
-                file = parts.length > 1 ? parts[1] : arguments[at + 1];
-            }
-        }
-        if (file == null) {
+        ScannedArguments scanned = ScannedArguments.of(program, arguments);
+        CommandLine command = scanned.command();
+        OptionSpec option = command.getCommandSpec().findOption(OPTION);
+        // A control command takes only a few keys of the file: see ServerConfig.
+        String file = option == null || option.type() != Path.class
+                ? ""
+                : scanned.options().getOrDefault(option, "");
+        if (file.isEmpty()) {
             return arguments;
         }
-        OptionFile read = new OptionFile(command, Path.of(file), given);
+        OptionFile read =
+                new OptionFile(command, Path.of(file), scanned.options().keySet());
         command.setParameterExceptionHandler((e, all) -> Failure.ofParsing(read.located(e), all));
         List<String> whole = new ArrayList<>(List.of(arguments));
-        whole.addAll(end, read.options);
+        if (read.operand != null && scanned.operands().isEmpty()) {
+            if (!whole.contains(ScannedArguments.END_OF_OPTIONS)) {
+                whole.add(ScannedArguments.END_OF_OPTIONS);
+            }
+            whole.add(read.operand);
+        }
+        whole.addAll(scanned.start(), read.options);
         return whole.toArray(String[]::new);
     }
 
-    private void add(Line line, Set<OptionSpec> overridden) {
+    /// Adds `--config` to a server's command, unless it declares the option itself.
+    public static void addTo(CommandSpec server) {
+        if (server.findOption(OPTION) == null) {
+            String operand =
+                    server.positionalParameters().isEmpty() ? "" : " The key '" + OPERAND + "' names the image.";
+            server.addOption(OptionSpec.builder(OPTION)
+                    .paramLabel("FILE")
+                    .type(Path.class)
+                    .description("Read options from FILE, one per line and without the dashes, as in"
+                            + " 'metrics = 9810'. The command line takes precedence." + operand)
+                    .build());
+        }
+    }
+
+    /// Returns the values of some options in a file, by option name, and ignores the other options.
+    ///
+    /// @throws IOException if the file cannot be read, or a line cannot be parsed
+    static Map<String, List<String>> select(Path file, Set<String> names) throws IOException {
+        Map<String, List<String>> values = new HashMap<>();
+        for (Line line : statements(file)) {
+            try {
+                Matcher parts = split(line);
+                if (names.contains(name(parts))) {
+                    values.computeIfAbsent(name(parts), _ -> new ArrayList<>())
+                            .add(OptionValue.parse(parts.group("value"), System.getenv()));
+                }
+            } catch (IllegalArgumentException e) {
+                throw new IOException(line.locate(String.valueOf(e.getMessage())), e);
+            }
+        }
+        return values;
+    }
+
+    private static List<Line> statements(Path file) throws IOException {
+        return TextFile.read(file).statements("#", ";", "//");
+    }
+
+    private static Matcher split(Line line) {
         Matcher parts = LINE.matcher(line.text().replace('\u00a0', ' '));
         if (!parts.matches()) {
-            throw error(line, "'%s' is not an option; write for example name = vm1".formatted(line.text()));
+            throw new IllegalArgumentException(
+                    "'%s' is not an option; write for example name = vm1".formatted(line.text()));
         }
-        String name = "--" + parts.group("key").toLowerCase(Locale.ROOT).replace('_', '-');
+        return parts;
+    }
+
+    private static String name(Matcher parts) {
+        return "--" + parts.group("key").toLowerCase(Locale.ROOT).replace('_', '-');
+    }
+
+    /// Returns whether each occurrence of an option defines one more object, as `--blockdev` does.
+    private static boolean isCumulative(OptionSpec option) {
+        return option.userObject() instanceof Method;
+    }
+
+    private void add(Line line, Set<OptionSpec> overridden) {
+        Matcher parts = split(line);
+        String name = name(parts);
+        if (name.equals("--" + OPERAND)
+                && !command.getCommandSpec().positionalParameters().isEmpty()) {
+            if (operand != null) {
+                throw error(line, "'%s' is given twice; remove one of the two".formatted(OPERAND));
+            }
+            operand = OptionValue.parse(parts.group("value"), System.getenv());
+            return;
+        }
         OptionSpec option = command.getCommandSpec().optionsMap().get(name);
         if (option == null) {
             throw error(line, Failure.sentence(new UnmatchedArgumentException(command, List.of(name))));
@@ -113,10 +176,10 @@ public final class OptionFile {
         if (name.equals(OPTION)) {
             throw error(line, "a configuration file cannot include another one");
         }
-        if (overridden.contains(option)) {
+        if (overridden.contains(option) && !isCumulative(option)) {
             return;
         }
-        String value = value(line, option, parts.group("value"));
+        String value = value(option, parts.group("value"));
         boolean flag = option.arity().max() == 0;
         Boolean on = flag ? WORDS.get(value.toLowerCase(Locale.ROOT)) : Boolean.TRUE;
         if (on == null) {
@@ -132,19 +195,17 @@ public final class OptionFile {
         }
     }
 
-    private String value(Line line, OptionSpec option, String text) {
-        try {
-            return option.paramLabel().equals(SHELL_COMMAND)
-                    ? OptionValue.parseCommand(text)
-                    : OptionValue.parse(text, System.getenv());
-        } catch (IllegalArgumentException e) {
-            throw error(line, String.valueOf(e.getMessage()));
-        }
+    private static String value(OptionSpec option, String text) {
+        return option.paramLabel().equals(SHELL_COMMAND)
+                ? OptionValue.parseCommand(text)
+                : OptionValue.parse(text, System.getenv());
     }
 
     /// Returns whether an earlier line has the same setting, and rejects a conflicting one.
     private boolean isRepeat(Line line, OptionSpec option, String value) {
-        Setting first = option.isMultiValue() ? null : settings.putIfAbsent(option, new Setting(line.number(), value));
+        Setting first = option.isMultiValue() || isCumulative(option)
+                ? null
+                : settings.putIfAbsent(option, new Setting(line.number(), value));
         if (first != null && !first.value().equals(value)) {
             throw error(
                     line,

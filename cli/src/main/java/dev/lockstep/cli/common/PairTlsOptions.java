@@ -37,6 +37,22 @@ public final class PairTlsOptions {
                     "What the certificate of the other side is made out to. Default: the host that is connected to.")
     private @Nullable String hostname;
 
+    /// Takes the options that the command line lacks from a server's configuration.
+    void fillFrom(ServerConfig file) {
+        if (certificates == null && keys == null) {
+            String directory = file.get("--tls-certificates");
+            String keyFile = file.get("--tls-psk");
+            certificates = directory == null ? null : Path.of(directory);
+            keys = keyFile == null ? null : Path.of(keyFile);
+        }
+        if (keys != null && username == null) {
+            username = file.get("--tls-username");
+        }
+        if (certificates != null && hostname == null) {
+            hostname = file.get("--tls-hostname");
+        }
+    }
+
     public PairTls tls() {
         if (certificates != null && keys != null) {
             throw new UsageError("give one of --tls-certificates and --tls-psk");

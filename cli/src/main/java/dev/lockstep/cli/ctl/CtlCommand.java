@@ -4,6 +4,8 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.cli.common.AnswerTable;
+import dev.lockstep.cli.common.MonitorOption;
+import dev.lockstep.cli.common.Spelling;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.control.TextArguments;
 import dev.lockstep.image.JsonOptions;
@@ -56,7 +58,7 @@ public final class CtlCommand implements Callable<Integer> {
     private static final Duration ANSWER_TIMEOUT = Duration.ofMinutes(5);
 
     @Mixin
-    private AnyMonitor monitor = new AnyMonitor();
+    private MonitorOption monitor = new MonitorOption();
 
     @Option(names = "--json", description = "Print the answer as JSON, for programs.")
     private boolean json;
@@ -99,7 +101,7 @@ public final class CtlCommand implements Callable<Integer> {
             throw new UsageError("--recent and --count apply only to 'lockstep ctl events'");
         }
         JobWatch watch = new JobWatch();
-        try (QmpClient client = monitor.connect(watch)) {
+        try (QmpClient client = monitor.connect(MonitorOption.CONNECT_TIMEOUT, watch)) {
             if ("job".equals(command)) {
                 watch.run(client, watched());
                 return 0;
@@ -112,8 +114,11 @@ public final class CtlCommand implements Callable<Integer> {
             }
             CommandType type = commands.get(command);
             if (type == null) {
-                throw new UsageError("there is no command '%s' at %s: 'lockstep ctl' without one lists them"
-                        .formatted(command, monitor.address()));
+                String hint = Spelling.nearest(command, commands.keySet())
+                        .map(" (did you mean '%s'?)"::formatted)
+                        .orElse("");
+                throw new UsageError("there is no command '%s' at %s%s: 'lockstep ctl' without one lists them"
+                        .formatted(command, monitor.address(), hint));
             }
             if (explain) {
                 System.out.println(usage(type));
@@ -136,7 +141,7 @@ public final class CtlCommand implements Callable<Integer> {
             throw new UsageError("--count must be at least 1");
         }
         EventStream events = new EventStream(System.out, json);
-        try (QmpClient client = monitor.connect(events)) {
+        try (QmpClient client = monitor.connect(MonitorOption.CONNECT_TIMEOUT, events)) {
             events.follow(client, recent, count == null ? Long.MAX_VALUE : count);
         }
     }

@@ -4,6 +4,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cli.common.AnswerTable;
+import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.cli.img.Sizes;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.Json;
@@ -39,7 +40,7 @@ public final class TopCommand implements Callable<Integer> {
     private static final double NANOS_A_MILLI = 1e6;
 
     @Mixin
-    private AnyMonitor monitor = new AnyMonitor();
+    private MonitorOption monitor = new MonitorOption();
 
     @Option(
             names = {"-n", "--count"},
@@ -53,7 +54,7 @@ public final class TopCommand implements Callable<Integer> {
     public Integer call() throws IOException, InterruptedException {
         boolean isTerminal =
                 Optional.ofNullable(System.console()).map(Console::isTerminal).orElse(false);
-        try (QmpClient client = monitor.connect(new QmpClient.Listener() {})) {
+        try (QmpClient client = monitor.connect()) {
             long last = System.nanoTime();
             JsonNode _ = exports(client, 1);
             for (int round = 0; round < count; round++) {

@@ -21,7 +21,7 @@ final class HubQuestions {
     /// One of them.
     abstract static class Question implements Callable<Integer> {
         @Mixin
-        private HubMonitorOption monitor = new HubMonitorOption();
+        private HubClientOptions monitor = new HubClientOptions();
 
         /// Prints the answer.
         abstract void ask() throws IOException, InterruptedException;

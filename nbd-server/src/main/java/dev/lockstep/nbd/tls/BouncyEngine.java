@@ -65,7 +65,7 @@ final class BouncyEngine extends SSLEngine {
             }
             int record = TlsRecord.bytes(src);
             if (record == 0) {
-                throw new SSLException("what came is no TLS");
+                throw new SSLException(TlsFailure.NOT_TLS);
             }
             if (src.remaining() < record) {
                 return result(Status.BUFFER_UNDERFLOW, 0, 0);

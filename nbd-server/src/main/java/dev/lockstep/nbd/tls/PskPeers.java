@@ -1,10 +1,12 @@
 package dev.lockstep.nbd.tls;
 
+import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.util.List;
 import java.util.Map;
 import java.util.Vector;
 import javax.net.ssl.SSLEngine;
+import org.bouncycastle.tls.AlertDescription;
 import org.bouncycastle.tls.BasicTlsPSKExternal;
 import org.bouncycastle.tls.BasicTlsPSKIdentity;
 import org.bouncycastle.tls.CipherSuite;
@@ -14,6 +16,7 @@ import org.bouncycastle.tls.PSKTlsServer;
 import org.bouncycastle.tls.ProtocolVersion;
 import org.bouncycastle.tls.PskIdentity;
 import org.bouncycastle.tls.TlsClientProtocol;
+import org.bouncycastle.tls.TlsFatalAlert;
 import org.bouncycastle.tls.TlsPSKExternal;
 import org.bouncycastle.tls.TlsPSKIdentityManager;
 import org.bouncycastle.tls.TlsServerProtocol;
@@ -138,6 +141,15 @@ final class PskPeers {
                 }
             }
             return null;
+        }
+
+        /// In TLS 1.3 this is only called if the client has offered no known identity.
+        @Override
+        public org.bouncycastle.tls.@Nullable TlsCredentials getCredentials() throws IOException {
+            if (TlsUtils.isTLSv13(context)) {
+                throw new TlsFatalAlert(AlertDescription.unknown_psk_identity);
+            }
+            return super.getCredentials();
         }
 
         @Override

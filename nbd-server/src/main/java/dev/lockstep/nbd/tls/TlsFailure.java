@@ -17,6 +17,8 @@ public final class TlsFailure {
 
     private static final String GONE = "the other side hung up";
 
+    static final String NOT_TLS = "the other side does not use TLS; configure TLS on both sides or on neither";
+
     private TlsFailure() {}
 
     /// The innermost reason that people understand.
@@ -29,7 +31,7 @@ public final class TlsFailure {
                     "the certificate is not valid yet (%s)".formatted(e.getMessage());
                 case ClosedChannelException _ -> GONE;
                 // Its message has all that was received.
-                case NotSslRecordException _ -> "what came is no TLS";
+                case NotSslRecordException _ -> NOT_TLS;
                 case SSLException e
                 when String.valueOf(e.getMessage()).contains("certificate_required") ->
                     "the server wants a certificate: client-cert.pem, client-key.pem";
@@ -42,6 +44,18 @@ public final class TlsFailure {
                 default -> cause.getMessage() == null ? words : cause.getMessage();
             };
         }
-        return words;
+        return explainAlert(words);
+    }
+
+    /// Explains the messages that result from a mismatch in the configuration of the two sides.
+    private static String explainAlert(String words) {
+        if (words.startsWith("decrypt_error(") || words.startsWith("bad_record_mac(")) {
+            return "the pre-shared keys differ; copy the same key file to both sides (%s)".formatted(words);
+        }
+        if (words.contains("unknown_psk_identity")) {
+            return "the server has no pre-shared key for the client's user name; check --tls-username and the key file"
+                    + " on both sides";
+        }
+        return words.contains("nrecognized SSL message") ? NOT_TLS : words;
     }
 }

@@ -342,7 +342,7 @@ class TlsCredentialsTest {
     void what_a_stranger_sent_instead_of_tls_is_not_repeated_in_the_log() {
         String hex = "00".repeat(600);
         assertEquals(
-                "what came is no TLS",
+                TlsFailure.NOT_TLS,
                 TlsFailure.words(new DecoderException(new NotSslRecordException("not an SSL/TLS record: " + hex))));
     }
 

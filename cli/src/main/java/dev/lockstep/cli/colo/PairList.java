@@ -1,0 +1,82 @@
+package dev.lockstep.cli.colo;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import dev.lockstep.cli.common.AnswerTable;
+import dev.lockstep.cli.common.Failure;
+import dev.lockstep.cli.common.MonitorOption;
+import dev.lockstep.cli.common.ServerConfig;
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpClient;
+import java.io.IOException;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.Objects;
+
+/// `lockstep colo status` without arguments: the status of every pair configured on this host.
+final class PairList {
+    /// Per pair, so that a server that hangs delays the list only briefly.
+    private static final Duration TIMEOUT = Duration.ofSeconds(10);
+
+    private static final String UNREACHABLE = "unreachable";
+
+    private PairList() {}
+
+    /// Returns the status of each pair in a configuration directory. A node that cannot be queried
+    /// has only `name`, `error` and the `state` `unreachable`.
+    static ArrayNode query(Path directory) throws IOException, InterruptedException {
+        List<Path> files = ServerConfig.pairFiles(directory);
+        if (files.isEmpty()) {
+            throw new UsageError(
+                    "no pair is configured in %s: pass --monitor ADDRESS or --config FILE, or run 'lockstep colo init'"
+                            .formatted(directory));
+        }
+        ArrayNode all = Json.array();
+        for (Path file : files) {
+            all.add(status(file));
+        }
+        return all;
+    }
+
+    private static JsonNode status(Path file) throws InterruptedException {
+        String name = file.getFileName().toString().replaceFirst("\\.[^.]*$", "");
+        String error;
+        try {
+            ServerConfig config = ServerConfig.read(file);
+            name = Objects.requireNonNullElse(config.get("--name"), name);
+            try (QmpClient client = MonitorOption.of(config).connect(TIMEOUT, new QmpClient.Listener() {})) {
+                return client.execute("colo-status", Json.object(), TIMEOUT);
+            }
+        } catch (IOException e) {
+            error = Failure.sentence(e);
+        } catch (UsageError e) {
+            error = e.getMessage();
+        }
+        return Json.object().put("name", name).put("state", UNREACHABLE).put("error", error);
+    }
+
+    /// Returns a table with one row per pair, followed by the errors and recommended actions.
+    static String format(ArrayNode pairs) {
+        ArrayNode rows = Json.array();
+        StringBuilder notes = new StringBuilder();
+        for (JsonNode pair : pairs) {
+            String name = pair.path("name").asText();
+            rows.addObject()
+                    .put("PAIR", name)
+                    .put("ROLE", pair.path("role").asText("-"))
+                    .put("STATE", pair.path("state").asText())
+                    .put("PEER", pair.path("peer").path("address").asText("-"));
+            for (String key : List.of("error", "advice")) {
+                if (pair.path(key).isTextual()) {
+                    notes.append('\n')
+                            .append(name)
+                            .append(": ")
+                            .append(pair.path(key).asText());
+                }
+            }
+        }
+        return AnswerTable.of(rows) + (notes.isEmpty() ? "" : "\n" + notes);
+    }
+}

@@ -1,0 +1,107 @@
+package dev.lockstep.cli.common;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.qmp.QmpClient;
+import java.io.IOException;
+import java.time.Duration;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Option;
+
+/// The options with which a control command finds a server's monitor.
+///
+/// The address comes from the first of `--monitor`, the server's configuration file, the variable
+/// `LOCKSTEP_MONITOR` and the command's default.
+public abstract class MonitorClientOptions {
+    public static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(30);
+
+    /// Effectively unlimited: the server has its own timeouts, and the user can interrupt.
+    public static final Duration ANSWER_TIMEOUT = Duration.ofDays(1);
+
+    static final String VARIABLE = "LOCKSTEP_MONITOR";
+
+    @Option(
+            names = "--monitor",
+            paramLabel = "ADDRESS",
+            description = "The server's monitor: unix:PATH or HOST:PORT. Default: the one in the configuration"
+                    + " file, or else the environment variable " + VARIABLE + ".")
+    private @Nullable Address address;
+
+    @Option(
+            names = OptionFile.OPTION,
+            paramLabel = "FILE",
+            description = "Take the monitor address and the TLS options from the server's configuration file.")
+    private @Nullable ServerConfig config;
+
+    @Mixin
+    private PairTlsOptions tls = new PairTlsOptions();
+
+    protected MonitorClientOptions() {}
+
+    /// Returns the address to use if neither the options nor the environment give one.
+    ///
+    /// @param file the server's configuration, which has no `monitor`; null if none was named
+    /// @throws UsageError if the command has no default
+    protected abstract Address defaultAddress(@Nullable ServerConfig file);
+
+    /// Returns the server's configuration, or null if none was named.
+    protected @Nullable ServerConfig config() throws IOException {
+        return config;
+    }
+
+    final void setConfig(ServerConfig file) {
+        config = file;
+    }
+
+    /// Returns whether the options or the environment name a server.
+    public boolean isGiven() {
+        return address != null || config != null || variable() != null;
+    }
+
+    /// Returns the monitor's address.
+    public Address address() throws IOException {
+        if (address != null) {
+            return address;
+        }
+        ServerConfig file = config();
+        if (file != null) {
+            Address configured = file.monitor();
+            return configured == null ? defaultAddress(file) : configured;
+        }
+        String variable = variable();
+        try {
+            return variable == null ? defaultAddress(null) : Address.parse(variable);
+        } catch (IllegalArgumentException e) {
+            throw new UsageError("%s: %s".formatted(VARIABLE, e.getMessage()));
+        }
+    }
+
+    private static @Nullable String variable() {
+        String value = System.getenv(VARIABLE);
+        return value == null || value.isEmpty() ? null : value;
+    }
+
+    /// Connects, runs one command and returns its result.
+    public JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException {
+        try (QmpClient client = connect()) {
+            return client.execute(command, arguments, ANSWER_TIMEOUT);
+        }
+    }
+
+    /// Connects and ignores events.
+    public QmpClient connect() throws IOException, InterruptedException {
+        return connect(CONNECT_TIMEOUT, new QmpClient.Listener() {});
+    }
+
+    /// Connects and passes events to a listener.
+    public QmpClient connect(Duration timeout, QmpClient.Listener listener) throws IOException, InterruptedException {
+        Address monitor = address();
+        ServerConfig file = config();
+        if (file != null) {
+            tls.fillFrom(file);
+        }
+        return QmpClient.connect(monitor, timeout, tls.tls().client(monitor), listener);
+    }
+}

@@ -1,0 +1,146 @@
+package dev.lockstep.cli.common;
+
+import dev.lockstep.block.open.Options;
+import dev.lockstep.image.JsonOptions;
+import dev.lockstep.image.KeyValues;
+import dev.lockstep.nbd.Address;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// The settings in a server's configuration file that a control command needs to reach the server.
+public final class ServerConfig {
+    /// The environment variable that replaces [#SYSTEM_DIRECTORY].
+    public static final String DIRECTORY_VARIABLE = "LOCKSTEP_CONFIG_DIR";
+
+    /// Where the packaged service looks for configuration files.
+    public static final Path SYSTEM_DIRECTORY = Path.of("/etc/lockstep");
+
+    /// The file name extension of a pair's configuration.
+    public static final String PAIR_SUFFIX = ".pair";
+
+    private static final Set<String> KEYS = Set.of(
+            "--name",
+            "--listen",
+            "--monitor",
+            "--metrics",
+            "--chardev",
+            "--tls-certificates",
+            "--tls-psk",
+            "--tls-username",
+            "--tls-hostname");
+
+    private final Path file;
+    private final Map<String, List<String>> values;
+
+    private ServerConfig(Path file, Map<String, List<String>> values) {
+        this.file = file;
+        this.values = values;
+    }
+
+    /// Reads a configuration file.
+    public static ServerConfig read(Path file) throws IOException {
+        return new ServerConfig(file, OptionFile.select(file, KEYS));
+    }
+
+    /// Returns the directory that holds the configuration of this host's pairs.
+    public static Path directory() {
+        String variable = System.getenv(DIRECTORY_VARIABLE);
+        return variable == null || variable.isEmpty() ? SYSTEM_DIRECTORY : Path.of(variable);
+    }
+
+    /// Returns the `*.pair` files in a directory, sorted; nothing if the directory does not exist.
+    public static List<Path> pairFiles(Path directory) throws IOException {
+        if (!Files.isDirectory(directory)) {
+            return List.of();
+        }
+        try (Stream<Path> files = Files.list(directory)) {
+            return files.filter(file -> file.toString().endsWith(PAIR_SUFFIX))
+                    .sorted()
+                    .toList();
+        }
+    }
+
+    /// Reads `NAME.pair`, or else the only file that has `name = NAME`.
+    static ServerConfig ofPair(Path directory, String name) throws IOException {
+        Path file = directory.resolve(name + PAIR_SUFFIX);
+        if (Files.exists(file)) {
+            return read(file);
+        }
+        ServerConfig found = null;
+        for (Path other : pairFiles(directory)) {
+            ServerConfig config = read(other);
+            if (name.equals(config.get("--name"))) {
+                if (found != null) {
+                    throw new UsageError("both %s and %s define the pair '%s'; choose one with --config"
+                            .formatted(found.file, other, name));
+                }
+                found = config;
+            }
+        }
+        if (found == null) {
+            throw new UsageError("no pair '%s' is configured in %s; pass --config FILE or --monitor ADDRESS"
+                    .formatted(name, directory));
+        }
+        return found;
+    }
+
+    /// Returns the first value of an option such as `--name`, or null if the file lacks it.
+    public @Nullable String get(String option) {
+        return values.containsKey(option) ? values.get(option).getFirst() : null;
+    }
+
+    /// Returns the address at which this host reaches the monitor, or null if the file has none.
+    @Nullable
+    Address monitor() throws IOException {
+        String monitor = get("--monitor");
+        if (monitor == null) {
+            return null;
+        }
+        try {
+            Address address = values.containsKey("--chardev") ? chardev(monitor) : Address.parse(monitor);
+            return switch (address) {
+                case Address.Tcp(String host, int port)
+                when host.equals("0.0.0.0") -> new Address.Tcp("127.0.0.1", port);
+                case Address.Tcp(String host, int port) when host.equals("::") -> new Address.Tcp("::1", port);
+                default -> address;
+            };
+        } catch (IllegalArgumentException e) {
+            throw new IOException("%s: monitor = %s: %s".formatted(file, monitor, e.getMessage()), e);
+        }
+    }
+
+    /// Returns the socket of a daemon's `monitor = chardev=ID`.
+    private Address chardev(String monitor) {
+        String id = text(options(monitor, "chardev"), "chardev");
+        for (String definition : Objects.requireNonNull(values.get("--chardev"))) {
+            Options chardev = options(definition, "backend");
+            if (text(chardev, "id").equals(id) && !text(chardev, "path").isEmpty()) {
+                return new Address.Unix(Path.of(text(chardev, "path")));
+            }
+            if (text(chardev, "id").equals(id) && !text(chardev, "port").isEmpty()) {
+                return new Address.Tcp(text(chardev, "host"), Integer.parseInt(text(chardev, "port")));
+            }
+        }
+        throw new IllegalArgumentException("the file has no such chardev with a path or a port; pass --monitor");
+    }
+
+    private static Options options(String text, String firstKey) {
+        return text.startsWith("{") ? JsonOptions.parse(text) : KeyValues.parse(text, firstKey);
+    }
+
+    private static String text(Options options, String key) {
+        return JsonOptions.json(options).path(key).asText();
+    }
+
+    @Override
+    public String toString() {
+        return file.toString();
+    }
+}
