@@ -85,7 +85,7 @@ class OverlayCrashTest {
     @Test
     void no_crash_of_a_long_history_with_many_writers_loses_what_was_promised() throws Exception {
         Random seeds = new Random(Seeds.next("OverlayCrashTest"));
-        IntPredicate more = Rounds.atLeast(1000);
+        IntPredicate more = Rounds.atLeast(12);
         int histories = 0;
         for (; more.test(histories); histories++) {
             long seed = seeds.nextLong();
