@@ -119,6 +119,7 @@ public final class Main implements Callable<Integer> {
             return commandLine.execute(arguments);
         }
         try {
+            ArgumentEncoding.check(arguments);
             return commandLine.execute(expand(commandLine, arguments));
         } catch (UsageError e) {
             return Failure.of(e, used);

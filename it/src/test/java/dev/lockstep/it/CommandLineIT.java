@@ -79,6 +79,20 @@ class CommandLineIT {
     }
 
     @Test
+    void a_file_name_that_is_not_utf_8_is_rejected_instead_of_changed() {
+        String launcher = Lockstep.ROOT.resolve("lockstep").toString();
+        String sentence = Peer.run(
+                        "bash",
+                        "-c",
+                        "LOCKSTEP_NO_BUILD=1 \"$0\" img create \"$1\"/$'caf\\xe9' 1M",
+                        launcher,
+                        folder.toString())
+                .expectOneSentence();
+        assertTrue(sentence.contains("is not valid UTF-8"), sentence);
+        assertTrue(Files.notExists(folder.resolve("caf\ufffd")));
+    }
+
+    @Test
     void a_monitor_that_others_reach_needs_to_be_called_insecure() {
         assertRefused(
                 "--insecure",

@@ -54,6 +54,20 @@ public interface DiskFormat {
         @Nullable
         Gate backing(String name, String format) throws BlockException;
 
+        /// Returns whether the backing image is found by the name in the image, so that an image
+        /// that needs one and has no name for it cannot be read.
+        default boolean needsBackingName() {
+            return false;
+        }
+
+        /// Returns the file of the backing image, from which its ID can be read.
+        ///
+        /// @param backing the result of [#backing]
+        /// @return null if the backing image does not have this format, or its file is not known
+        default @Nullable Gate fileOf(Gate backing, String format) {
+            return null;
+        }
+
         /// Another file of the image.
         ///
         /// @param name relative to the image's folder

@@ -49,6 +49,9 @@ record GlusterPlace(List<Server> servers, String volume, String path) {
         }
         String scheme = String.valueOf(uri.getScheme()).toLowerCase(Locale.ROOT);
         String path = uri.getPath() == null ? "" : uri.getPath();
+        if (path.contains("\ufffd")) {
+            throw invalid(text, "its path is not valid UTF-8");
+        }
         int slash = path.indexOf('/', 1);
         if (slash < 2 || slash == path.length() - 1) {
             throw invalid(text, "it names no file of a volume; " + SYNTAX);

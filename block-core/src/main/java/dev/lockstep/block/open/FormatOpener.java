@@ -52,6 +52,16 @@ record FormatOpener(DiskFormat format) implements Opener {
             }
 
             @Override
+            public boolean needsBackingName() {
+                return below.isNamedByImage();
+            }
+
+            @Override
+            public @Nullable Gate fileOf(Gate backing, String backingFormat) {
+                return below.fileOf(backing, backingFormat);
+            }
+
+            @Override
             public Gate extent(String name) throws BlockException {
                 Gate extent = extents.open(name, "raw");
                 if (extent == null) {

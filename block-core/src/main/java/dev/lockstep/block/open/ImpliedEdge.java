@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Access.Sharing;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Node;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
@@ -85,6 +86,27 @@ public final class ImpliedEdge {
     /// Whether the options name a child. It is open then, whatever the image says.
     public boolean isGiven() {
         return choice instanceof Given;
+    }
+
+    /// Returns whether the options leave it to the image to name the child.
+    boolean isNamedByImage() {
+        return choice instanceof Completed;
+    }
+
+    /// Returns the `file` edge of the child, looking through filters, or null if the child has
+    /// another format.
+    @Nullable
+    Gate fileOf(Gate child, String format) {
+        Opened owner = parent;
+        Node node = owner == null ? null : owner.graph().target(child);
+        while (owner != null && node != null) {
+            Gate file = node.children().get("file");
+            if (file == null || Formats.isFormat(node.driver())) {
+                return node.driver().equals(format) ? file : null;
+            }
+            node = owner.graph().target(file);
+        }
+        return null;
     }
 
     /// The gate to the child, or null if there is none. May be asked while the parent opens, and

@@ -12,7 +12,6 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Inherited.DetectZeroes;
-import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.HashMap;
@@ -69,6 +68,10 @@ public final class Opened implements AutoCloseable {
     /// The node at the top.
     public Node root() {
         return nodes.getLast();
+    }
+
+    Graph graph() {
+        return graph;
     }
 
     /// With which options each node could be opened by itself: those that it was given, and what
@@ -252,9 +255,7 @@ public final class Opened implements AutoCloseable {
     private ImageFormat probe(Node file) throws BlockException {
         Gate edge = graph.connect(file, true);
         try {
-            byte[] head = new byte[(int) Math.min(ImageFormat.PROBE_BYTES, edge.size())];
-            edge.read(0, ByteBuffer.wrap(head));
-            return ImageFormat.of(head);
+            return ImageFormat.probe(edge, file.filename());
         } finally {
             graph.disconnect(edge);
         }

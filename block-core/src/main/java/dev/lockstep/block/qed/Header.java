@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.format.HostFile;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
+import java.nio.charset.CharacterCodingException;
 import java.nio.charset.StandardCharsets;
 import org.jspecify.annotations.Nullable;
 
@@ -140,7 +141,15 @@ public record Header(
                 Integer.toUnsignedLong(nameOffset));
         ByteBuffer name = ByteBuffer.allocate(length);
         file.read(nameOffset, name);
-        return new String(name.array(), StandardCharsets.UTF_8);
+        try {
+            return StandardCharsets.UTF_8.newDecoder().decode(name.flip()).toString();
+        } catch (CharacterCodingException e) {
+            throw new BlockException(
+                    Kind.UNSUPPORTED,
+                    "%s: the backing file name is not valid UTF-8; change it with `qemu-img rebase -u`"
+                            .formatted(file.description()),
+                    e);
+        }
     }
 
     private static void require(boolean possible, HostFile file, String problem, long value) throws BlockException {

@@ -12,7 +12,7 @@ public final class Deflated {
     /// The contents of a block.
     ///
     /// @param bare whether it lacks the header of zlib
-    /// @param bytes how long a block is; what is missing is zeroes
+    /// @param bytes the block size; the last block of a VMDK may be shorter, and is padded with zeroes
     /// @throws BlockException with `CORRUPT` if it cannot be decompressed
     public static byte[] read(byte[] packed, boolean bare, int bytes, HostFile file, long block) throws BlockException {
         byte[] contents = new byte[bytes];
@@ -23,9 +23,16 @@ public final class Deflated {
             while (done < bytes && !inflater.finished()) {
                 int more = inflater.inflate(contents, done, bytes - done);
                 if (more == 0 && !inflater.finished()) {
-                    throw new DataFormatException("it ends too early");
+                    throw new DataFormatException("the stream ends too early");
                 }
                 done += more;
+            }
+            // The Adler-32 checksum is verified only at the end of the stream.
+            if (!bare && !inflater.finished() && (inflater.inflate(new byte[1]) > 0 || !inflater.finished())) {
+                throw new DataFormatException("the stream does not end with the block");
+            }
+            if (bare && done < bytes) {
+                throw new DataFormatException("the stream ends too early");
             }
             return contents;
         } catch (DataFormatException e) {

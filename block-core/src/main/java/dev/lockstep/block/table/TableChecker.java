@@ -49,6 +49,7 @@ public final class TableChecker {
             long next = block + 1;
             try {
                 look(block, repair);
+                next = Math.max(next, block + map.blocksWithoutTable(block));
             } catch (BlockException e) {
                 if (e.kind() != Kind.CORRUPT) {
                     throw e;

@@ -20,6 +20,12 @@ public interface TableLayout {
     /// Where the tables are.
     Levels levels();
 
+    /// Returns the file offset of the lower table that an entry of the upper table points to: 0 if
+    /// there is none, negative if the entry is malformed.
+    default long table(long entry) {
+        return entry * levels().unit();
+    }
+
     /// The first byte of the file that may be a block's.
     long dataStart();
 

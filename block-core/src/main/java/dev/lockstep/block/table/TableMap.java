@@ -81,7 +81,7 @@ public final class TableMap implements BlockMap {
         if (levels.isFlat()) {
             return upper + index * width;
         }
-        long table = pages.entry(upper + index / levels.lowerEntries() * width) * levels.unit();
+        long table = layout.table(pages.entry(upper + index / levels.lowerEntries() * width));
         return table == 0 ? -1 : lowerPlace(table, index, block);
     }
 
@@ -123,7 +123,9 @@ public final class TableMap implements BlockMap {
             if (!same) {
                 break;
             }
-            length += blockBytes();
+            long blocks = kind == Run.Kind.DATA ? 1 : Math.max(1, blocksWithoutTable(block));
+            block += blocks - 1;
+            length += blocks * blockBytes();
         }
         return new Run(kind, host + inside, Math.min(length, max));
     }
@@ -138,7 +140,7 @@ public final class TableMap implements BlockMap {
                 place = levels.offset()
                         + index / levels.lowerEntries() * layout.form().bytes();
                 Page upper = pages.pageNow(place);
-                long table = upper == null ? -1 : upper.entry(place) * levels.unit();
+                long table = upper == null ? -1 : layout.table(upper.entry(place));
                 if (table < 0) {
                     return null;
                 }
@@ -327,6 +329,11 @@ public final class TableMap implements BlockMap {
     /// How many blocks from one on have their entries in the same table.
     long restOfTable(long block) {
         return levels.isFlat() ? 1 : levels.lowerEntries() - block % levels.lowerEntries();
+    }
+
+    /// Returns how many blocks from `block` on belong to a lower table that does not exist, or 0.
+    long blocksWithoutTable(long block) throws BlockException {
+        return levels.isFlat() || entryPlace(levels.offset(), block) >= 0 ? 0 : restOfTable(block);
     }
 
     private long addTable(long upper, long block) throws BlockException {

@@ -25,6 +25,7 @@ record Footer(DiskType type, long size, long headerOffset, ByteBuffer bytes) {
     private static final String COOKIE = "conectix";
     private static final int TYPE = 60;
     private static final int CHECKSUM = 64;
+    private static final int ID = 68;
 
     /// Who goes by the geometry.
     private static final Set<String> BY_GEOMETRY = Set.of("vpc ", "qemu");
@@ -40,11 +41,17 @@ record Footer(DiskType type, long size, long headerOffset, ByteBuffer bytes) {
         boolean copied = isWhole(first) || (!isWhole(last) && first.has(0, COOKIE));
         Fields chosen = copied && !isFixed(last) && !isFixed(first) ? first : last;
         chosen.require(chosen.has(0, COOKIE), "neither its first nor its last sector is a footer");
+        chosen.require(isWhole(chosen), "the footer's checksum is wrong; restore the file from a backup");
         return of(chosen, sizeBy);
     }
 
     private static boolean isWhole(Fields fields) {
         return fields.has(0, COOKIE) && fields.bytes().getInt(CHECKSUM) == checksum(fields.bytes(), CHECKSUM);
+    }
+
+    /// Returns the unique ID of the image.
+    UUID id() {
+        return new UUID(bytes.getLong(ID), bytes.getLong(ID + Long.BYTES));
     }
 
     private static boolean isFixed(Fields fields) {

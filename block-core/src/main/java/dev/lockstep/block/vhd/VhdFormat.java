@@ -8,6 +8,7 @@ import dev.lockstep.block.format.DiskFormat;
 import dev.lockstep.block.format.Fields;
 import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.format.HostFile;
+import dev.lockstep.block.format.Parent;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.raw.RawDevice;
 import dev.lockstep.block.table.TableImage;
@@ -15,12 +16,16 @@ import java.nio.ByteBuffer;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
+import java.util.UUID;
 
 /// The format `vpc`.
 public final class VhdFormat implements DiskFormat {
     private static final String SUBFORMAT = "subformat";
     private static final String FORCE_SIZE = "force_size";
     private static final String SIZE_BY = "force_size_calc";
+
+    /// The offset of the parent's UUID in the dynamic header.
+    private static final int PARENT_ID = 40;
 
     @Override
     public String name() {
@@ -43,9 +48,13 @@ public final class VhdFormat implements DiskFormat {
         if (!parts.readOnly()) {
             throw file.readOnly("a differencing VHD");
         }
-        String parent = ParentName.of(header);
-        Facts facts = new Facts((int) layout.blockBytes(), parent, name(), false, Map.of());
-        Gate below = parts.backing(parent, name());
+        UUID id = new UUID(header.u64(PARENT_ID), header.u64(PARENT_ID + Long.BYTES));
+        Parent parent = new Parent(
+                ParentName.of(header), "UUID", id.equals(new UUID(0, 0)) ? List.of() : List.of(id.toString()));
+        Facts facts = new Facts(
+                (int) layout.blockBytes(), parent.name().isEmpty() ? null : parent.name(), name(), false, Map.of());
+        Gate below = parent.open(
+                parts, name(), found -> Footer.read(found, "current_size").id().toString());
         return TableImage.open(name(), file, layout, below, true, facts);
     }
 

@@ -33,6 +33,9 @@ record VhdLayout(Footer footer, long blockBytes, long tableStart, long entries) 
         Fields header =
                 Fields.read(file, "VHD", Math.max(0, footer.headerOffset()), HEADER_BYTES, ByteOrder.BIG_ENDIAN);
         header.require(header.has(0, COOKIE), "no header is at %d", footer.headerOffset());
+        header.require(
+                header.bytes().getInt(CHECKSUM) == Footer.checksum(header.bytes(), CHECKSUM),
+                "the dynamic header's checksum is wrong; restore the file from a backup");
         return header;
     }
 

@@ -3,9 +3,13 @@ package dev.lockstep.block.vhdx;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.format.Fields;
 import dev.lockstep.block.format.HostFile;
+import dev.lockstep.block.format.Parent;
 import dev.lockstep.block.vhdx.Metadata.Place;
 import java.nio.ByteOrder;
 import java.nio.charset.StandardCharsets;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Locale;
 
 /// Where a differencing disk says that its parent is.
 final class ParentLocator {
@@ -16,27 +20,31 @@ final class ParentLocator {
 
     private ParentLocator() {}
 
-    /// The path relative to the disk's folder if it has one, or else the name alone, which is then
-    /// beside the disk.
-    static String parent(HostFile file, Place item) throws BlockException {
+    /// Returns the parent. Without a relative path, it is expected in the child's directory.
+    static Parent parent(HostFile file, Place item) throws BlockException {
         int length = (int) Math.min(BYTES_MAX, item.bytes());
         Fields list = Fields.read(file, "VHDX", item.start(), length, ByteOrder.LITTLE_ENDIAN);
         list.require(length >= ENTRIES, "it does not say where its parent is");
         int end = ENTRIES + (list.bytes().getShort(COUNT) & 0xffff) * ENTRY_BYTES;
         list.require(end <= length, "the list of its parent's names is longer than its place");
         String beside = "";
+        String relative = "";
+        List<String> ids = new ArrayList<>();
         for (int at = ENTRIES; at < end; at += ENTRY_BYTES) {
-            String path = text(list, at + 4, at + 10).replace('\\', '/');
+            String value = text(list, at + 4, at + 10).replace('\\', '/').replace("\0", "");
             switch (text(list, at, at + 8)) {
-                case "relative_path" -> {
-                    return path.startsWith("./") ? path.substring(2) : path;
-                }
-                case "absolute_win32_path", "volume_path" -> beside = path.substring(path.lastIndexOf('/') + 1);
+                case "relative_path" -> relative = value.startsWith("./") ? value.substring(2) : value;
+                case "absolute_win32_path", "volume_path" -> beside = value.substring(value.lastIndexOf('/') + 1);
+                case "parent_linkage" -> ids.addFirst(guid(value));
+                case "parent_linkage2" -> ids.add(guid(value));
                 default -> {}
             }
         }
-        list.require(!beside.isEmpty(), "it does not say where its parent is");
-        return beside;
+        return new Parent(relative.isEmpty() ? beside : relative, "DataWriteGuid", List.copyOf(ids));
+    }
+
+    private static String guid(String text) {
+        return text.replaceAll("[{}]", "").toLowerCase(Locale.ROOT);
     }
 
     private static String text(Fields list, int offset, int length) throws BlockException {

@@ -8,6 +8,7 @@ import dev.lockstep.block.format.DiskFormat;
 import dev.lockstep.block.format.Fields;
 import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.format.HostFile;
+import dev.lockstep.block.format.Parent;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.block.overlay.BufferOverlay;
@@ -50,13 +51,13 @@ public final class VhdxFormat implements DiskFormat {
             header = header.renew(file, false);
         }
         VhdxLayout layout = VhdxLayout.read(file, header);
-        String parent = layout.parent();
+        Parent parent = layout.parent();
         if (parent != null && !parts.readOnly()) {
             throw file.readOnly("a differencing VHDX");
         }
         Facts facts = new Facts(
                 (int) layout.blockBytes(),
-                parent,
+                parent == null || parent.name().isEmpty() ? null : parent.name(),
                 parent == null ? null : name(),
                 logged && parts.readOnly(),
                 Map.of());
@@ -66,7 +67,10 @@ public final class VhdxFormat implements DiskFormat {
                 name(),
                 held,
                 layout,
-                parent == null ? null : parts.backing(parent, name()),
+                parent == null
+                        ? null
+                        : parent.open(
+                                parts, name(), found -> VhdxHeader.read(found).dataWriteGuid()),
                 parts.readOnly(),
                 facts,
                 () -> current.renew(held, true));

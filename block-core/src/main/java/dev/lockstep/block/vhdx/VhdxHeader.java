@@ -76,6 +76,14 @@ record VhdxHeader(long place, ByteBuffer bytes) {
         return new UUID(bytes.getLong(LOG), bytes.getLong(LOG + 8));
     }
 
+    /// Returns the DataWriteGuid, which changes when the disk is written, in its text form.
+    String dataWriteGuid() {
+        long high = (long) bytes.getInt(DATA_CHANGED) << 32
+                | (bytes.getShort(DATA_CHANGED + 4) & 0xffffL) << 16
+                | (bytes.getShort(DATA_CHANGED + 6) & 0xffffL);
+        return new UUID(high, Long.reverseBytes(bytes.getLong(DATA_CHANGED + 8))).toString();
+    }
+
     boolean hasLog() {
         return !log().equals(new UUID(0, 0));
     }

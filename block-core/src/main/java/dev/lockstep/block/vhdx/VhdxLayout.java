@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.format.Backing;
 import dev.lockstep.block.format.Fields;
 import dev.lockstep.block.format.HostFile;
+import dev.lockstep.block.format.Parent;
 import dev.lockstep.block.table.Page;
 import dev.lockstep.block.table.Run;
 import dev.lockstep.block.table.Sectors;
@@ -27,7 +28,7 @@ record VhdxLayout(
         long tableStart,
         long group,
         long reservedEnd,
-        @Nullable String parent) implements TableLayout {
+        @Nullable Parent parent) implements TableLayout {
     static final long MEBIBYTE = 1 << 20;
 
     private static final long BLOCK_BYTES_MAX = 256 * MEBIBYTE;
@@ -73,7 +74,7 @@ record VhdxLayout(
         for (Place each : regions.values()) {
             end = Math.max(end, each.end());
         }
-        String parent = above && locator != null ? ParentLocator.parent(file, locator) : null;
+        Parent parent = above && locator != null ? ParentLocator.parent(file, locator) : null;
         return new VhdxLayout(size, block, table.start(), group, end, parent);
     }
 

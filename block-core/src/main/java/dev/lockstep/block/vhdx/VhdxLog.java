@@ -41,7 +41,8 @@ final class VhdxLog {
 
     /// @param at where it begins in the log
     /// @param tail where the oldest entry begins that is to be carried out
-    private record Entry(long at, long bytes, long tail, long sequence, int descriptors, long fileBytes) {}
+    private record Entry(
+            long at, long bytes, long tail, long sequence, int descriptors, long flushedBytes, long fileBytes) {}
 
     private VhdxLog(HostFile file, VhdxHeader header) {
         this.file = file;
@@ -61,6 +62,12 @@ final class VhdxLog {
         }
         log.find();
         log.active = log.findActive();
+        if (!log.active.isEmpty() && log.active.getLast().flushedBytes() > file.size()) {
+            throw new BlockException(
+                    BlockException.Kind.CORRUPT,
+                    "%s: the file is truncated: its log records a size of %d bytes; copy it again"
+                            .formatted(file.description(), log.active.getLast().flushedBytes()));
+        }
         if (log.fileBytes() - file.size() > GROWTH_MAX) {
             throw file.corrupt("its log would make it %d bytes long".formatted(log.fileBytes()));
         }
@@ -116,7 +123,7 @@ final class VhdxLog {
         if (!possible || checksum(at, length) != head.bytes().getInt(4)) {
             return null;
         }
-        return new Entry(at, length, head.u32(12), head.u64(16), (int) descriptors, head.u64(56));
+        return new Entry(at, length, head.u32(12), head.u64(16), (int) descriptors, head.u64(48), head.u64(56));
     }
 
     private int checksum(long at, long length) throws BlockException {
@@ -132,9 +139,9 @@ final class VhdxLog {
         return (int) sum.getValue();
     }
 
-    /// The entries to be carried out, the oldest first: those that lead to the newest one whose way
-    /// back is whole.
-    private List<Entry> findActive() throws BlockException {
+    /// Returns the newest complete sequence of entries, oldest first. There is none if the writer was
+    /// killed after it announced the log in the header and before it finished the first entry.
+    private List<Entry> findActive() {
         List<Entry> newest = entries.values().stream()
                 .sorted(Comparator.comparingLong(Entry::sequence).reversed())
                 .toList();
@@ -150,7 +157,7 @@ final class VhdxLog {
                 next = after != null && after.sequence == next.sequence + 1 ? after : null;
             }
         }
-        throw file.corrupt("its log has no whole entry");
+        return List.of();
     }
 
     private void carryOut(Entry entry, HostFile changed) throws BlockException {

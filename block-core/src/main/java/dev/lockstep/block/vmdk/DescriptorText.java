@@ -2,7 +2,9 @@ package dev.lockstep.block.vmdk;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.format.HostFile;
+import dev.lockstep.block.text.TextFile;
 import java.nio.ByteBuffer;
+import java.nio.charset.Charset;
 import java.nio.charset.StandardCharsets;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.regex.Matcher;
@@ -12,7 +14,8 @@ import java.util.regex.Pattern;
 ///
 /// @param bytes its length, or 0 if there is none
 record DescriptorText(HostFile file, long start, long bytes) {
-    private static final Pattern CID = Pattern.compile("(?im)^\\s*CID\\s*=\\s*([0-9a-f]{1,8})\\s*$");
+    private static final Pattern CID =
+            Pattern.compile("(?i)(?:^|[\\r\\n])[^\\w#\\r\\n]*CID[^\\w\\r\\n]+(?:0x)?([0-9a-f]{1,8})\\b");
 
     /// All of a file.
     static DescriptorText whole(HostFile file) {
@@ -20,7 +23,7 @@ record DescriptorText(HostFile file, long start, long bytes) {
     }
 
     Descriptor read() throws BlockException {
-        return Descriptor.parse(file.description(), contents());
+        return Descriptor.parse(file.description(), contents(), start > 0);
     }
 
     private byte[] contents() throws BlockException {
@@ -32,14 +35,24 @@ record DescriptorText(HostFile file, long start, long bytes) {
         return contents;
     }
 
-    /// Gives the disk another number, durably, so that whoever is above it notices that it changed.
+    /// Replaces the content ID in place and syncs, so that child images can detect the modification.
     void changeIdentity() throws BlockException {
-        Matcher found = CID.matcher(new String(contents(), StandardCharsets.ISO_8859_1));
+        byte[] contents = contents();
+        Charset detected = TextFile.decode("", contents).charset();
+        // In these encodings every character before the ID has the same width.
+        Charset charset = detected.equals(StandardCharsets.UTF_8) ? StandardCharsets.ISO_8859_1 : detected;
+        String text = new String(contents, charset);
+        Matcher found = CID.matcher(text);
         if (found.find()) {
-            // QEMU writes no leading zeroes, and what follows stays where it is.
-            long limit = 1L << (4 * (found.end(1) - found.start(1)));
-            String number = Long.toHexString(ThreadLocalRandom.current().nextLong(limit / 16, limit - 1));
-            file.write(start + found.start(1), ByteBuffer.wrap(number.getBytes(StandardCharsets.US_ASCII)));
+            // The new ID has the same number of digits and no leading zero, which QEMU would drop.
+            long limit = 1L << (4 * found.group(1).length());
+            String id = found.group(1);
+            while (id.equalsIgnoreCase(found.group(1))) {
+                id = Long.toHexString(ThreadLocalRandom.current().nextLong(limit / 16, limit - 1));
+            }
+            file.write(
+                    start + text.substring(0, found.start(1)).getBytes(charset).length,
+                    ByteBuffer.wrap(id.getBytes(charset)));
             file.sync();
         }
     }

@@ -44,6 +44,12 @@ record SparseLayout(
     private static final int MARKERS = 1 << 17;
     private static final int NEWLINES = 1;
 
+    /// Header offset of four characters that a transfer in text mode would change.
+    private static final int NEWLINE_TEST = 73;
+
+    /// Header offset of the compression algorithm.
+    private static final int ALGORITHM = 77;
+
     /// A grain's number and length, before its bytes.
     private static final int MARKER_BYTES = 12;
 
@@ -85,7 +91,10 @@ record SparseLayout(
         long entries = header.u32(44);
         long directory = header.u64(56);
         long second = (flags & TWO_TABLES) == 0 ? 0 : header.u64(48);
-        boolean packed = (flags & COMPRESSED) != 0;
+        boolean packed = (flags & COMPRESSED) != 0 || header.bytes().getShort(ALGORITHM) == 1;
+        header.require(
+                (flags & NEWLINES) == 0 || header.u32(NEWLINE_TEST) == 0 || header.has(NEWLINE_TEST, "\n \r\n"),
+                "its line ends were converted; transfer the file again in binary mode");
         header.require(
                 grain >= 1 && grain <= (packed ? PACKED_BYTES_MAX : 1 << 30) / SECTOR_BYTES,
                 "its grains have %d sectors",

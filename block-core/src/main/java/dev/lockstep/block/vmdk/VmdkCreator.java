@@ -8,8 +8,10 @@ import dev.lockstep.block.format.DiskFormat.Setting;
 import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.text.TextFile;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
+import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.concurrent.ThreadLocalRandom;
@@ -33,6 +35,7 @@ record VmdkCreator(NewDisk disk) {
     private static final long SPLIT_BYTES = 2L << 30;
     private static final int SECTOR_BYTES = 512;
     private static final int SECTORS = 63;
+    private static final List<String> ADAPTERS = List.of("ide", "lsilogic", "buslogic", "legacyESX", "pvscsi");
 
     private static Setting text(String name, String help) {
         return new Setting(name, Setting.Kind.TEXT, null, help);
@@ -50,9 +53,7 @@ record VmdkCreator(NewDisk disk) {
             case "monolithicFlat" -> createSeveral(type, "-flat", true, Long.MAX_VALUE);
             case "twoGbMaxExtentFlat" -> createSeveral(type, "-f%03d", true, SPLIT_BYTES);
             case "twoGbMaxExtentSparse" -> createSeveral(type, "-s%03d", false, SPLIT_BYTES);
-            default ->
-                throw new BlockException(
-                        Kind.INVALID, "no such VMDK image: there is no subformat '%s'".formatted(type));
+            default -> throw invalid("unknown subformat '%s'; see -o help".formatted(type));
         }
     }
 
@@ -62,10 +63,12 @@ record VmdkCreator(NewDisk disk) {
 
     private void createOne(String type, boolean packed) throws BlockException {
         SparseLayout layout = SparseLayout.of(bytes(), true, packed, disk.isOn("zeroed_grain"));
-        String extent = "RW %d SPARSE \"%s\"\n".formatted(bytes() / SECTOR_BYTES, disk.name());
+        // Readers take the extent from the header, so this name need not be exact.
+        String name = disk.name().replaceAll("[\"\\v\\p{Cntrl}]", "_");
+        String extent = "RW %d SPARSE \"%s\"\n".formatted(bytes() / SECTOR_BYTES, name);
         byte[] text = descriptor(type, extent);
         if (text.length > layout.descriptorBytes()) {
-            throw new BlockException(Kind.INVALID, "no such VMDK image: the names in it are too long");
+            throw invalid("the file names are too long for its descriptor");
         }
         sparse(disk.file(), layout, text);
     }
@@ -96,20 +99,31 @@ record VmdkCreator(NewDisk disk) {
         String stem = dot > 0 ? name.substring(0, dot) : name;
         String ending = dot > 0 ? name.substring(dot) : "";
         if (flat && !disk.get("backing_file").isEmpty()) {
-            throw new BlockException(Kind.INVALID, "no such VMDK image: a flat one has no backing file");
+            throw invalid("a flat image cannot have a backing file; use a sparse subformat");
         }
+        requireRecordable(name);
+        long count = Math.max(1, Math.ceilDiv(bytes(), longest));
+        if (count > Descriptor.EXTENTS_MAX) {
+            throw invalid("a split image is limited to 8 TiB; use -o subformat=monolithicFlat");
+        }
+        List<String> files = new ArrayList<>();
         StringBuilder extents = new StringBuilder();
-        long left = bytes();
-        for (int number = 1; left > 0; number++) {
-            long length = Math.min(left, longest);
-            String file = stem + suffix.formatted(number) + ending;
-            disk.extents().make(file, gate -> extent(gate, length, flat));
+        for (int index = 0; index < count; index++) {
+            // Without a directory, a name with a colon would be taken for a protocol or a drive.
+            files.add((name.contains(":") ? "./" : "") + stem + suffix.formatted(index + 1) + ending);
+            long sectors = Math.min(bytes() - index * longest, longest) / SECTOR_BYTES;
             extents.append("RW %d %s \"%s\"%s\n"
-                    .formatted(length / SECTOR_BYTES, flat ? "FLAT" : "SPARSE", file, flat ? " 0" : ""));
-            left -= length;
+                    .formatted(sectors, flat ? "FLAT" : "SPARSE", files.getLast(), flat ? " 0" : ""));
+        }
+        byte[] text = descriptor(type, extents.toString());
+        if (text.length > Descriptor.BYTES_MAX) {
+            throw invalid("the descriptor would be larger than 1 MiB; use a shorter file name");
+        }
+        for (int index = 0; index < count; index++) {
+            long length = Math.min(bytes() - index * longest, longest);
+            disk.extents().make(files.get(index), gate -> extent(gate, length, flat));
         }
         boolean _ = FreshFile.empty(disk.file(), SECTOR_BYTES);
-        byte[] text = descriptor(type, extents.toString());
         byte[] whole = new byte[Math.ceilDiv(text.length, SECTOR_BYTES) * SECTOR_BYTES];
         Arrays.fill(whole, text.length, whole.length, (byte) '\n');
         System.arraycopy(text, 0, whole, 0, text.length);
@@ -137,6 +151,16 @@ record VmdkCreator(NewDisk disk) {
         }
         String tools = disk.get("toolsversion");
         String backing = disk.get("backing_file");
+        if (!ADAPTERS.contains(adapter)) {
+            throw invalid("adapter_type must be one of %s, not '%s'".formatted(String.join(", ", ADAPTERS), adapter));
+        }
+        for (String value : List.of(version, tools, backing)) {
+            requireRecordable(value);
+        }
+        if (!Descriptor.localPath(backing).equals(backing)) {
+            throw invalid("'%s' would be taken for a Windows path; write ./%s".formatted(backing, backing));
+        }
+        boolean ascii = StandardCharsets.US_ASCII.newEncoder().canEncode(extents + backing);
         String[] parent = {"ffffffff"};
         if (!backing.isEmpty()) {
             disk.extents().look(backing, gate -> parent[0] = cid(gate));
@@ -144,7 +168,7 @@ record VmdkCreator(NewDisk disk) {
         return """
             # Disk DescriptorFile
             version=1
-            CID=%08x
+            %sCID=%08x
             parentCID=%s
             createType="%s"
             %s
@@ -160,6 +184,7 @@ record VmdkCreator(NewDisk disk) {
             ddb.adapterType = "%s"
             ddb.toolsVersion = "%s"
             """.formatted(
+                        ascii ? "" : "encoding=\"UTF-8\"\n",
                         ThreadLocalRandom.current().nextInt(1, Integer.MAX_VALUE),
                         parent[0],
                         type,
@@ -177,5 +202,18 @@ record VmdkCreator(NewDisk disk) {
     /// The number of the disk below.
     private static String cid(Gate gate) throws BlockException {
         return VmdkFormat.text(HostFile.ofData(gate)).read().cid();
+    }
+
+    /// Rejects a name that would not read back from a descriptor, which has no escape sequences.
+    private static void requireRecordable(String name) throws BlockException {
+        if (!name.equals(TextFile.strip(name)) || !name.matches("[^\"\\\\\\v\\p{Cntrl}\\ufeff\\ufffd]*")) {
+            throw invalid(("a descriptor cannot record '%s'; use a name without double quotes, backslashes, control"
+                            + " characters, or spaces at either end")
+                    .formatted(name.replaceAll("\\p{Cntrl}", "?")));
+        }
+    }
+
+    private static BlockException invalid(String problem) {
+        return new BlockException(Kind.INVALID, "cannot create the VMDK image: " + problem);
     }
 }

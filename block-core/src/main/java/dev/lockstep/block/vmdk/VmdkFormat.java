@@ -8,10 +8,12 @@ import dev.lockstep.block.format.Backing;
 import dev.lockstep.block.format.CheckResult;
 import dev.lockstep.block.format.DiskFormat;
 import dev.lockstep.block.format.HostFile;
+import dev.lockstep.block.format.Parent;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.NullDevice;
 import dev.lockstep.block.raw.RawDevice;
 import dev.lockstep.block.table.TableChecker;
+import dev.lockstep.block.table.TableImage;
 import dev.lockstep.block.table.TableMap;
 import dev.lockstep.block.vmdk.Descriptor.Extent;
 import java.nio.ByteBuffer;
@@ -37,6 +39,12 @@ public final class VmdkFormat implements DiskFormat {
         HostFile file = HostFile.ofData(parts.file());
         if (isSparse(file)) {
             return openSparse(parts, file);
+        }
+        if (SeSparseLayout.matches(file)) {
+            throw new BlockException(
+                    Kind.INVALID,
+                    "%s is one extent of an ESXi snapshot; open its descriptor, the file without -sesparse in its name"
+                            .formatted(file.description()));
         }
         DescriptorText text = DescriptorText.whole(file);
         Descriptor descriptor = text.read();
@@ -89,6 +97,13 @@ public final class VmdkFormat implements DiskFormat {
         SparseLayout layout = SparseLayout.read(file);
         DescriptorText text = text(file, layout);
         Descriptor descriptor = text.read();
+        if (descriptor.extents().size() > 1
+                || (layout.size() == 0 && descriptor.extents().stream().anyMatch(extent -> extent.bytes() > 0))) {
+            throw new BlockException(
+                    Kind.UNSUPPORTED,
+                    "%s: the embedded descriptor lists other extents; save it as a file of its own and open that"
+                            .formatted(file.description()));
+        }
         Extent self = new Extent(false, layout.size(), "", parts.filename(), 0);
         int grain = (int) layout.blockBytes();
         Facts facts = facts(descriptor, grain, List.of(facts(self, grain, layout.packs())));
@@ -111,15 +126,21 @@ public final class VmdkFormat implements DiskFormat {
     }
 
     private @Nullable Gate backing(Parts parts, Descriptor descriptor) throws BlockException {
-        Gate below = parts.backing(here(descriptor.parent()), name());
-        long expected = Descriptor.number(descriptor.parentCid());
-        if (below != null && below.device() instanceof SparseDisk parent && parent.number() != expected) {
-            throw new BlockException(
-                    Kind.CORRUPT,
-                    "%s: its parent %s was changed since: its CID is %08x, not %08x; restore the parent, or write its CID into parentCID if it has the same data"
-                            .formatted(parts.file().description(), below.description(), parent.number(), expected));
+        if (!descriptor.hasParent()) {
+            return parts.backing("", name());
+        }
+        Parent parent = new Parent(descriptor.parent(), "CID", List.of(cid(Descriptor.number(descriptor.parentCid()))));
+        Gate below = parent.open(
+                parts, name(), file -> cid(Descriptor.number(text(file).read().cid())));
+        // Outside a graph, only an open sparse disk can provide its CID.
+        if (below != null && parts.fileOf(below, name()) == null && below.device() instanceof SparseDisk sparse) {
+            parent.verify(parts, below.description(), cid(sparse.number()));
         }
         return below;
+    }
+
+    private static String cid(long number) {
+        return "%08x".formatted(number);
     }
 
     private static @Nullable Gate window(@Nullable Gate below, long start, long bytes) throws BlockException {
@@ -133,20 +154,24 @@ public final class VmdkFormat implements DiskFormat {
         return switch (extent.type()) {
             case "ZERO" -> whole(new NullDevice(extent.bytes(), Duration.ZERO, true));
             case "FLAT", "VMFS" -> {
-                RawDevice flat = RawDevice.window(parts.extent(here(extent.file())), extent.offset(), extent.bytes());
+                RawDevice flat = RawDevice.window(
+                        parts.extent(Descriptor.localPath(extent.file())), extent.offset(), extent.bytes());
                 yield whole(parts.readOnly() ? flat : new FlatExtent(flat, text));
             }
             case "SPARSE", "VMFSSPARSE" -> {
-                HostFile file = HostFile.ofData(parts.extent(here(extent.file())));
+                HostFile file = HostFile.ofData(parts.extent(Descriptor.localPath(extent.file())));
                 SparseLayout layout = SparseLayout.read(file);
-                if (layout.size() != extent.bytes()) {
-                    throw Descriptor.invalid(
-                            parts.file().description(),
-                            "%s has %d bytes, not the %d that it says"
-                                    .formatted(extent.file(), layout.size(), extent.bytes()));
+                requireSize(parts, extent, layout.size());
+                yield sparse(parts, file, layout, below, Facts.ofBlocks(layout.blockBytes()), text);
+            }
+            case "SESPARSE" -> {
+                HostFile file = HostFile.ofData(parts.extent(Descriptor.localPath(extent.file())));
+                if (!parts.readOnly()) {
+                    throw file.readOnly("a SESPARSE snapshot");
                 }
-                Facts facts = Facts.ofBlocks(layout.blockBytes());
-                yield sparse(parts, file, layout, below, facts, text);
+                SeSparseLayout layout = SeSparseLayout.read(file);
+                requireSize(parts, extent, layout.size());
+                yield TableImage.open(name(), file, layout, below, true, Facts.ofBlocks(layout.blockBytes()));
             }
             default ->
                 throw Descriptor.invalid(
@@ -155,15 +180,17 @@ public final class VmdkFormat implements DiskFormat {
         };
     }
 
-    private static Image whole(BlockDevice device) {
-        return new Image(device, Facts.ofBlocks(0), (_, _) -> CheckResult.CLEAN);
+    private static void requireSize(Parts parts, Extent extent, long actual) throws BlockException {
+        if (actual != extent.bytes()) {
+            throw Descriptor.invalid(
+                    parts.file().description(),
+                    "it gives %s a size of %d bytes, but that extent has %d"
+                            .formatted(extent.file(), extent.bytes(), actual));
+        }
     }
 
-    /// A file's name as it is on this machine. One with a drive is beside the descriptor.
-    private static String here(String name) {
-        String path = name.replace('\\', '/');
-        boolean drive = path.length() > 1 && path.charAt(1) == ':';
-        return drive ? path.substring(path.lastIndexOf('/') + 1) : path;
+    private static Image whole(BlockDevice device) {
+        return new Image(device, Facts.ofBlocks(0), (_, _) -> CheckResult.CLEAN);
     }
 
     private static Map<String, Object> facts(Extent extent, int clusterBytes, boolean packed) {
@@ -189,7 +216,7 @@ public final class VmdkFormat implements DiskFormat {
         String parent = descriptor.parent();
         return parent.isEmpty()
                 ? new Facts(clusterBytes, null, null, false, specific)
-                : new Facts(clusterBytes, here(parent), name(), false, specific);
+                : new Facts(clusterBytes, parent, name(), false, specific);
     }
 
     @Override

@@ -76,6 +76,7 @@ class DifferencingVhdTest {
         fields.put(PATH, path);
         fields.putInt(LOCATOR, 0x57327275).putInt(LOCATOR + 8, path.length);
         fields.putLong(LOCATOR + 16, PATH);
+        fields.putInt(512 + 36, Footer.checksum(fields.slice(512, VhdLayout.HEADER_BYTES), 36));
         int bitmap = 512 * fields.getInt(3 * 512);
         Arrays.fill(bytes, bitmap, bitmap + 512, (byte) 0);
         fields.put(bitmap, (byte) 0b0011_1111).put(bitmap + 1, (byte) 0b0100_0000);

@@ -55,7 +55,7 @@ class LogTest {
     /// As after a crash while a block was added.
     @Test
     @SuppressWarnings("NullAway") // a VHDX has no other files
-    void a_log_that_makes_the_file_longer_is_carried_out_for_readers() throws BlockException {
+    void readers_replay_a_log_that_grows_the_file_and_ignore_a_torn_one() throws BlockException {
         RecordingDevice device = new RecordingDevice(new byte[0]);
         Map<String, String> settings = Map.of("log_size", "1048576", "block_size", "1048576", "subformat", "dynamic");
         new VhdxFormat().create(new NewDisk(new Gate(device), "disk", 4 << 20, settings, null));
@@ -78,6 +78,11 @@ class LogTest {
         file.write(header.place(), bytes);
         Gate read = Gate.readOnly(new RecordingDevice(device.contents()));
         assertEquals(4 << 20, new VhdxFormat().open(new Read(read)).device().size());
+
+        // The writer was killed after it updated the header and before it finished the entry.
+        file.write(header.logStart() + 4096, ByteBuffer.wrap(new byte[] {1}));
+        Gate torn = Gate.readOnly(new RecordingDevice(device.contents()));
+        assertEquals(4 << 20, new VhdxFormat().open(new Read(torn)).device().size());
     }
 
     /// Each sector says that an entry begins there which takes all of the log.

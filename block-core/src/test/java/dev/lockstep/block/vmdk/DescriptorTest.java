@@ -13,6 +13,7 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// A descriptor reads the same however people and programs save it.
 class DescriptorTest {
@@ -46,6 +47,9 @@ class DescriptorTest {
                                 TEXT.replace("version", "Version").replace("CID", "cid"),
                                 TEXT.replace("RW ", "rw\t").replace("FLAT", "Flat"),
                                 TEXT.replace(" \"", " \u201c").replace("\" ", "\u201d "),
+                                TEXT.replace("version=1", "encoding=\"UTF-8\"\nversion = \"1\""),
+                                TEXT.replace("3c4d", "3c4d # changed").replace("\" 128", "\"128 # rest"),
+                                "# a long comment\n".repeat(20) + TEXT,
                                 TEXT.strip(),
                                 TEXT + "\0".repeat(600))
                         .map(text -> bytes(text, StandardCharsets.UTF_8)),
@@ -78,6 +82,38 @@ class DescriptorTest {
         String long_one = TEXT.replace("4192256", "99999999999999999999");
         BlockException refused = assertThrows(
                 BlockException.class, () -> Descriptor.parse("disk", bytes(long_one, StandardCharsets.UTF_8)));
-        assertTrue(refused.getMessage().contains("no extent can be so long"), refused.getMessage());
+        assertTrue(
+                refused.getMessage().contains("line 8: the extent's size or offset is too large"),
+                refused.getMessage());
+    }
+
+    @ParameterizedTest
+    @ValueSource(
+            strings = {
+                "RW 2,048 FLAT \"b\" 0",
+                "RW 8 FLAT \"b\" 1,024",
+                "RW 8 FLAT b 0",
+                "RW 8 FLAT",
+                "RW 8 SPARSE \"b\" 1",
+                "R W 8 FLAT \"b\"",
+                "RW 8 FLAT \"b\" 0 RW 8 FLAT \"c\" 0",
+                "parentFileNameHint \"p\"",
+                "parentFileNameHint=\"p",
+                "parentCID=1",
+                "CID=xyz"
+            })
+    void a_line_that_could_change_the_data_is_never_skipped(String line) {
+        byte[] text = bytes(TEXT + line, StandardCharsets.UTF_8);
+        BlockException refused = assertThrows(BlockException.class, () -> Descriptor.parse("disk", text));
+        assertTrue(refused.getMessage().startsWith("disk, line 15: "), refused.getMessage());
+    }
+
+    @Test
+    void names_are_decoded_in_the_declared_encoding() throws BlockException {
+        byte[] text = bytes("encoding=\"windows-1252\"\n" + TEXT, Charset.forName("windows-1252"));
+        assertEquals(
+                "Käse und Brot-s001.vmdk",
+                Descriptor.parse("disk", text).extents().getFirst().file());
+        assertThrows(BlockException.class, () -> Descriptor.parse("disk", bytes(TEXT, StandardCharsets.ISO_8859_1)));
     }
 }

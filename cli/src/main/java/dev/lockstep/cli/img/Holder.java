@@ -13,7 +13,6 @@ import dev.lockstep.block.open.Opened;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.image.ImageSpec;
-import java.nio.ByteBuffer;
 import org.jspecify.annotations.Nullable;
 
 /// What an image lies in, open without its format: so that something can be told of an image whose
@@ -48,9 +47,7 @@ record Holder(String format, String filename, Opened opened, Graph graph, Gate g
     private Holder probed() throws BlockException {
         boolean done = false;
         try {
-            ByteBuffer head = ByteBuffer.allocate((int) Math.min(ImageFormat.PROBE_BYTES, gate.size()));
-            gate.read(0, head);
-            Holder known = as(ImageFormat.of(head.array()).label());
+            Holder known = as(ImageFormat.probe(gate, filename).label());
             done = true;
             return known;
         } finally {

@@ -1,6 +1,10 @@
 package dev.lockstep.block.filter.probe;
 
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.overlay.MapHeader;
+import dev.lockstep.block.text.TextFile;
+import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.util.List;
 import java.util.Locale;
@@ -33,7 +37,9 @@ public enum ImageFormat {
     /// Compressed loop images.
     CLOOP,
     /// Anything else.
-    RAW;
+    RAW,
+    /// Apple disk images (UDIF), which have a trailer instead of a header.
+    DMG;
 
     /// The marks all lie within the first sector.
     public static final int PROBE_BYTES = 512;
@@ -52,6 +58,7 @@ public enum ImageFormat {
             new Mark(OVERLAY, 0, MapHeader.MAGIC),
             new Mark(VMDK, 0, "KDMV"),
             new Mark(VMDK, 0, "COWD"),
+            new Mark(VMDK, 0, "\u00be\u00ba\u00fe\u00ca\0\0\0\0\u0001\0\0\0\u0002\0\0\0"),
             new Mark(VDI, 0x40, "\u007f\u0010\u00da\u00be"),
             new Mark(VHDX, 0, "vhdxfile"),
             new Mark(VPC, 0, "conectix"),
@@ -61,11 +68,26 @@ public enum ImageFormat {
             new Mark(BOCHS, 0, "Bochs Virtual HD Image"),
             new Mark(CLOOP, 0, "#!/bin/sh\n#V2.0 Format\nmodprobe cloop"));
 
-    /// A disk of VMware's that is described by a text: its version, behind comments and empty
-    /// lines, as any editor saves it. The first characters may be a byte order mark.
+    /// Matches a VMDK descriptor by its title or by one of its first keys, after any comments.
     private static final Pattern VMDK_TEXT = Pattern.compile(
-            "(?:\u00ef\u00bb\u00bf)?(?:\\h*#[^\\r\\n]*\\R|\\h*\\R)*+\\h*version\\h*=\\h*[123]\\h*\\R",
+            "(?:\\h*(?:#.*|encoding\\h*=.*)?\\n)*?\\h*(?:#\\h*Disk\\h*DescriptorFile"
+                    + "|version\\h*=\\h*\"?[123]\"?\\h*(?:#.*)?\\n|(?:CID\\h*=\\h*\\p{XDigit}+\\s+)?(?:parentCID|createType)\\h*=)",
             Pattern.CASE_INSENSITIVE);
+
+    /// Detects the format of an image. As in QEMU, a DMG is recognized only if the file name ends
+    /// in `.dmg`, so that a guest cannot change the result by writing to the end of a raw disk.
+    public static ImageFormat probe(BlockDevice file, String filename) throws BlockException {
+        byte[] head = new byte[(int) Math.min(PROBE_BYTES, file.size())];
+        file.read(0, ByteBuffer.wrap(head));
+        ImageFormat format = of(head);
+        if (format != RAW || !filename.toLowerCase(Locale.ROOT).endsWith(".dmg")) {
+            return format;
+        }
+        // The trailer need not be aligned, and the size may have been rounded up to a sector.
+        byte[] tail = new byte[(int) Math.min(2 * PROBE_BYTES, file.size())];
+        file.read(file.size() - tail.length, ByteBuffer.wrap(tail));
+        return new String(tail, StandardCharsets.ISO_8859_1).contains("koly\0\0\0") ? DMG : RAW;
+    }
 
     /// The format that an image beginning with these bytes is taken for.
     public static ImageFormat of(byte[] head) {
@@ -74,13 +96,11 @@ public enum ImageFormat {
                 .filter(mark -> mark.isIn(text))
                 .map(Mark::format)
                 .findFirst()
-                .orElse(isVmdkText(head, text) ? VMDK : RAW);
+                .orElse(isVmdkText(head) ? VMDK : RAW);
     }
 
-    private static boolean isVmdkText(byte[] head, String text) {
-        boolean wide = text.startsWith("\u00ff\u00fe") || text.startsWith("\u00fe\u00ff");
-        String read = wide ? new String(head, StandardCharsets.UTF_16) : text;
-        return VMDK_TEXT.matcher(read).lookingAt();
+    private static boolean isVmdkText(byte[] head) {
+        return VMDK_TEXT.matcher(TextFile.decode("", head).lenientText()).lookingAt();
     }
 
     /// The name that QEMU's tools know it by.
