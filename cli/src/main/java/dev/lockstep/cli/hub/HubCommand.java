@@ -15,7 +15,8 @@ import picocli.CommandLine.Command;
             HubQuestions.Mark.class,
             HubQuestions.Test.class,
             HubQuestions.Recover.class,
-            HubQuestions.Return.class
+            HubQuestions.Return.class,
+            HubVerifyCommand.class
         },
         footer = {
             "",
@@ -31,6 +32,6 @@ import picocli.CommandLine.Command;
 public final class HubCommand implements Callable<Integer> {
     @Override
     public Integer call() {
-        throw new UsageError("say what to do: serve, status, points, mark, test, recover or return");
+        throw new UsageError("say what to do: serve, status, points, mark, test, recover, return or verify");
     }
 }

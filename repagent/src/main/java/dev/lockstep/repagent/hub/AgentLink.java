@@ -273,6 +273,7 @@ final class AgentLink {
                     Instant time = Instant.ofEpochMilli(point.timeMillis());
                     RecoveryPoint moment = new RecoveryPoint(sequence, time, point.quiesced(), point.name());
                     replica.reach(moment);
+                    present.forEach(rounds::repair);
                 }
                 progress.reached(point);
                 if (point.staleBytes() > 0) {

@@ -133,8 +133,8 @@ final class Branch implements Closeable {
                     journal.since(start.span().first()),
                     SavedRun.key(volume, 0),
                     SavedRun.key(volume, end),
-                    (from, to, segment, _) -> {
-                        if (segment != null) {
+                    (from, to, saved) -> {
+                        if (saved != null) {
                             copy(replica, volume, SavedRun.offset(from), SavedRun.offset(to));
                         }
                     });

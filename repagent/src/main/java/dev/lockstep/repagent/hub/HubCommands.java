@@ -83,6 +83,17 @@ final class HubCommands {
                         "Starts the failback of a recovered machine. Copying begins when its agent connects.",
                         OneMachine.class,
                         given -> hub.known(given.machine()).goHome()),
+                Command.action(
+                        "hub-verify",
+                        "Starts to verify the checksums of all stored data in the background, unless that is already running.",
+                        AnyMachine.class,
+                        given -> machines(given)
+                                .forEach(machine -> machine.verifier().start())),
+                new Command<>(
+                        "hub-verify-status",
+                        "Returns a list with the progress of each machine's verification and the damage found.",
+                        AnyMachine.class,
+                        this::verifyStatus),
                 Command.action("quit", "Stops the hub.", Command.Nothing.class, _ -> hub.quit()));
     }
 
@@ -95,6 +106,16 @@ final class HubCommands {
         machines(given).forEach(machine -> all.add(Json.of(machine.status())));
         if (given.machine() == null) {
             hub.failed().forEach((name, why) -> all.add(Json.of(MachineStatus.failed(name, why))));
+        }
+        return all;
+    }
+
+    private JsonNode verifyStatus(AnyMachine given) throws IOException {
+        ArrayNode all = Json.array();
+        machines(given).forEach(machine -> all.add(Json.of(machine.verifier().report())));
+        if (given.machine() == null) {
+            hub.failed()
+                    .forEach((name, why) -> all.add(Json.of(new Verifier.Report(name, false, 0, 0, why, List.of()))));
         }
         return all;
     }

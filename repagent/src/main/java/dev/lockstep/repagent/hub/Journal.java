@@ -2,15 +2,15 @@ package dev.lockstep.repagent.hub;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.CopyBuffers;
-import dev.lockstep.block.Extent;
-import dev.lockstep.block.Extent.Kind;
-import dev.lockstep.block.format.HostFile;
+import dev.lockstep.repagent.ExtentCursor;
 import dev.lockstep.repagent.hub.Segment.Span;
 import java.io.Closeable;
 import java.io.IOException;
 import java.nio.ByteBuffer;
+import java.nio.file.NoSuchFileException;
 import java.time.Instant;
 import java.util.ArrayList;
+import java.util.BitSet;
 import java.util.Collection;
 import java.util.Comparator;
 import java.util.HashMap;
@@ -90,51 +90,61 @@ final class Journal implements Closeable {
         return segments.stream().anyMatch(segment -> segment.start() != null);
     }
 
-    /// Saves what a range of a volume holds, as far as it was not saved since the last moment.
-    /// Before it is overwritten, [#sync] must have returned.
-    void save(int volume, HostFile image, long offset, long length) throws IOException {
-        long end = SavedRun.key(volume, Math.ceilDiv(offset + length, (long) SavedRun.CLUSTER_BYTES));
-        for (long at = SavedRun.key(volume, offset / SavedRun.CLUSTER_BYTES); at < end; ) {
+    /// Saves the before-images of a change, except those already saved since the newest recovery point.
+    /// The caller must call [#sync] before it overwrites them.
+    void save(ReplicaImage image, VolumeChange change) throws IOException {
+        long end =
+                SavedRun.key(change.volume(), Math.ceilDiv(change.offset() + change.length(), SavedRun.CLUSTER_BYTES));
+        for (long at = SavedRun.key(change.volume(), change.offset() / SavedRun.CLUSTER_BYTES); at < end; ) {
             long until = tail().savedUntil(at);
             if (until == at) {
                 until = Math.min(end, tail().nextSaved(at));
-                saveMissing(image, at, until);
+                saveMissing(image, change, at, until);
             }
             at = until;
         }
     }
 
-    private void saveMissing(HostFile image, long from, long to) throws IOException {
-        int most = OpenSegment.SAVED_BYTES_MAX / SavedRun.CLUSTER_BYTES;
+    private void saveMissing(ReplicaImage image, VolumeChange change, long from, long to) throws IOException {
+        boolean isZeroing = !change.data().hasRemaining();
+        boolean looksForHoles = isZeroing || to - from > OpenSegment.SAVED_BYTES_MAX / SavedRun.CLUSTER_BYTES;
+        ExtentCursor extents = new ExtentCursor(image::extents, SavedRun.offset(to));
         for (long at = from; at < to; ) {
             if (tail().runs() > RUNS_MAX) {
                 OpenSegment _ = begin(null);
             }
-            long holes = to - at > most ? emptyClusters(image, at, to) : 0;
-            if (holes > 0) {
-                tail().saveZeroes(at, (int) holes);
-                at += holes;
-                continue;
-            }
-            int count = (int) Math.min(to - at, CopyBuffers.BYTES / SavedRun.CLUSTER_BYTES);
-            ByteBuffer old = CopyBuffers.take().limit(count * SavedRun.CLUSTER_BYTES);
-            try {
-                if (!image.readNow(SavedRun.offset(at), old)) {
-                    image.read(SavedRun.offset(at), old);
-                }
-                tail().save(at, old.flip());
-            } finally {
-                CopyBuffers.giveBack(old);
+            long count = looksForHoles ? extents.zeroBytes(SavedRun.offset(at)) / SavedRun.CLUSTER_BYTES : 0;
+            if (count == 0) {
+                count = Math.min(to - at, CopyBuffers.BYTES / SavedRun.CLUSTER_BYTES);
+                saveData(image, change, at, (int) count);
+            } else if (!isZeroing) {
+                // Zeroing a hole changes nothing, so it needs no entry.
+                tail().saveZeroes(at, (int) count);
             }
             at += count;
         }
     }
 
-    /// How many clusters from one on are known to be zeroes.
-    private static long emptyClusters(HostFile image, long from, long to) throws IOException {
-        long length = SavedRun.offset(to) - SavedRun.offset(from);
-        Extent extent = image.extents(SavedRun.offset(from), length).getFirst();
-        return extent.kind() == Kind.DATA ? 0 : Math.min(Integer.MAX_VALUE, extent.length() / SavedRun.CLUSTER_BYTES);
+    /// Copies clusters from the image to the journal. Damaged clusters are recorded as lost: copying
+    /// them would give wrong data a valid checksum.
+    private void saveData(ReplicaImage image, VolumeChange change, long key, int count) throws IOException {
+        int size = SavedRun.CLUSTER_BYTES;
+        long first = SavedRun.offset(key) / size;
+        ByteBuffer old = CopyBuffers.take().limit(count * size);
+        try {
+            BitSet damaged = image.readClusters(first, old);
+            int saved = 0;
+            for (int bad = damaged.nextSetBit(0); bad >= 0; bad = damaged.nextSetBit(bad + 1)) {
+                if (!image.restore(first + bad, old.slice(bad * size, size), change)) {
+                    tail().save(key + saved, old.slice(saved * size, (bad - saved) * size));
+                    tail().saveLost(key + bad);
+                    saved = bad + 1;
+                }
+            }
+            tail().save(key + saved, old.slice(saved * size, (count - saved) * size));
+        } finally {
+            CopyBuffers.giveBack(old);
+        }
     }
 
     /// Makes durable what was saved and confirmed.
@@ -225,7 +235,13 @@ final class Journal implements Closeable {
     void merge(List<Segment> some) throws IOException {
         Span span =
                 new Span(some.getFirst().span().first(), some.getLast().span().last());
-        SealedSegment merged = Merging.merge(folder, span, some);
+        SealedSegment merged;
+        try {
+            merged = Merging.merge(folder, span, some);
+        } catch (NoSuchFileException e) {
+            checkWasRemoved(e);
+            throw e;
+        }
         if (replace(some, List.of(merged))) {
             delete(some);
         } else {
@@ -263,6 +279,17 @@ final class Journal implements Closeable {
             return true;
         } finally {
             lock.unlock();
+        }
+    }
+
+    /// Checks that a file is missing because its segment was merged or dropped.
+    ///
+    /// @throws BlockException with `CORRUPT` if the segment is still part of the journal
+    void checkWasRemoved(NoSuchFileException missing) throws BlockException {
+        for (Segment segment : segments) {
+            if (String.valueOf(missing.getFile()).endsWith(segment.span().fileName())) {
+                throw segment.markDamaged(Segment.MISSING);
+            }
         }
     }
 

@@ -23,7 +23,7 @@ import org.jspecify.annotations.Nullable;
 /// |---|---|---|---|---|
 /// | BEGIN | the last sequence before it | milliseconds since 1970 | 0: no moment; 1; 3: quiesced |
 /// the moment's name |
-/// | SAVED | the [SavedRun#key] of the first cluster | | clusters | their old bytes; none: zeroes |
+/// | SAVED | the [SavedRun#key] of the first cluster | 1 if lost | clusters | their old bytes; none: zeroes |
 /// | CONFIRMED | the sequence up to which everything is on the images | its own position | | |
 /// | INDEX | | | runs | their key, position and count, in order |
 /// | END | where the index begins | the last sequence that is confirmed | runs | |
@@ -64,6 +64,11 @@ record JournalEntry(Kind kind, long number, long other, int count, ByteBuffer da
         this(kind, number, other, count, NOTHING);
     }
 
+    /// Whether this entry records a run that is [SavedRun#LOST].
+    boolean isLost() {
+        return kind == Kind.SAVED && other != 0;
+    }
+
     /// Bytes it takes in the file.
     int bytes() {
         return HEADER_BYTES + data.remaining();
@@ -93,10 +98,24 @@ record JournalEntry(Kind kind, long number, long other, int count, ByteBuffer da
         if (kind == null || length < 0 || length > file.byteSize() - position - HEADER_BYTES) {
             return null;
         }
+        // A damaged length must not cause a large allocation.
+        if (length > (kind == Kind.INDEX ? (long) count * SealedSegment.RUN_BYTES : OpenSegment.SAVED_BYTES_MAX)) {
+            return null;
+        }
         ByteBuffer covered = copy(file, position + Integer.BYTES, HEADER_BYTES - Integer.BYTES + length);
         return checksum(covered) == checksum
                 ? new JournalEntry(kind, number, other, count, covered.slice(HEADER_BYTES - Integer.BYTES, length))
                 : null;
+    }
+
+    /// Returns the entry at a position, or null if it is damaged or the drive cannot read it.
+    static @Nullable JournalEntry readable(MemorySegment file, long position) {
+        try {
+            return at(file, position);
+        } catch (InternalError _) {
+            // The JVM throws this for an I/O error in a mapped file.
+            return null;
+        }
     }
 
     /// Whether something was confirmed behind a position. Everything before it was durable then, so
@@ -112,12 +131,12 @@ record JournalEntry(Kind kind, long number, long other, int count, ByteBuffer da
     }
 
     /// The JVM survives a sector that cannot be read only where it copies, with an InternalError.
-    private static ByteBuffer copy(MemorySegment file, long position, int length) {
+    static ByteBuffer copy(MemorySegment file, long position, int length) {
         return ByteBuffer.wrap(file.asSlice(position, length).toArray(ValueLayout.JAVA_BYTE))
                 .order(ByteOrder.LITTLE_ENDIAN);
     }
 
-    private static int checksum(ByteBuffer bytes) {
+    static int checksum(ByteBuffer bytes) {
         CRC32C checksum = new CRC32C();
         checksum.update(bytes);
         return (int) checksum.getValue();

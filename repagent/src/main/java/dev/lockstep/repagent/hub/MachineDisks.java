@@ -1,6 +1,5 @@
 package dev.lockstep.repagent.hub;
 
-import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.Closing;
@@ -38,6 +37,7 @@ final class MachineDisks implements Closeable {
         boolean done = false;
         try {
             disks.openImages(record.volumes());
+            disks.replica.markRecentWritesUnchecked();
             done = true;
             return disks;
         } finally {
@@ -114,19 +114,33 @@ final class MachineDisks implements Closeable {
     }
 
     private void openImages(List<Volume> volumes) throws IOException {
-        List<HostFile> images = new ArrayList<>(replica.images());
+        List<ReplicaImage> images = new ArrayList<>(replica.images());
         for (int number = 0; number < volumes.size(); number++) {
             Volume volume = volumes.get(number);
             if (number == images.size()) {
-                boolean isThere = folder.names().contains(volume.image());
-                BlockDevice device = opened.add(isThere ? folder.open(volume.image()) : folder.create(volume.image()));
-                images.add(HostFile.ofData(new Gate(device)));
+                images.add(openImage(volume, number < record.volumes().size()));
             }
             images.get(number).grow(volume.bytes());
-            // A process that was killed may have left bytes that a power cut takes away yet.
-            images.get(number).sync();
         }
         replica = new Replica(journal, List.copyOf(images), roomWait);
+    }
+
+    /// @param isRecorded whether `machine.json` lists the volume, so that its image must exist
+    private ReplicaImage openImage(Volume volume, boolean isRecorded) throws IOException {
+        List<String> names = folder.names();
+        boolean exists = names.contains(volume.image());
+        HostFile image = isRecorded && !exists ? null : file(volume.image(), exists);
+        if (image == null || (isRecorded && image.size() < volume.bytes())) {
+            throw new IOException(
+                    "%s is %s. Restore the file, or move the directory %s away to start again without recovery points"
+                            .formatted(volume.image(), image == null ? "missing" : "truncated", folder.path()));
+        }
+        return new ReplicaImage(
+                volume.image(), image, file(volume.checksums(), exists && names.contains(volume.checksums())));
+    }
+
+    private HostFile file(String name, boolean exists) throws IOException {
+        return HostFile.ofData(new Gate(opened.add(exists ? folder.open(name) : folder.create(name))));
     }
 
     @Override

@@ -4,6 +4,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -21,11 +22,19 @@ record MachineRecord(
     private static final String FILE = "machine.json";
     private static final int VERSION = 1;
 
+    /// The member with the checksum of all other members. Files of earlier releases do not have it.
+    private static final String CHECKSUM = "crc32c";
+
     /// A disk of the machine.
     record Volume(String name, long bytes) {
         /// The file with its newest state.
         String image() {
             return name + ".raw";
+        }
+
+        /// Returns the name of the image's [ChecksumFile].
+        String checksums() {
+            return image() + ".crc";
         }
     }
 
@@ -53,6 +62,12 @@ record MachineRecord(
             if (json.path("version").asInt() != VERSION) {
                 throw new IOException("its version is not " + VERSION);
             }
+            JsonNode stored = json instanceof ObjectNode members ? members.remove(CHECKSUM) : null;
+            if (stored != null && !stored.asText().equals(checksum(json))) {
+                throw new IOException(
+                        "it is damaged (checksum mismatch). Restore it; if you edited it, delete its member '%s'"
+                                .formatted(CHECKSUM));
+            }
             List<Volume> volumes = new ArrayList<>();
             for (JsonNode volume : json.path("volumes")) {
                 volumes.add(new Volume(
@@ -74,8 +89,12 @@ record MachineRecord(
     }
 
     void store(HostFolder folder) throws IOException {
-        ObjectNode json = Json.of(this);
-        folder.store(FILE, Json.text(json.put("version", VERSION)) + "\n");
+        ObjectNode json = Json.of(this).put("version", VERSION);
+        folder.store(FILE, Json.text(json.put(CHECKSUM, checksum(json))) + "\n");
+    }
+
+    private static String checksum(JsonNode json) {
+        return "%08x".formatted(JournalEntry.checksum(StandardCharsets.UTF_8.encode(json.toString())));
     }
 
     MachineRecord with(UUID other) {

@@ -22,6 +22,8 @@ import org.jspecify.annotations.Nullable;
 /// @param newest that of the newest
 /// @param moments how many there are
 /// @param journalBytes what they take
+/// @param damagedFiles the number of files in which damage has been found since the hub started
+/// @param uncheckedBytes the size of the image ranges whose checksums are still being computed
 record MachineStatus(
         String name,
         String state,
@@ -36,6 +38,8 @@ record MachineStatus(
         @Nullable String newest,
         int moments,
         long journalBytes,
+        int damagedFiles,
+        long uncheckedBytes,
         List<Volume> volumes) {
 
     /// What a machine is at this moment.
@@ -60,12 +64,24 @@ record MachineStatus(
         Duration lag = newest == null ? null : Duration.between(newest, Instant.now());
         ProtectionState state =
                 ProtectionState.of(disks.record().recovered(), isHeard, isTested, lag != null, progress);
+        List<Damage> damage = disks.replica().damage();
+        String problem = progress.problem();
+        String sentence = state.sentence();
+        String advice = state.advice(name);
+        if (!damage.isEmpty()) {
+            problem = (problem == null ? "" : problem + "; ") + damage.getLast().message();
+            sentence = state == ProtectionState.PROTECTED
+                    ? "is being replicated, but some of its files are damaged"
+                    : sentence;
+            advice = (state == ProtectionState.PROTECTED ? "" : advice + "; ")
+                    + "check the hub's storage, and list all damage with: lockstep hub verify " + name;
+        }
         return new MachineStatus(
                 name,
                 state.label(),
-                state.sentence(),
-                state.advice(name),
-                progress.problem(),
+                sentence,
+                advice,
+                problem,
                 isHeard,
                 lag == null ? null : Math.max(0, lag.toSeconds()),
                 last == null ? 0 : last.waitingBytes(),
@@ -74,6 +90,10 @@ record MachineStatus(
                 newest == null ? null : time(newest),
                 moments.size(),
                 journal.bytes(),
+                damage.size(),
+                disks.replica().images().stream()
+                        .mapToLong(ReplicaImage::uncheckedBytes)
+                        .sum(),
                 disks.record().volumes());
     }
 
@@ -91,6 +111,8 @@ record MachineStatus(
                 0,
                 null,
                 null,
+                0,
+                0,
                 0,
                 0,
                 List.of());

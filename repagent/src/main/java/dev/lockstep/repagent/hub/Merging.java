@@ -38,11 +38,11 @@ final class Merging {
         }
     }
 
-    private void take(long from, long to, @Nullable Segment segment, long position) throws IOException {
-        if (segment == null) {
+    private void take(long from, long to, MergedSegments.@Nullable Saved saved) throws IOException {
+        if (saved == null) {
             return;
         }
-        if (position == 0) {
+        if (saved.run().isZeroes()) {
             flush();
             merged.saveZeroes(from, (int) (to - from));
             return;
@@ -61,7 +61,7 @@ final class Merging {
             int room = together.remaining() / SavedRun.CLUSTER_BYTES;
             int count = (int) Math.min(to - at, room);
             int end = together.position() + count * SavedRun.CLUSTER_BYTES;
-            segment.read(position + (at - from) * SavedRun.CLUSTER_BYTES, together.limit(end));
+            saved.read(at, 0, together.limit(end));
             together.limit(together.capacity());
             at += count;
         }

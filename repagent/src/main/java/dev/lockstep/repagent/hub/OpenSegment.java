@@ -3,10 +3,12 @@ package dev.lockstep.repagent.hub;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.repagent.hub.JournalEntry.Kind;
+import dev.lockstep.repagent.hub.Segment.Span;
 import java.io.Closeable;
 import java.io.IOException;
 import java.lang.foreign.Arena;
@@ -22,6 +24,10 @@ import org.jspecify.annotations.Nullable;
 final class OpenSegment implements Segment, Closeable {
     /// The most that is saved at once.
     static final int SAVED_BYTES_MAX = 1 << 20;
+
+    /// The most data in one entry. A read verifies a whole entry, and damage costs a whole entry. Earlier
+    /// releases wrote entries of up to [#SAVED_BYTES_MAX].
+    private static final int ENTRY_BYTES_MAX = 64 << 10;
 
     /// Files are multiples of it.
     private static final long SECTOR_BYTES = 512;
@@ -46,6 +52,8 @@ final class OpenSegment implements Segment, Closeable {
 
     /// The map would count them one by one.
     private int runCount;
+
+    private volatile @Nullable Damage damage;
 
     private OpenSegment(Folder folder, Span span, @Nullable RecoveryPoint start, BlockDevice device) {
         this.folder = folder;
@@ -140,12 +148,21 @@ final class OpenSegment implements Segment, Closeable {
     ///
     /// @param old whole clusters, at most [#SAVED_BYTES_MAX]
     void save(long key, ByteBuffer old) throws IOException {
-        int count = old.remaining() / SavedRun.CLUSTER_BYTES;
-        if (Zeroes.fill(old)) {
-            saveZeroes(key, count);
-        } else {
-            put(new JournalEntry(Kind.SAVED, key, 0, count, old));
+        for (int at = 0; at < old.remaining(); at += ENTRY_BYTES_MAX) {
+            ByteBuffer piece = old.slice(old.position() + at, Math.min(ENTRY_BYTES_MAX, old.remaining() - at));
+            long first = key + at / SavedRun.CLUSTER_BYTES;
+            int count = piece.remaining() / SavedRun.CLUSTER_BYTES;
+            if (Zeroes.fill(piece)) {
+                saveZeroes(first, count);
+            } else {
+                put(new JournalEntry(Kind.SAVED, first, 0, count, piece));
+            }
         }
+    }
+
+    /// Records that the before-image of a cluster is unknown.
+    void saveLost(long key) throws IOException {
+        put(new JournalEntry(Kind.SAVED, key, 1, 1));
     }
 
     /// Saves that clusters hold zeroes.
@@ -198,7 +215,7 @@ final class OpenSegment implements Segment, Closeable {
             file.sync();
         }
         close();
-        return new SealedSegment(folder, span, start, last, length, places);
+        return new SealedSegment(folder, span, start, last, length, places, damage);
     }
 
     @Override
@@ -247,11 +264,33 @@ final class OpenSegment implements Segment, Closeable {
     }
 
     @Override
-    public void read(long position, ByteBuffer target) throws IOException {
+    public void read(SavedRun run, long skip, ByteBuffer target) throws IOException {
         try (Arena arena = Arena.ofConfined()) {
-            MemorySegment map = folder.map(span.fileName(), arena);
-            target.put(map.asSlice(position, target.remaining()).asByteBuffer());
+            read(folder.map(span.fileName(), arena), run, skip, target);
         }
+    }
+
+    @Override
+    public void verify() throws IOException {
+        long end = written;
+        try (Arena arena = Arena.ofConfined()) {
+            String problem = Segment.checkEntries(folder.map(span.fileName(), arena), end);
+            if (problem != null) {
+                damage = describe(problem);
+            }
+        }
+    }
+
+    @Override
+    public @Nullable Damage damage() {
+        return damage;
+    }
+
+    @Override
+    public BlockException markDamaged(String cause) {
+        Damage found = describe(cause);
+        damage = found;
+        return found.error();
     }
 
     private void put(JournalEntry entry) throws IOException {
@@ -265,7 +304,11 @@ final class OpenSegment implements Segment, Closeable {
     }
 
     private void add(JournalEntry saved, long at) {
-        long position = saved.data().hasRemaining() ? at + JournalEntry.HEADER_BYTES : 0;
+        long position = saved.data().hasRemaining() ? at + JournalEntry.HEADER_BYTES : SavedRun.ZEROES;
+        if (saved.isLost()) {
+            position = SavedRun.LOST;
+            damage = describe(LOST_DATA);
+        }
         runs.put(saved.number(), new SavedRun(saved.number(), saved.count(), position));
         runCount++;
     }

@@ -5,14 +5,12 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
-import dev.lockstep.block.format.HostFile;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.NoSuchFileException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
-import org.jspecify.annotations.Nullable;
 
 /// A volume as it was at a moment, while its image goes on: what was overwritten since then is read
 /// from the journal, the rest from the image.
@@ -26,7 +24,7 @@ final class PastDisk implements BlockDevice {
     private final String description;
     private final Journal journal;
     private final int volume;
-    private final HostFile image;
+    private final ReplicaImage image;
     private final long size;
 
     /// The number of the segment that began at the moment.
@@ -38,7 +36,7 @@ final class PastDisk implements BlockDevice {
     ///
     /// @param isNeeded whether the moment stays even where space is short
     /// @throws BlockException if the moment is gone
-    PastDisk(String description, Journal journal, int volume, HostFile image, Segment start, boolean isNeeded)
+    PastDisk(String description, Journal journal, int volume, ReplicaImage image, Segment start, boolean isNeeded)
             throws BlockException {
         this.description = description;
         this.journal = journal;
@@ -69,11 +67,11 @@ final class PastDisk implements BlockDevice {
     public void read(long offset, ByteBuffer target) throws BlockException {
         Range range = new Range(offset, target);
         again(segments -> {
-            MergedSegments.walk(segments, range.from(volume), range.to(volume), (from, to, segment, position) -> {
-                if (segment == null) {
+            MergedSegments.walk(segments, range.from(volume), range.to(volume), (from, to, saved) -> {
+                if (saved == null) {
                     readNewest(range, segments.getLast(), from, to);
                 } else {
-                    range.fill(from, to, segment, position);
+                    range.fill(from, to, saved);
                 }
             });
             return this;
@@ -83,15 +81,20 @@ final class PastDisk implements BlockDevice {
 
     private void readNewest(Range range, Segment last, long from, long to) throws IOException {
         image.read(Math.max(range.offset, SavedRun.offset(from)), range.piece(from, to));
+        MergedSegments.walk(since(last), from, to, (savedFrom, savedTo, saved) -> {
+            if (saved != null) {
+                range.fill(savedFrom, savedTo, saved);
+            }
+        });
+    }
+
+    /// Returns the current segments from `last` on. They hold what was overwritten during a request.
+    private List<Segment> since(Segment last) throws NoSuchFileException {
         List<Segment> since = journal.since(last.span().first());
         if (since.isEmpty()) {
             throw new NoSuchFileException(last.span().fileName());
         }
-        MergedSegments.walk(since, from, to, (savedFrom, savedTo, segment, position) -> {
-            if (segment != null) {
-                range.fill(savedFrom, savedTo, segment, position);
-            }
-        });
+        return since;
     }
 
     /// Bytes to be read, and the clusters that have them.
@@ -112,13 +115,8 @@ final class PastDisk implements BlockDevice {
             return target.slice(target.position() + (int) (start - offset), (int) (end - start));
         }
 
-        void fill(long from, long to, Segment segment, long position) throws IOException {
-            ByteBuffer piece = piece(from, to);
-            if (position == 0) {
-                dev.lockstep.block.Zeroes.put(piece);
-            } else {
-                segment.read(position + Math.max(0, offset - SavedRun.offset(from)), piece);
-            }
+        void fill(long from, long to, MergedSegments.Saved saved) throws IOException {
+            saved.read(from, Math.max(0, offset - SavedRun.offset(from)), piece(from, to));
         }
     }
 
@@ -128,32 +126,43 @@ final class PastDisk implements BlockDevice {
         long to = SavedRun.key(volume, Math.ceilDiv(offset + length, (long) SavedRun.CLUSTER_BYTES));
         return again(segments -> {
             List<Extent> found = new ArrayList<>();
-            MergedSegments.walk(segments, from, to, (start, end, segment, position) -> {
-                if (found.size() < EXTENTS_MAX) {
-                    add(found, segment, position, clip(offset, length, start, end));
+            MergedSegments.walk(segments, from, to, EXTENTS_MAX, (start, end, saved) -> {
+                long at = Math.max(offset, SavedRun.offset(start));
+                long until = Math.min(offset + length, SavedRun.offset(end));
+                while (at < until && found.size() < EXTENTS_MAX) {
+                    found.addAll(
+                            saved == null
+                                    ? imageExtents(segments.getLast(), at, until)
+                                    : List.of(extent(at, until, saved)));
+                    at = found.getLast().end();
                 }
             });
             return found;
         });
     }
 
-    private static Extent clip(long offset, long length, long from, long to) {
-        long start = Math.max(offset, SavedRun.offset(from));
-        long end = Math.min(offset + length, SavedRun.offset(to));
-        return Extent.of(start, end - start, Extent.Kind.DATA);
+    private static Extent extent(long offset, long end, MergedSegments.Saved saved) {
+        return Extent.of(offset, end - offset, saved.run().isZeroes() ? Extent.Kind.HOLE : Extent.Kind.DATA);
     }
 
-    /// What the image tells of a hole may be over by now, but then the answer is only less good:
-    /// the guest wrote there, and before that it was one.
-    private void add(List<Extent> found, @Nullable Segment segment, long position, Extent piece) throws IOException {
-        if (segment != null) {
-            Extent.Kind kind = position == 0 ? Extent.Kind.HOLE : Extent.Kind.DATA;
-            found.add(Extent.of(piece.offset(), piece.length(), kind));
-            return;
+    /// Describes the start of a range that no segment had. If the guest has just discarded part of it, the
+    /// image has a hole there although the recovery point has data, so the journal is checked again.
+    private List<Extent> imageExtents(Segment last, long offset, long end) throws IOException {
+        List<Extent> found = new ArrayList<>();
+        for (Extent extent : image.extents(offset, end - offset)) {
+            if (extent.kind() == Extent.Kind.DATA) {
+                found.add(extent);
+                continue;
+            }
+            long from = SavedRun.key(volume, extent.offset() / SavedRun.CLUSTER_BYTES);
+            long to = SavedRun.key(volume, Math.ceilDiv(extent.end(), SavedRun.CLUSTER_BYTES));
+            MergedSegments.walk(since(last), from, to, (start, stop, saved) -> {
+                long at = Math.max(extent.offset(), SavedRun.offset(start));
+                long until = Math.min(extent.end(), SavedRun.offset(stop));
+                found.add(saved == null ? Extent.of(at, until - at, extent.kind()) : extent(at, until, saved));
+            });
         }
-        for (long at = piece.offset(); at < piece.end(); at = found.getLast().end()) {
-            found.addAll(image.extents(at, piece.end() - at));
-        }
+        return found;
     }
 
     /// Looks again if a segment was merged with others meanwhile.
@@ -167,10 +176,15 @@ final class PastDisk implements BlockDevice {
             }
             try {
                 return looking.look(segments);
-            } catch (NoSuchFileException | IllegalStateException _) {
+            } catch (NoSuchFileException e) {
+                journal.checkWasRemoved(e);
+            } catch (IllegalStateException _) {
+                // The file was unmapped during the request.
                 Thread.onSpinWait();
             } catch (BlockException e) {
-                throw e;
+                throw e.kind() == BlockException.Kind.CORRUPT
+                        ? new BlockException(e.kind(), "cannot read %s: %s".formatted(description, e.getMessage()), e)
+                        : e;
             } catch (IOException | InternalError e) {
                 // The JVM has an InternalError for a mapped file that cannot be read.
                 throw new BlockException(

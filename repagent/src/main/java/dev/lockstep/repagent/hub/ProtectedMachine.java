@@ -48,6 +48,7 @@ final class ProtectedMachine implements Closeable {
     private final Clients clients;
     private final Views views = new Views(InstantSource.system());
     private final Progress progress;
+    private final Verifier verifier;
 
     /// Guards: link, test, recovered and the record. Held while one of them changes, which may take
     /// as long as the disks do; nobody who serves clients waits for it.
@@ -63,6 +64,7 @@ final class ProtectedMachine implements Closeable {
         this.progress = new Progress(name);
         this.disks = MachineDisks.open(folder, progress);
         this.clients = clients;
+        this.verifier = new Verifier(name, disks);
     }
 
     static ProtectedMachine open(String name, HostFolder folder, Clients clients) throws IOException {
@@ -78,7 +80,12 @@ final class ProtectedMachine implements Closeable {
         } else {
             Branch.forget(machine.disks);
         }
+        machine.verifier.computeMissingChecksums();
         return machine;
+    }
+
+    Verifier verifier() {
+        return verifier;
     }
 
     String name() {
@@ -451,6 +458,7 @@ final class ProtectedMachine implements Closeable {
 
     @Override
     public void close() throws IOException {
+        verifier.cancel();
         changing.lock();
         try {
             endLink();

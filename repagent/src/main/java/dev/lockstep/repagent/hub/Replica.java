@@ -3,13 +3,13 @@ package dev.lockstep.repagent.hub;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.CopyBuffers;
-import dev.lockstep.block.WriteFlag;
-import dev.lockstep.block.format.HostFile;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.util.HashSet;
 import java.util.List;
+import java.util.Objects;
 import java.util.Set;
+import java.util.stream.Stream;
 
 /// The newest state of a machine's disks, and its journal. One thread changes it.
 ///
@@ -18,11 +18,11 @@ import java.util.Set;
 /// the journal whole, and whoever sends again what was not confirmed has the newest state back.
 final class Replica {
     private final Journal journal;
-    private final List<HostFile> images;
+    private final List<ReplicaImage> images;
     private final RoomWait roomWait;
 
     /// @param images of the volumes, each as long as its volume
-    Replica(Journal journal, List<HostFile> images, RoomWait roomWait) {
+    Replica(Journal journal, List<ReplicaImage> images, RoomWait roomWait) {
         this.journal = journal;
         this.images = images;
         this.roomWait = roomWait;
@@ -54,7 +54,52 @@ final class Replica {
 
     /// The disks show this moment now.
     void reach(RecoveryPoint moment) throws IOException {
+        for (ReplicaImage image : images) {
+            makingRoom(image::syncChecksums);
+        }
         makingRoom(() -> journal.reach(moment));
+    }
+
+    /// Marks the clusters as unchecked whose checksums a crash may have lost: those written since the
+    /// newest recovery point, or all if there is none. Called once, after opening.
+    void markRecentWritesUnchecked() throws IOException {
+        try {
+            if (journal.hasMoments()) {
+                markSavedRunsUnchecked();
+                return;
+            }
+        } catch (BlockException _) {
+            // The segment has recorded its damage.
+        }
+        images.forEach(image -> image.markUnchecked(0, image.size()));
+    }
+
+    private void markSavedRunsUnchecked() throws IOException {
+        for (Segment segment : journal.segments().reversed()) {
+            for (SavedRun run = segment.next(0); run != null; run = segment.next(run.end())) {
+                ReplicaImage image = images.get(SavedRun.volume(run.key()));
+                long offset = SavedRun.offset(run.key());
+                image.markUnchecked(offset, (long) run.count() * SavedRun.CLUSTER_BYTES);
+                if (run.position() == SavedRun.LOST) {
+                    image.markDamaged(offset / SavedRun.CLUSTER_BYTES, offset / SavedRun.CLUSTER_BYTES + run.count());
+                }
+            }
+            if (segment instanceof SealedSegment sealed) {
+                sealed.unmap();
+            }
+            if (segment.start() != null) {
+                return;
+            }
+        }
+    }
+
+    /// Returns the damage found so far in the journal and the images.
+    List<Damage> damage() {
+        return Stream.concat(
+                        journal.segments().stream().map(Segment::damage),
+                        images.stream().map(ReplicaImage::damage))
+                .filter(Objects::nonNull)
+                .toList();
     }
 
     private interface Storing {
@@ -93,8 +138,7 @@ final class Replica {
         if (journal.hasMoments()) {
             readAhead(changes);
             for (VolumeChange change : changes) {
-                HostFile image = images.get(change.volume());
-                journal.save(change.volume(), image, change.offset(), change.length());
+                journal.save(images.get(change.volume()), change);
             }
             journal.sync();
         }
@@ -107,8 +151,7 @@ final class Replica {
         try {
             for (VolumeChange change : changes) {
                 if (change.length() < CopyBuffers.BYTES) {
-                    boolean _ = images.get(change.volume())
-                            .readNow(change.offset(), probe.clear().limit(1));
+                    images.get(change.volume()).prefetch(change.offset(), probe);
                 }
             }
         } finally {
@@ -117,34 +160,14 @@ final class Replica {
     }
 
     private void write(List<VolumeChange> changes) throws IOException {
-        Set<HostFile> written = new HashSet<>();
+        Set<ReplicaImage> written = new HashSet<>();
         for (VolumeChange change : changes) {
-            HostFile image = images.get(change.volume());
-            if (change.data().hasRemaining()) {
-                write(image, change.offset(), change.data());
-            } else {
-                image.zero(change.offset(), change.length(), WriteFlag.UNMAP);
-            }
+            ReplicaImage image = images.get(change.volume());
+            image.write(change);
             written.add(image);
         }
-        for (HostFile image : written) {
+        for (ReplicaImage image : written) {
             image.sync();
-        }
-    }
-
-    /// Through a direct buffer: a file takes no other without handing it to another thread.
-    private static void write(HostFile image, long offset, ByteBuffer data) throws BlockException {
-        ByteBuffer piece = CopyBuffers.take();
-        try {
-            for (int at = 0; at < data.remaining(); at += piece.limit()) {
-                int length = Math.min(piece.capacity(), data.remaining() - at);
-                piece.clear().limit(length).put(0, data, data.position() + at, length);
-                if (!image.writeNow(offset + at, piece)) {
-                    image.write(offset + at, piece);
-                }
-            }
-        } finally {
-            CopyBuffers.giveBack(piece);
         }
     }
 
@@ -161,7 +184,7 @@ final class Replica {
     }
 
     /// The volumes as they are now, by their numbers.
-    List<HostFile> images() {
+    List<ReplicaImage> images() {
         return images;
     }
 }

@@ -4,10 +4,16 @@ package dev.lockstep.repagent.hub;
 ///
 /// @param key where it begins, see [#key]
 /// @param count how many clusters
-/// @param position where the bytes of the first are in the segment's file; 0: all are zeroes
+/// @param position the offset of the data in the segment's file, or [#ZEROES], or [#LOST]
 record SavedRun(long key, int count, long position) {
     /// The unit of what is saved.
     static final int CLUSTER_BYTES = 4096;
+
+    /// The position of a run whose clusters held zeroes.
+    static final long ZEROES = 0;
+
+    /// The position of a run whose clusters were already damaged in the image when they were overwritten.
+    static final long LOST = -1;
 
     private static final int VOLUME_SHIFT = 48;
 
@@ -31,8 +37,7 @@ record SavedRun(long key, int count, long position) {
         return key + count;
     }
 
-    /// Where the bytes of one of its clusters are.
-    long position(long at) {
-        return position == 0 ? 0 : position + (at - key) * CLUSTER_BYTES;
+    boolean isZeroes() {
+        return position == ZEROES;
     }
 }

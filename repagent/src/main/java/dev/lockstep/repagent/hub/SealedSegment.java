@@ -2,25 +2,31 @@ package dev.lockstep.repagent.hub;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import dev.lockstep.block.BlockException;
 import dev.lockstep.repagent.hub.JournalEntry.Kind;
+import dev.lockstep.repagent.hub.Segment.Span;
 import java.io.IOException;
 import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
-import java.lang.foreign.ValueLayout;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
+import java.nio.IntBuffer;
 import java.nio.file.NoSuchFileException;
 import java.time.Instant;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
 
 /// A segment that is complete. Its file is mapped while somebody looks at the past, so that a day
 /// of them costs nothing until then.
 final class SealedSegment implements Segment {
-    private static final ValueLayout.OfLong NUMBER = ValueLayout.JAVA_LONG_UNALIGNED.withOrder(ByteOrder.LITTLE_ENDIAN);
-
     /// Key, position and count of a run.
     static final int RUN_BYTES = 3 * Long.BYTES;
+
+    /// The index is verified in blocks of this many runs.
+    private static final int BLOCK_RUNS = 32;
+
+    private static final String BAD_INDEX = "its index cannot be read or does not match its checksum";
 
     private final Folder folder;
     private final Span span;
@@ -33,13 +39,26 @@ final class SealedSegment implements Segment {
     /// Whether its file was deleted.
     private volatile boolean isGone;
 
-    private record Mapped(Arena arena, MemorySegment file) {}
+    private volatile @Nullable Damage damage;
+
+    /// The mapped file. The index is verified as a whole when it is mapped. It can still change on disk
+    /// afterwards, so each lookup verifies the blocks that it uses.
+    ///
+    /// @param indexChecksums the CRC-32C of each block of the index
+    private record Mapped(Arena arena, MemorySegment file, IntBuffer indexChecksums) {}
 
     /// One whose file is complete.
     ///
     /// @param end its last entry
     SealedSegment(
-            Folder folder, Span span, @Nullable RecoveryPoint start, JournalEntry end, long bytes, Places places) {
+            Folder folder,
+            Span span,
+            @Nullable RecoveryPoint start,
+            JournalEntry end,
+            long bytes,
+            Places places,
+            @Nullable Damage damage) {
+        this.damage = damage;
         this.folder = folder;
         this.span = span;
         this.start = start;
@@ -62,28 +81,27 @@ final class SealedSegment implements Segment {
             if (begin == null || begin.kind() != Kind.BEGIN) {
                 throw span.damaged();
             }
-            return new SealedSegment(folder, span, start(begin), end, file.byteSize(), places(file, end));
+            boolean isSmall = end.count() <= Places.RUNS_MAX;
+            JournalEntry index = isSmall ? JournalEntry.readable(file, end.number()) : null;
+            Places places = index == null ? Places.everywhere() : new Places();
+            SealedSegment segment = new SealedSegment(folder, span, start(begin), end, file.byteSize(), places, null);
+            if (index != null) {
+                segment.summarize(index.data().order(ByteOrder.LITTLE_ENDIAN));
+            } else if (isSmall) {
+                segment.damage = segment.describe(BAD_INDEX);
+            }
+            return segment;
         }
     }
 
-    private static Places places(MemorySegment file, JournalEntry end) {
-        JournalEntry index = null;
-        try {
-            index = end.count() > Places.RUNS_MAX ? null : JournalEntry.at(file, end.number());
-        } catch (InternalError _) {
-            // The JVM's for a sector that cannot be read: who needs it will say so.
+    private void summarize(ByteBuffer index) {
+        for (int number = 0; number < index.limit() / RUN_BYTES; number++) {
+            SavedRun run = run(index, number);
+            places.add(run);
+            if (run.position() == SavedRun.LOST) {
+                damage = describe(LOST_DATA);
+            }
         }
-        if (index == null) {
-            return Places.everywhere();
-        }
-        Places places = new Places();
-        ByteBuffer runs = index.data().order(ByteOrder.LITTLE_ENDIAN);
-        while (runs.hasRemaining()) {
-            long key = runs.getLong();
-            long position = runs.getLong();
-            places.add(new SavedRun(key, (int) runs.getLong(), position));
-        }
-        return places;
     }
 
     static @Nullable RecoveryPoint start(JournalEntry begin) {
@@ -146,46 +164,131 @@ final class SealedSegment implements Segment {
         if (end.count() == 0) {
             return null;
         }
-        MemorySegment file = map();
+        Mapped mapped = map();
+        SavedRun found = null;
         int from = 0;
-        int to = end.count();
+        int to = Math.ceilDiv(end.count(), BLOCK_RUNS);
         while (from < to) {
             int middle = (from + to) >>> 1;
-            if (run(file, middle).end() > key) {
-                to = middle;
-            } else {
+            ByteBuffer block = indexBlock(mapped.file, middle);
+            if (JournalEntry.checksum(block.duplicate()) != mapped.indexChecksums.get(middle)) {
+                throw markDamaged(BAD_INDEX);
+            }
+            int count = block.limit() / RUN_BYTES;
+            int number = 0;
+            while (number < count && run(block, number).end() <= key) {
+                number++;
+            }
+            if (number == count) {
                 from = middle + 1;
+            } else if (number > 0) {
+                return run(block, number);
+            } else {
+                found = run(block, 0);
+                to = middle;
             }
         }
-        return from < end.count() ? run(file, from) : null;
+        return found;
     }
 
     @Override
-    public void read(long position, ByteBuffer target) throws IOException {
-        target.put(map().asSlice(position, target.remaining()).asByteBuffer());
+    public void read(SavedRun run, long skip, ByteBuffer target) throws IOException {
+        read(map().file, run, skip, target);
     }
 
-    private SavedRun run(MemorySegment file, int index) {
-        long at = end.number() + JournalEntry.HEADER_BYTES + (long) index * RUN_BYTES;
+    /// Also clears the damage if the operator has restored the file.
+    @Override
+    public void verify() throws IOException {
+        try (Arena arena = Arena.ofConfined()) {
+            MemorySegment file = folder.map(span.fileName(), arena);
+            String problem = Segment.checkEntries(file, end.number());
+            if (problem == null && !end.equals(JournalEntry.readable(file, bytes - JournalEntry.HEADER_BYTES))) {
+                problem = "its last entry cannot be read or does not match its checksum";
+            }
+            if (problem != null) {
+                throw markDamaged(problem);
+            }
+            IntBuffer _ = verifyIndex(file);
+            if (damage != null) {
+                unmap();
+                damage = null;
+            }
+        } catch (BlockException e) {
+            if (e.kind() != BlockException.Kind.CORRUPT) {
+                throw e;
+            }
+        }
+    }
+
+    @Override
+    public @Nullable Damage damage() {
+        return damage;
+    }
+
+    @Override
+    public BlockException markDamaged(String cause) {
+        Damage found = describe(cause);
+        damage = found;
+        return found.error();
+    }
+
+    private static SavedRun run(ByteBuffer index, int number) {
+        int at = number * RUN_BYTES;
         return new SavedRun(
-                file.get(NUMBER, at), (int) file.get(NUMBER, at + 2 * Long.BYTES), file.get(NUMBER, at + Long.BYTES));
+                index.getLong(at), (int) index.getLong(at + 2 * Long.BYTES), index.getLong(at + Long.BYTES));
     }
 
-    private MemorySegment map() throws IOException {
+    private ByteBuffer indexBlock(MemorySegment file, int block) throws BlockException {
+        int first = block * BLOCK_RUNS;
+        return copyOfIndex(
+                file,
+                JournalEntry.HEADER_BYTES + (long) first * RUN_BYTES,
+                Math.min(BLOCK_RUNS, end.count() - first) * RUN_BYTES);
+    }
+
+    private ByteBuffer copyOfIndex(MemorySegment file, long offset, int length) throws BlockException {
+        try {
+            return JournalEntry.copy(file, end.number() + offset, length);
+        } catch (IndexOutOfBoundsException | InternalError _) {
+            // The file was truncated, or the drive cannot read it.
+            throw markDamaged(BAD_INDEX);
+        }
+    }
+
+    /// Verifies the stored checksum of the index, and returns the checksums of its blocks.
+    private IntBuffer verifyIndex(MemorySegment file) throws BlockException {
+        ByteBuffer header = copyOfIndex(file, 0, JournalEntry.HEADER_BYTES);
+        int stored = header.getInt();
+        CRC32C whole = new CRC32C();
+        whole.update(header);
+        IntBuffer checksums = IntBuffer.allocate(Math.ceilDiv(end.count(), BLOCK_RUNS));
+        for (int number = 0; number < checksums.limit(); number++) {
+            ByteBuffer block = indexBlock(file, number);
+            whole.update(block.duplicate());
+            checksums.put(number, JournalEntry.checksum(block));
+        }
+        if ((int) whole.getValue() != stored) {
+            throw markDamaged(BAD_INDEX);
+        }
+        return checksums;
+    }
+
+    private Mapped map() throws IOException {
         Mapped known = map.get();
         if (known != null) {
-            return known.file;
+            return known;
         }
         Arena arena = Arena.ofShared();
         boolean isUsed = false;
         try {
-            Mapped fresh = new Mapped(arena, folder.map(span.fileName(), arena));
+            MemorySegment file = folder.map(span.fileName(), arena);
+            Mapped fresh = new Mapped(arena, file, verifyIndex(file));
             isUsed = map.compareAndSet(null, fresh);
             if (isUsed && isGone) {
                 unmap();
                 throw new NoSuchFileException(span.fileName());
             }
-            return isUsed ? fresh.file : map();
+            return isUsed ? fresh : map();
         } finally {
             if (!isUsed) {
                 arena.close();

@@ -1,6 +1,8 @@
 package dev.lockstep.repagent.hub;
 
+import dev.lockstep.block.BlockException;
 import java.io.IOException;
+import java.lang.foreign.MemorySegment;
 import java.nio.ByteBuffer;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
@@ -9,6 +11,12 @@ import org.jspecify.annotations.Nullable;
 /// A piece of the journal: what clusters held when it began, of those that were overwritten before
 /// the next one began. Any thread may read it.
 interface Segment {
+    /// The cause of damage for a run that is [SavedRun#LOST].
+    String LOST_DATA = "it lacks data that was damaged in the image and then overwritten";
+
+    /// The cause of damage for a file that something else has deleted.
+    String MISSING = "the file is missing";
+
     /// Which numbers it covers; more than one if segments were merged.
     Span span();
 
@@ -27,17 +35,82 @@ interface Segment {
     @Nullable
     SavedRun next(long key) throws IOException;
 
-    /// Fills the buffer with saved bytes.
+    /// Fills the buffer with before-images of a run, after verifying their checksum.
     ///
-    /// @param position [SavedRun#position]
-    /// @throws java.nio.file.NoSuchFileException if it was merged with others or dropped
-    void read(long position, ByteBuffer target) throws IOException;
+    /// @param skip the offset in the run, in bytes
+    /// @throws java.nio.file.NoSuchFileException if the segment was merged or dropped
+    /// @throws BlockException with `CORRUPT` if the data is damaged
+    void read(SavedRun run, long skip, ByteBuffer target) throws IOException;
+
+    /// Reads the whole file and verifies every checksum. [#damage] has the result.
+    ///
+    /// @throws java.nio.file.NoSuchFileException if the segment was merged or dropped
+    void verify() throws IOException;
+
+    /// Describes the damage found so far, or returns null.
+    @Nullable
+    Damage damage();
+
+    /// Records damage and returns the error to throw.
+    ///
+    /// @param cause what is wrong with the file
+    BlockException markDamaged(String cause);
 
     /// How many runs it has.
     int runs();
 
     /// What its file takes.
     long bytes();
+
+    /// Describes damage in this segment, with the recovery points that depend on it.
+    default Damage describe(String cause) {
+        RecoveryPoint point = start();
+        return new Damage(
+                span().fileName(),
+                "%s. %s may have unreadable blocks"
+                        .formatted(
+                                cause,
+                                point == null
+                                        ? "Older recovery points"
+                                        : "Recovery points up to " + MachineStatus.time(point.time())));
+    }
+
+    /// Implements [#read] on the mapped file.
+    default void read(MemorySegment file, SavedRun run, long skip, ByteBuffer target) throws BlockException {
+        if (run.position() == SavedRun.LOST) {
+            throw markDamaged(LOST_DATA);
+        }
+        long position = run.position() - JournalEntry.HEADER_BYTES;
+        JournalEntry entry = JournalEntry.readable(file, position);
+        if (entry == null
+                || entry.kind() != JournalEntry.Kind.SAVED
+                || entry.number() != run.key()
+                || entry.data().remaining() != (long) run.count() * SavedRun.CLUSTER_BYTES) {
+            throw markDamaged(badEntry(position));
+        }
+        target.put(entry.data().slice((int) skip, target.remaining()));
+    }
+
+    /// Verifies the entries before an offset of the mapped file.
+    ///
+    /// @return the first problem, or null
+    static @Nullable String checkEntries(MemorySegment file, long end) {
+        for (long at = 0; at < end; ) {
+            JournalEntry entry = JournalEntry.readable(file, at);
+            if (entry == null) {
+                return badEntry(at);
+            }
+            if (entry.isLost()) {
+                return LOST_DATA;
+            }
+            at += entry.bytes();
+        }
+        return null;
+    }
+
+    private static String badEntry(long position) {
+        return "the entry at offset %d cannot be read or does not match its checksum".formatted(position);
+    }
 
     /// The numbers of segments that a file is made of, which are its name.
     record Span(long first, long last) {

@@ -1,6 +1,6 @@
 package dev.lockstep.repagent.hub;
 
-import dev.lockstep.block.format.HostFile;
+import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.Message.Range;
 import dev.lockstep.repagent.MessageChannel;
@@ -21,8 +21,11 @@ final class SyncRounds {
     private static final int COMPARED_SECTORS = (16 << 20) / Protocol.SECTOR_BYTES;
     private static final int ASKED_SECTORS_MAX = Protocol.DATA_BYTES_MAX / Protocol.SECTOR_BYTES;
 
+    /// The most damaged ranges that are requested at a time.
+    private static final int REPAIRS_MAX = 4096;
+
     private final MessageChannel channel;
-    private final List<HostFile> images;
+    private final List<ReplicaImage> images;
     private final Deque<Range> toCompare = new ArrayDeque<>();
     private final Deque<Range> toRead = new ArrayDeque<>();
 
@@ -45,7 +48,7 @@ final class SyncRounds {
     /// given.
     private boolean isChecked;
 
-    SyncRounds(MessageChannel channel, List<HostFile> images) {
+    SyncRounds(MessageChannel channel, List<ReplicaImage> images) {
         this.channel = channel;
         this.images = images;
     }
@@ -63,6 +66,27 @@ final class SyncRounds {
     /// Something is stale: a round begins, unless one is under way.
     void begin() {
         isWanted = true;
+    }
+
+    /// Requests the damaged clusters of an image again. Call it only on an exact point: during a round
+    /// the agent may answer from a snapshot that covers only the stale ranges.
+    void repair(int volume) {
+        if (isAwaited || !asked.isEmpty() || !toCompare.isEmpty() || toRead.size() >= REPAIRS_MAX) {
+            return;
+        }
+        ReplicaImage image = images.get(volume);
+        ClusterBitmap damaged = image.damaged();
+        for (long at = damaged.nextSet(0); at < damaged.size() && toRead.size() < REPAIRS_MAX; ) {
+            long offset = at * SavedRun.CLUSTER_BYTES / Protocol.CLUSTER_BYTES * Protocol.CLUSTER_BYTES;
+            long end = Math.ceilDiv(damaged.nextClear(at) * SavedRun.CLUSTER_BYTES, Protocol.CLUSTER_BYTES)
+                    * Protocol.CLUSTER_BYTES;
+            toRead.add(new Range(
+                    volume,
+                    offset / Protocol.SECTOR_BYTES,
+                    (Math.min(end, image.size()) - offset) / Protocol.SECTOR_BYTES,
+                    false));
+            at = damaged.nextSet(end / SavedRun.CLUSTER_BYTES);
+        }
     }
 
     /// The agent told what is stale.
@@ -134,7 +158,7 @@ final class SyncRounds {
 
     private void compare(Range range) throws IOException {
         ByteBuffer hashes = ClusterHashes.of(
-                images.get((int) range.volumeId())::read,
+                images.get((int) range.volumeId())::readUnchecked,
                 range.offsetSectors() * Protocol.SECTOR_BYTES,
                 range.sizeSectors() * Protocol.SECTOR_BYTES);
         channel.write(new Message.HashReq(

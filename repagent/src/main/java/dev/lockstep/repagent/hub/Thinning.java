@@ -34,10 +34,15 @@ record Thinning(Duration keep) {
                 merge(journal, group);
                 group.clear();
             }
-            if (segment instanceof SealedSegment) {
+            if (isMergeable(segment)) {
                 group.add(segment);
             }
         }
+    }
+
+    /// A damaged segment stays as it is until it expires, so that the operator can restore its file.
+    private static boolean isMergeable(Segment segment) {
+        return segment instanceof SealedSegment && segment.damage() == null;
     }
 
     private static void merge(Journal journal, List<Segment> group) throws IOException {
@@ -67,7 +72,7 @@ record Thinning(Duration keep) {
 
     private static boolean joins(Journal journal, List<Segment> group, Segment next, Instant now) {
         long runs = next.runs() + group.stream().mapToLong(Segment::runs).sum();
-        if (!(next instanceof SealedSegment) || runs > RUNS_MAX) {
+        if (!isMergeable(next) || runs > RUNS_MAX) {
             return false;
         }
         RecoveryPoint start = next.start();

@@ -7,7 +7,6 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.filter.fault.Fault;
 import dev.lockstep.block.filter.fault.FaultDevice;
-import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
@@ -31,14 +30,15 @@ class AgentLinkTest {
             sent.write(new Message.AgentShutdown());
             sent.flush();
         }
-        RecordedFolder folder = new RecordedFolder(List.of(new byte[BYTES]), file -> file);
+        RecordedFolder folder = new RecordedFolder(List.of(new byte[BYTES], new byte[0]), file -> file);
         Gate image = new Gate(folder.open("image-0"));
         Gate broken = new Gate(new FaultDevice(image, Fault.error(Kind.IO)));
         AgentLink link = new AgentLink(
                 "vm1",
                 new Progress("vm1"),
                 new MessageChannel(agent.heard()),
-                new Replica(Journal.open(folder), List.of(HostFile.ofData(broken)), _ -> {}),
+                new Replica(
+                        Journal.open(folder), List.of(ReplicaHistory.image(broken, folder.open("image-1"))), _ -> {}),
                 List.of(new Volume("V1", BYTES)),
                 Set.of(0));
         assertEquals(Kind.IO, assertThrows(BlockException.class, link::run).kind());
@@ -51,13 +51,16 @@ class AgentLinkTest {
             sent.write(new Message.AgentShutdown());
             sent.flush();
         }
-        RecordedFolder folder = new RecordedFolder(List.of(new byte[BYTES]), file -> file);
+        RecordedFolder folder = new RecordedFolder(List.of(new byte[BYTES], new byte[0]), file -> file);
         Progress progress = new Progress("vm1");
         AgentLink link = new AgentLink(
                 "vm1",
                 progress,
                 new MessageChannel(agent.heard()),
-                new Replica(Journal.open(folder), List.of(HostFile.ofData(new Gate(folder.open("image-0")))), _ -> {}),
+                new Replica(
+                        Journal.open(folder),
+                        List.of(ReplicaHistory.image(folder.open("image-0"), folder.open("image-1"))),
+                        _ -> {}),
                 List.of(new Volume("V1", BYTES)),
                 Set.of(0));
         link.run();

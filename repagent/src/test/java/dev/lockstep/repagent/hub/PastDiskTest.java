@@ -12,8 +12,6 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.filter.ResizableFilter;
-import dev.lockstep.block.format.HostFile;
-import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.Export;
 import java.io.IOException;
 import java.lang.foreign.Arena;
@@ -59,7 +57,7 @@ class PastDiskTest {
     @BeforeEach
     void open() throws IOException {
         HostFolder folder = HostFolder.open(path);
-        HostFile image = HostFile.ofData(new Gate(folder.create("V1.raw")));
+        ReplicaImage image = ReplicaHistory.image(folder.create("V1.raw"), folder.create("V1.raw.crc"));
         image.grow(SIZE);
         replica = new Replica(Journal.open(folder), List.of(image), _ -> {});
     }
@@ -292,16 +290,17 @@ class PastDiskTest {
     void who_asks_is_told_that_moments_had_to_go() throws IOException {
         Progress progress = new Progress("vm1");
         AtomicBoolean full = new AtomicBoolean();
-        RecordedFolder folder = new RecordedFolder(List.of(new byte[SIZE]), file -> new ResizableFilter(file) {
-            @Override
-            public void flush() throws BlockException {
-                if (full.getAndSet(false)) {
-                    throw new BlockException(Kind.NO_SPACE, "no room");
-                }
-                super.flush();
-            }
-        });
-        HostFile image = HostFile.ofData(new Gate(folder.open("image-0")));
+        RecordedFolder folder =
+                new RecordedFolder(List.of(new byte[SIZE], new byte[0]), file -> new ResizableFilter(file) {
+                    @Override
+                    public void flush() throws BlockException {
+                        if (full.getAndSet(false)) {
+                            throw new BlockException(Kind.NO_SPACE, "no room");
+                        }
+                        super.flush();
+                    }
+                });
+        ReplicaImage image = ReplicaHistory.image(folder.open("image-0"), folder.open("image-1"));
         replica = new Replica(Journal.open(folder), List.of(image), progress);
         for (int count = 0; count < 3; count++) {
             reach(NOON.plusSeconds(count), "");

@@ -1,6 +1,7 @@
 package dev.lockstep.repagent.hub;
 
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
@@ -46,7 +47,7 @@ final class ReplicaHistory {
     ReplicaHistory(Random random, UnaryOperator<BlockDevice> journalFault) throws IOException {
         this.random = random;
         byte[][] empty = new byte[VOLUMES][SIZE];
-        this.folder = new RecordedFolder(List.of(empty), journalFault);
+        this.folder = new RecordedFolder(List.of(empty[0], empty[1], new byte[0], new byte[0]), journalFault);
         this.replica = open(folder);
         states.add(empty);
         changes.add(new VolumeChange(0, 0, 0, JournalEntry.NOTHING));
@@ -55,11 +56,17 @@ final class ReplicaHistory {
     }
 
     private static Replica open(Folder folder) throws IOException {
-        List<HostFile> images = new ArrayList<>();
+        List<ReplicaImage> images = new ArrayList<>();
         for (int volume = 0; volume < VOLUMES; volume++) {
-            images.add(HostFile.ofData(new Gate(folder.open("image-" + volume))));
+            images.add(image(folder.open("image-" + volume), folder.open("image-" + (VOLUMES + volume))));
         }
-        return new Replica(Journal.open(folder), images, _ -> {});
+        Replica replica = new Replica(Journal.open(folder), images, _ -> {});
+        replica.markRecentWritesUnchecked();
+        return replica;
+    }
+
+    static ReplicaImage image(BlockDevice data, BlockDevice checksums) throws BlockException {
+        return new ReplicaImage("V1.raw", HostFile.ofData(new Gate(data)), HostFile.ofData(new Gate(checksums)));
     }
 
     void live(int steps) throws IOException {
@@ -180,6 +187,10 @@ final class ReplicaHistory {
         // The agent sends again what was not confirmed.
         after.apply(changes.subList((int) known + 1, changes.size()), changes.size() - 1);
         check(after);
+        for (ReplicaImage image : after.images()) {
+            image.verify(_ -> {}, () -> false);
+        }
+        assertEquals(List.of(), after.damage(), "a crash must not look like damage");
         assertNewest(after, "from %d on, crashed at %s".formatted(known, crash));
     }
 

@@ -1,0 +1,59 @@
+package dev.lockstep.repagent;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Extent;
+import java.util.ArrayDeque;
+import java.util.Deque;
+import java.util.List;
+
+/// Finds the holes of a disk during one forward pass, with one block status query for many extents.
+///
+/// A result may come from an earlier query, so the caller must deal with concurrent writes. Not
+/// thread-safe.
+///
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
+public final class ExtentCursor {
+    /// A disk's block status query, as [dev.lockstep.block.BlockDevice#extents].
+    @FunctionalInterface
+    public interface Source {
+        /// Describes at least the start of a range.
+        List<Extent> extents(long offset, long length) throws BlockException;
+    }
+
+    private final Source source;
+    private final long end;
+    private final Deque<Extent> cached = new ArrayDeque<>();
+
+    /// Creates a cursor for the bytes before `end`.
+    public ExtentCursor(Source source, long end) {
+        this.source = source;
+        this.end = end;
+    }
+
+    /// Returns the part of an extent from `offset` on. The offset must be before the end.
+    public Extent at(long offset) throws BlockException {
+        while (!cached.isEmpty() && cached.getFirst().end() <= offset) {
+            cached.removeFirst();
+        }
+        if (cached.isEmpty() || cached.getFirst().offset() > offset) {
+            cached.clear();
+            cached.addAll(source.extents(offset, end - offset));
+        }
+        Extent found = cached.getFirst();
+        return Extent.of(offset, Math.min(end, found.end()) - offset, found.kind());
+    }
+
+    /// Returns how many bytes from `offset` on are known to read as zeroes.
+    public long zeroBytes(long offset) throws BlockException {
+        long at = offset;
+        while (at < end) {
+            Extent extent = at(at);
+            if (extent.kind() == Extent.Kind.DATA) {
+                break;
+            }
+            at = extent.end();
+        }
+        return at - offset;
+    }
+}

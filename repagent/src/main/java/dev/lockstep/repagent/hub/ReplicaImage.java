@@ -1,0 +1,404 @@
+package dev.lockstep.repagent.hub;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.CopyBuffers;
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.RangeLock;
+import dev.lockstep.block.RangeLock.Hold;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.Zeroes;
+import dev.lockstep.block.bitmap.ClusterBitmap;
+import dev.lockstep.block.format.HostFile;
+import dev.lockstep.repagent.ExtentCursor;
+import java.nio.ByteBuffer;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.BitSet;
+import java.util.List;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.BooleanSupplier;
+import java.util.function.LongConsumer;
+import org.jspecify.annotations.Nullable;
+
+/// The newest state of a volume: a sparse raw image, with a checksum for each 4 KiB cluster.
+///
+/// Checksums are written with the data, but synced only before each recovery point. After a crash
+/// they are therefore valid except in the clusters written since the newest recovery point, which the
+/// journal lists. Those clusters are **unchecked** until their checksums have been computed again. So
+/// is all of an image that has no complete checksum file, such as one written by an earlier release.
+///
+/// One thread writes. Any thread may read.
+final class ReplicaImage {
+    private static final int CLUSTER = SavedRun.CLUSTER_BYTES;
+
+    /// The granularity of the unchecked ranges.
+    private static final int CHUNK_BYTES = 64 << 10;
+
+    /// [#syncChecksums] computes the checksums of up to 256 MiB itself. More are left to the background.
+    private static final long CHUNKS_AT_SYNC_MAX = (256 << 20) / CHUNK_BYTES;
+
+    private static final int EXTENTS_MAX = 1024;
+
+    private final String name;
+    private final HostFile data;
+    private final ChecksumFile checksums;
+
+    /// Makes a cluster and its checksum change together.
+    private final RangeLock ranges = new RangeLock(CLUSTER);
+
+    /// Serialises [#syncChecksums], which is the only user of `isComplete`.
+    private final RangeLock header = new RangeLock();
+
+    /// The value of the flag in the checksum file's header.
+    private boolean isComplete;
+
+    private final AtomicBoolean needsSync = new AtomicBoolean();
+
+    /// The clusters that failed their last check.
+    private volatile ClusterBitmap damaged;
+
+    /// The chunks whose checksums have to be computed.
+    private volatile ClusterBitmap unchecked;
+
+    /// Opens an image. A new image is empty and is then given its size with [#grow].
+    ///
+    /// @param name the name of the image's file
+    ReplicaImage(String name, HostFile data, HostFile checksumFile) throws BlockException {
+        this.name = name;
+        this.data = data;
+        this.checksums = new ChecksumFile(checksumFile);
+        damaged = new ClusterBitmap(clusterAfter(data.size()));
+        unchecked = new ClusterBitmap(Math.ceilDiv(data.size(), CHUNK_BYTES));
+        isComplete = checksums.isComplete(damaged.size());
+        if (!isComplete) {
+            checksums.setComplete(false);
+            checksums.grow(damaged.size());
+            markUnchecked(0, data.size());
+        }
+    }
+
+    private static long clusterAfter(long offset) {
+        return Math.ceilDiv(offset, CLUSTER);
+    }
+
+    long size() {
+        return data.size();
+    }
+
+    /// Appends zeroes up to a size, and makes the image durable. No write may be in progress.
+    void grow(long bytes) throws BlockException {
+        if (bytes > data.size()) {
+            checksums.grow(clusterAfter(bytes));
+            checksums.sync();
+            try (Hold _ = ranges.exclusive(0, bytes)) {
+                damaged = enlarged(damaged, clusterAfter(bytes));
+                unchecked = enlarged(unchecked, Math.ceilDiv(bytes, CHUNK_BYTES));
+            }
+            data.grow(bytes);
+        }
+        // A process that was killed may have left data that is not durable yet.
+        data.sync();
+    }
+
+    private static ClusterBitmap enlarged(ClusterBitmap old, long size) {
+        ClusterBitmap larger = new ClusterBitmap(size);
+        larger.setAll(old);
+        return larger;
+    }
+
+    /// Declares the checksums of a range unknown.
+    void markUnchecked(long offset, long length) {
+        long end = Math.min(unchecked.size(), Math.ceilDiv(offset + length, CHUNK_BYTES));
+        unchecked.set(Math.min(end, offset / CHUNK_BYTES), end);
+    }
+
+    /// Declares clusters damaged until they pass a check or are overwritten.
+    void markDamaged(long first, long end) {
+        damaged.set(first, end);
+    }
+
+    /// Returns the clusters that failed their last check. The caller must not change the bitmap.
+    ClusterBitmap damaged() {
+        return damaged;
+    }
+
+    /// Describes the damage found so far, or returns null.
+    @Nullable
+    Damage damage() {
+        ClusterBitmap found = damaged;
+        return found.count() == 0
+                ? null
+                : new Damage(
+                        name,
+                        ("%d KiB do not match their checksums, the first at offset %d. Recovery points cannot be"
+                                        + " read there until the agent has sent the data again, which it does automatically while connected")
+                                .formatted(found.count() * CLUSTER / 1024, found.nextSet(0) * CLUSTER));
+    }
+
+    /// Fills the buffer.
+    ///
+    /// @throws BlockException with `CORRUPT` if a cluster does not match its checksum
+    void read(long offset, ByteBuffer target) throws BlockException {
+        ByteBuffer buffer = CopyBuffers.take();
+        try {
+            for (long at = offset; target.hasRemaining(); ) {
+                int skip = (int) (at % CLUSTER);
+                int length = Math.min(target.remaining(), CopyBuffers.BYTES - skip);
+                BitSet bad =
+                        readClusters(at / CLUSTER, buffer.clear().limit((int) clusterAfter(skip + length) * CLUSTER));
+                if (!bad.isEmpty()) {
+                    throw new Damage(
+                                    name,
+                                    "the cluster at offset %d does not match its checksum"
+                                            .formatted(at - skip + (long) bad.nextSetBit(0) * CLUSTER))
+                            .error();
+                }
+                target.put(buffer.slice(skip, length));
+                at += length;
+            }
+        } finally {
+            CopyBuffers.giveBack(buffer);
+        }
+    }
+
+    /// Reads whole clusters into a buffer, from index 0 to its limit, and checks them.
+    ///
+    /// @return the damaged ones, counted from `first`
+    BitSet readClusters(long first, ByteBuffer target) throws BlockException {
+        int count = target.limit() / CLUSTER;
+        BitSet bad = new BitSet();
+        try (Hold _ = ranges.shared(first * CLUSTER, target.limit())) {
+            readUnchecked(first * CLUSTER, target.duplicate().position(0));
+            int[] stored = checksums.read(first, count);
+            for (int index = 0; index < count; index++) {
+                long cluster = first + index;
+                if (stored[index] == ChecksumFile.checksum(target, index * CLUSTER)) {
+                    damaged.clear(cluster);
+                } else if (damaged.get(cluster) || !unchecked.get(cluster * CLUSTER / CHUNK_BYTES)) {
+                    damaged.set(cluster);
+                    bad.set(index);
+                }
+            }
+        }
+        return bad;
+    }
+
+    /// Fills the buffer without checking the data, for a comparison with the source disk.
+    void readUnchecked(long offset, ByteBuffer target) throws BlockException {
+        if (!data.readNow(offset, target)) {
+            data.read(offset, target);
+        }
+    }
+
+    /// Starts the kernel's read-ahead of a page: a non-blocking read does that even if it fails.
+    ///
+    /// @param probe a direct buffer, which is overwritten
+    void prefetch(long offset, ByteBuffer probe) throws BlockException {
+        boolean _ = data.readNow(offset, probe.clear().limit(1));
+    }
+
+    /// Tries to replace a damaged cluster with its original data, taken from a change that overwrites it.
+    /// That succeeds if the new data matches the stored checksum. It also succeeds if the new data is what
+    /// the image holds, because then only the checksum was damaged.
+    ///
+    /// @param found the cluster as it was read; replaced on success
+    boolean restore(long cluster, ByteBuffer found, VolumeChange change) throws BlockException {
+        long start = cluster * CLUSTER;
+        int length = (int) Math.min(CLUSTER, size() - start);
+        if (start < change.offset() || start + length > change.offset() + change.length()) {
+            return false;
+        }
+        ByteBuffer sent = ByteBuffer.allocate(CLUSTER);
+        if (change.data().hasRemaining()) {
+            sent.put(0, change.data(), change.data().position() + (int) (start - change.offset()), length);
+        }
+        boolean isOriginal = checksums.read(cluster, 1)[0] == ChecksumFile.checksum(sent, 0)
+                || (sent.equals(found) && !Zeroes.fill(sent));
+        if (isOriginal) {
+            found.put(0, sent, 0, CLUSTER);
+        }
+        return isOriginal;
+    }
+
+    /// Describes at least the start of a range. A hole whose checksum is not that of zeroes is reported
+    /// as data, so that a copy reads it and gets the error.
+    List<Extent> extents(long offset, long length) throws BlockException {
+        List<Extent> found = new ArrayList<>();
+        for (Extent extent : data.extents(offset, length)) {
+            long at = extent.offset();
+            while (at < extent.end() && found.size() < EXTENTS_MAX) {
+                long holeEnd = at;
+                long dataEnd = extent.end();
+                if (extent.kind() != Extent.Kind.DATA) {
+                    long cluster = checksums.nextNonZero(at / CLUSTER, clusterAfter(extent.end()));
+                    holeEnd = Math.clamp(cluster * CLUSTER, at, extent.end());
+                    dataEnd = Math.min(extent.end(), (cluster + 1) * CLUSTER);
+                }
+                Extent next = holeEnd > at
+                        ? Extent.of(at, holeEnd - at, extent.kind())
+                        : Extent.of(at, dataEnd - at, Extent.Kind.DATA);
+                found.add(next);
+                at = next.end();
+            }
+        }
+        return found;
+    }
+
+    /// Applies a change to the image and its checksums.
+    void write(VolumeChange change) throws BlockException {
+        long offset = change.offset();
+        long end = offset + change.length();
+        boolean done = false;
+        try (Hold _ = ranges.exclusive(offset, change.length())) {
+            try {
+                long first = clusterAfter(offset);
+                long last = Math.max(first, end / CLUSTER);
+                if (change.data().hasRemaining()) {
+                    writeData(offset, change.data());
+                    int index = change.data().position() + (int) (first * CLUSTER - offset);
+                    int[] sums = new int[(int) (last - first)];
+                    Arrays.setAll(sums, each -> ChecksumFile.checksum(change.data(), index + each * CLUSTER));
+                    checksums.write(first, sums);
+                } else {
+                    data.zero(offset, change.length(), WriteFlag.UNMAP);
+                    checksums.zero(first, last);
+                }
+                damaged.clear(first, end == size() ? damaged.size() : last);
+                if (offset % CLUSTER != 0) {
+                    recompute(first - 1, 1);
+                }
+                if (end > last * CLUSTER) {
+                    recompute(last, 1);
+                }
+                done = true;
+            } finally {
+                needsSync.set(true);
+                if (!done) {
+                    markUnchecked(offset, change.length());
+                }
+            }
+        }
+    }
+
+    /// Writes through a direct buffer: with any other, the file hands the request to another thread.
+    private void writeData(long offset, ByteBuffer source) throws BlockException {
+        ByteBuffer piece = CopyBuffers.take();
+        try {
+            for (int at = 0; at < source.remaining(); at += piece.limit()) {
+                int length = Math.min(piece.capacity(), source.remaining() - at);
+                piece.clear().limit(length).put(0, source, source.position() + at, length);
+                if (!data.writeNow(offset + at, piece)) {
+                    data.write(offset + at, piece);
+                }
+            }
+        } finally {
+            CopyBuffers.giveBack(piece);
+        }
+    }
+
+    /// Computes checksums from the image. Damaged clusters keep theirs, and so stay damaged. The caller
+    /// holds the range.
+    private void recompute(long first, int count) throws BlockException {
+        ByteBuffer buffer = CopyBuffers.take();
+        try {
+            readUnchecked(first * CLUSTER, buffer.limit(count * CLUSTER));
+            int[] sums = damaged.noneSet(first, first + count) ? new int[count] : checksums.read(first, count);
+            for (int index = 0; index < count; index++) {
+                if (!damaged.get(first + index)) {
+                    sums[index] = ChecksumFile.checksum(buffer, index * CLUSTER);
+                }
+            }
+            checksums.write(first, sums);
+            needsSync.set(true);
+        } finally {
+            CopyBuffers.giveBack(buffer);
+        }
+    }
+
+    /// Makes the image's data durable.
+    void sync() throws BlockException {
+        data.sync();
+    }
+
+    /// Makes the checksums durable, or else records durably that they are incomplete. Must be called
+    /// before a recovery point is stored.
+    void syncChecksums() throws BlockException {
+        if (unchecked.count() <= CHUNKS_AT_SYNC_MAX) {
+            computeUnchecked(() -> false);
+        }
+        try (Hold _ = header.exclusive(0, 1)) {
+            boolean complete = unchecked.count() == 0;
+            if (needsSync.getAndSet(false)) {
+                try {
+                    checksums.sync();
+                } catch (BlockException e) {
+                    needsSync.set(true);
+                    throw e;
+                }
+            }
+            if (complete != isComplete) {
+                checksums.setComplete(complete);
+                isComplete = complete;
+            }
+        }
+    }
+
+    /// Returns the size of the unchecked ranges, holes included.
+    long uncheckedBytes() {
+        return Math.min(size(), unchecked.count() * CHUNK_BYTES);
+    }
+
+    /// Computes the checksums of all unchecked ranges. Reads no holes. May run beside writes.
+    void computeUnchecked(BooleanSupplier isCancelled) throws BlockException {
+        if (unchecked.count() == 0) {
+            return;
+        }
+        long size = size();
+        long chunks = Math.ceilDiv(size, CHUNK_BYTES);
+        for (long first = unchecked.nextSet(0); first < chunks && !isCancelled.getAsBoolean(); ) {
+            long end = Math.min(chunks, unchecked.nextClear(first));
+            computeUnchecked(first, Math.min(size, end * CHUNK_BYTES), isCancelled);
+            first = unchecked.nextSet(end);
+        }
+    }
+
+    private void computeUnchecked(long firstChunk, long end, BooleanSupplier isCancelled) throws BlockException {
+        ExtentCursor extents = new ExtentCursor(this::extents, end);
+        for (long chunk = firstChunk; chunk * CHUNK_BYTES < end && !isCancelled.getAsBoolean(); ) {
+            long offset = chunk * CHUNK_BYTES;
+            long empty = extents.zeroBytes(offset) / CHUNK_BYTES;
+            long next = chunk + Math.max(1, empty);
+            long length = Math.min(CHUNK_BYTES, end - offset);
+            try (Hold _ = ranges.exclusive(offset, length)) {
+                if (empty == 0 && unchecked.get(chunk)) {
+                    recompute(offset / CLUSTER, (int) clusterAfter(length));
+                }
+                unchecked.clear(chunk, next);
+            }
+            chunk = next;
+        }
+    }
+
+    /// Checks every cluster that holds data. [#damage] has the result.
+    ///
+    /// @param progress receives the number of bytes passed, holes included
+    void verify(LongConsumer progress, BooleanSupplier isCancelled) throws BlockException {
+        computeUnchecked(isCancelled);
+        long end = clusterAfter(size());
+        ExtentCursor extents = new ExtentCursor(this::extents, size());
+        ByteBuffer buffer = CopyBuffers.take();
+        try {
+            for (long at = 0; at < end && !isCancelled.getAsBoolean(); ) {
+                long count = extents.zeroBytes(at * CLUSTER) / CLUSTER;
+                if (count == 0) {
+                    count = Math.min(end - at, CopyBuffers.BYTES / CLUSTER);
+                    BitSet _ = readClusters(at, buffer.clear().limit((int) count * CLUSTER));
+                }
+                at += count;
+                progress.accept(count * CLUSTER);
+            }
+        } finally {
+            CopyBuffers.giveBack(buffer);
+        }
+    }
+}

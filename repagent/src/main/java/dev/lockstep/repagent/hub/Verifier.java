@@ -1,0 +1,145 @@
+package dev.lockstep.repagent.hub;
+
+import dev.lockstep.block.BlockException;
+import java.io.IOException;
+import java.nio.file.NoSuchFileException;
+import java.util.ArrayDeque;
+import java.util.Deque;
+import java.util.List;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicLong;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Reads a machine's files in the background: to compute missing checksums after the machine is opened,
+/// and for `hub verify`. Replication continues meanwhile. Thread-safe.
+final class Verifier {
+    private static final Logger LOG = LoggerFactory.getLogger(Verifier.class);
+
+    /// The result of `hub-verify-status` for one machine.
+    ///
+    /// @param checkedBytes how much of `totalBytes` is done; both include holes
+    /// @param error why the last verification could not finish, or null
+    /// @param damage all damage known at present, including that found by other reads
+    record Report(
+            String name,
+            boolean running,
+            long checkedBytes,
+            long totalBytes,
+            @Nullable String error,
+            List<Damage> damage) {}
+
+    private final String machine;
+    private final MachineDisks disks;
+    private final AtomicBoolean running = new AtomicBoolean();
+    private final AtomicLong checkedBytes = new AtomicLong();
+    private volatile long totalBytes;
+    private volatile @Nullable String error;
+    private volatile boolean cancelled;
+
+    Verifier(String machine, MachineDisks disks) {
+        this.machine = machine;
+        this.disks = disks;
+    }
+
+    /// Starts to compute the checksums that the images lack.
+    void computeMissingChecksums() {
+        for (ReplicaImage image : disks.replica().images()) {
+            if (image.uncheckedBytes() > 0) {
+                Thread.ofVirtual().name("checksums " + machine).start(() -> computeChecksums(image));
+            }
+        }
+    }
+
+    private void computeChecksums(ReplicaImage image) {
+        try {
+            image.computeUnchecked(() -> cancelled);
+            if (!cancelled) {
+                image.syncChecksums();
+            }
+        } catch (BlockException e) {
+            if (!cancelled) {
+                LOG.warn(
+                        "{}: cannot compute checksums: {}. Run `lockstep hub verify` to try again",
+                        machine,
+                        e.getMessage());
+            }
+        }
+    }
+
+    /// Starts a verification unless one is running.
+    void start() {
+        if (running.compareAndSet(false, true)) {
+            Replica replica = disks.replica();
+            error = null;
+            checkedBytes.set(0);
+            totalBytes = replica.journal().bytes()
+                    + replica.images().stream().mapToLong(ReplicaImage::size).sum();
+            Thread.ofVirtual().name("verify " + machine).start(() -> verify(replica));
+        }
+    }
+
+    private void verify(Replica replica) {
+        String failure = "the verification ended unexpectedly; see the hub's log";
+        try {
+            verify(replica.journal());
+            for (ReplicaImage image : replica.images()) {
+                image.verify(checkedBytes::addAndGet, () -> cancelled);
+            }
+            if (MachineRecord.isIn(disks.folder().path()) || !replica.images().isEmpty()) {
+                MachineRecord _ = MachineRecord.load(disks.folder());
+            }
+            failure = cancelled ? "the hub is stopping" : null;
+        } catch (IOException e) {
+            failure = String.valueOf(e.getMessage());
+            if (!cancelled) {
+                LOG.warn("{}: verification failed: {}", machine, failure);
+            }
+        } finally {
+            error = failure;
+            running.set(false);
+        }
+    }
+
+    /// Verifies the segments that exist now. One that is merged meanwhile is verified in its new file.
+    private void verify(Journal journal) throws IOException {
+        Deque<Segment> left = new ArrayDeque<>(journal.segments());
+        while (!left.isEmpty() && !cancelled) {
+            Segment segment = left.remove();
+            try {
+                segment.verify();
+                checkedBytes.addAndGet(segment.bytes());
+            } catch (NoSuchFileException _) {
+                Segment current = journal.segments().stream()
+                        .filter(each -> each.span().first() <= segment.span().first()
+                                && segment.span().last() <= each.span().last())
+                        .findFirst()
+                        .orElse(null);
+                if (current != null && current.span().equals(segment.span())) {
+                    BlockException _ = current.markDamaged(Segment.MISSING);
+                } else if (current != null) {
+                    left.removeIf(each -> each.span().last() <= current.span().last());
+                    left.addFirst(current);
+                }
+            }
+        }
+    }
+
+    Report report() {
+        boolean isRunning = running.get();
+        long total = totalBytes;
+        return new Report(
+                machine,
+                isRunning,
+                Math.min(total, checkedBytes.get()),
+                total,
+                error,
+                disks.replica().damage());
+    }
+
+    /// Makes the background threads stop soon. Does not wait for them.
+    void cancel() {
+        cancelled = true;
+    }
+}

@@ -1,0 +1,261 @@
+package dev.lockstep.repagent.hub;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.Seeds;
+import dev.lockstep.repagent.ExtentCursor;
+import dev.lockstep.repagent.Message;
+import java.io.IOException;
+import java.io.RandomAccessFile;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Random;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+
+/// Damages the files of a machine. A read must return the right data or fail, and verification must
+/// name the file.
+class DamageTest {
+    private static final int CLUSTER = SavedRun.CLUSTER_BYTES;
+    private static final int SIZE = 80 * CLUSTER + 512;
+
+    @TempDir(factory = dev.lockstep.block.Folder.class)
+    private Path path;
+
+    private final Random random = new Random(Seeds.get());
+    private final byte[] disk = new byte[SIZE];
+
+    /// The disk at each recovery point, by the point's name.
+    private final Map<String, byte[]> points = new LinkedHashMap<>();
+
+    private long sequence;
+
+    @SuppressWarnings("NullAway.Init")
+    private MachineDisks disks;
+
+    /// Creates three recovery points. The first segment has 40 runs, so its index has two blocks.
+    @BeforeEach
+    void create() throws IOException {
+        open();
+        List<Integer> _ = disks.take(List.of(new Message.Volume("V1", SIZE / 512)));
+        write(0, SIZE);
+        reach("first");
+        for (int cluster = 0; cluster < 80; cluster += 2) {
+            write(cluster * CLUSTER + 512, 512);
+        }
+        reach("second");
+        write(0, 3 * CLUSTER);
+        reach("third");
+    }
+
+    private void open() throws IOException {
+        disks = MachineDisks.open(HostFolder.open(path), _ -> {});
+    }
+
+    @AfterEach
+    void close() throws IOException {
+        disks.close();
+    }
+
+    private void write(int offset, int length) throws IOException {
+        byte[] data = new byte[length];
+        random.nextBytes(data);
+        System.arraycopy(data, 0, disk, offset, length);
+        resend(offset, length);
+    }
+
+    private void resend(int offset, int length) throws IOException {
+        disks.replica()
+                .apply(List.of(new VolumeChange(0, offset, length, ByteBuffer.wrap(disk, offset, length))), ++sequence);
+    }
+
+    private void reach(String name) throws IOException {
+        disks.replica().reach(new RecoveryPoint(sequence, Instant.ofEpochSecond(points.size()), false, name));
+        points.put(name, disk.clone());
+    }
+
+    private void flip(String file, long position) throws IOException {
+        try (RandomAccessFile bytes = new RandomAccessFile(path.resolve(file).toFile(), "rw")) {
+            bytes.seek(position);
+            int old = bytes.read();
+            bytes.seek(position);
+            bytes.write(old ^ 4);
+        }
+    }
+
+    private PastDisk view(String name) throws IOException {
+        return disks.replica().view(name, 0, When.find(disks.replica().journal(), name), false);
+    }
+
+    /// Reads as a copy does, skipping holes. Returns the points whose reads fail.
+    private List<String> unreadablePoints() throws IOException {
+        List<String> failed = new ArrayList<>();
+        for (var point : points.entrySet()) {
+            try (PastDisk past = view(point.getKey())) {
+                byte[] found = new byte[SIZE];
+                ExtentCursor extents = new ExtentCursor(past::extents, SIZE);
+                for (int at = 0; at < SIZE; ) {
+                    Extent extent = extents.at(at);
+                    if (extent.kind() == Extent.Kind.DATA) {
+                        past.read(at, ByteBuffer.wrap(found, at, (int) extent.length()));
+                    }
+                    at = (int) extent.end();
+                }
+                assertArrayEquals(point.getValue(), found, point.getKey());
+            } catch (BlockException e) {
+                assertEquals(BlockException.Kind.CORRUPT, e.kind(), e::toString);
+                failed.add(point.getKey());
+            }
+        }
+        return failed;
+    }
+
+    private Verifier.Report verify() {
+        Verifier verifier = new Verifier("vm1", disks);
+        verifier.start();
+        await().pollInterval(Duration.ofMillis(1))
+                .until(() -> !verifier.report().running());
+        return verifier.report();
+    }
+
+    private List<String> damagedFiles() {
+        Verifier.Report report = verify();
+        assertNull(report.error());
+        return report.damage().stream().map(Damage::file).toList();
+    }
+
+    private Segment firstSegment() {
+        return disks.replica().journal().segments().getFirst();
+    }
+
+    @Test
+    void no_flipped_bit_in_a_segment_gives_wrong_data() throws IOException {
+        String file = firstSegment().span().fileName();
+        long index = 32 + "first".length() + 40L * (32 + CLUSTER + 32);
+        // An open view keeps the file mapped.
+        try (PastDisk _ = view("first")) {
+            for (int count = 0; count < 40; count++) {
+                long position = count % 2 == 0 ? random.nextLong(index) : index + random.nextInt(32 + 40 * 24);
+                flip(file, position);
+                assertTrue(List.of("first").containsAll(unreadablePoints()));
+                assertEquals(List.of(file), damagedFiles(), "offset " + position);
+                flip(file, position);
+                assertEquals(List.of(), damagedFiles());
+                assertEquals(List.of(), unreadablePoints());
+            }
+        }
+    }
+
+    @Test
+    void a_damaged_segment_is_not_merged_into_one_with_valid_checksums() throws IOException {
+        flip(firstSegment().span().fileName(), 1000);
+        Journal journal = disks.replica().journal();
+        assertThrows(
+                BlockException.class, () -> journal.merge(journal.segments().subList(0, 2)));
+        assertEquals(1, disks.replica().damage().size());
+        assertEquals(List.of("first"), unreadablePoints());
+        assertTrue(journal.dropOldest() > 0);
+        assertEquals(List.of(), disks.replica().damage());
+    }
+
+    @Test
+    void the_segment_being_written_is_verified_too() throws IOException {
+        write(0, CLUSTER);
+        String file = disks.replica().journal().segments().getLast().span().fileName();
+        flip(file, 1000);
+        assertEquals(List.of("third"), unreadablePoints());
+        assertEquals(List.of(file), damagedFiles());
+    }
+
+    @Test
+    void a_deleted_segment_is_an_error() throws IOException {
+        String file = firstSegment().span().fileName();
+        Files.delete(path.resolve(file));
+        assertEquals(List.of("first"), unreadablePoints());
+        assertEquals(List.of(file), damagedFiles());
+    }
+
+    @ParameterizedTest
+    @CsvSource({"V1.raw, 20490", "V1.raw, 327700", "V1.raw.crc, 4116"})
+    void a_damaged_image_is_repaired_by_the_same_data(String file, long position) throws IOException {
+        close();
+        flip(file, position);
+        open();
+        assertEquals(List.of("V1.raw"), damagedFiles());
+        assertFalse(unreadablePoints().isEmpty());
+        resend(0, SIZE);
+        assertEquals(List.of(), unreadablePoints());
+        assertEquals(List.of(), damagedFiles());
+    }
+
+    @Test
+    void a_hole_in_place_of_data_is_damage() throws IOException {
+        close();
+        try (RandomAccessFile image =
+                new RandomAccessFile(path.resolve("V1.raw").toFile(), "rw")) {
+            image.setLength(64L * CLUSTER);
+            image.setLength(SIZE);
+        }
+        open();
+        assertEquals(List.of("first", "second", "third"), unreadablePoints());
+    }
+
+    @Test
+    void overwriting_damage_does_not_hide_it() throws IOException {
+        flip("V1.raw", 5 * CLUSTER + 2000);
+        write(5 * CLUSTER, 512);
+        reach("partly overwritten");
+        write(5 * CLUSTER, CLUSTER);
+        reach("overwritten");
+        close();
+        open();
+        assertEquals(2, disks.replica().damage().size());
+        assertEquals(List.of("first", "second", "third", "partly overwritten"), unreadablePoints());
+    }
+
+    @Test
+    void an_image_of_an_earlier_release_gets_checksums() throws IOException {
+        close();
+        Files.delete(path.resolve("V1.raw.crc"));
+        open();
+        assertEquals(List.of(), unreadablePoints());
+        write(CLUSTER, 512);
+        reach("later");
+        close();
+        flip("V1.raw", 33 * CLUSTER);
+        open();
+        assertEquals(List.of("V1.raw"), damagedFiles());
+    }
+
+    @Test
+    void a_machine_with_a_damaged_record_or_no_image_is_not_opened() throws IOException {
+        Path record = path.resolve("machine.json");
+        String text = Files.readString(record);
+        Files.writeString(record, text.replace("" + SIZE, "" + (SIZE - 512)));
+        assertTrue(String.valueOf(verify().error()).contains("checksum mismatch"));
+        close();
+        assertTrue(assertThrows(IOException.class, this::open).toString().contains("checksum mismatch"));
+        Files.writeString(record, text);
+        Files.delete(path.resolve("V1.raw"));
+        assertTrue(assertThrows(IOException.class, this::open).toString().contains("V1.raw is missing"));
+    }
+}
