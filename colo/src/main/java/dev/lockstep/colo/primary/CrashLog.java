@@ -5,10 +5,9 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.bitmap.RegionLog;
-import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.bitmap.WriteIntentBitmap;
 import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.Nonce;
-import dev.lockstep.colo.store.StateFile;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -20,28 +19,18 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// What the peer of a disk may lack, as the next process has to know it after a crash: the
-/// [RegionLog] of a pair. Its baseline is the generation in which the peer was whole.
-///
-/// A log that cannot be written keeps nobody from writing to the disk. It is given up, and after a
-/// crash everything is copied.
+/// The [WriteIntentBitmap] of a pair, in the state machine's terms. Its baseline is the generation in
+/// which the peer was last in sync.
 final class CrashLog implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 
-    /// How many regions are marked at once where a guest writes one after the other: each mark
-    /// costs a sync.
-    private static final int REGIONS_AHEAD = 16;
-
     private final Path file;
-    private final RegionLog log;
-    private final long diskBytes;
-    private volatile boolean givenUp;
+    private final WriteIntentBitmap log;
 
     /// The log of a disk in a file, which is removed when it says nothing.
     CrashLog(Path file, RegionLog log, long diskBytes) {
         this.file = file;
-        this.log = log;
-        this.diskBytes = diskBytes;
+        this.log = new WriteIntentBitmap(file, log, diskBytes, CrashLog::warn);
     }
 
     /// Opens the log of a disk, or begins one. Null if there is no room for it.
@@ -68,7 +57,7 @@ final class CrashLog implements AutoCloseable {
     /// The generation in which the peer was whole, if what it may lack since then is marked.
     Optional<Nonce> wholeIn() {
         UUID known = log.baseline();
-        return givenUp || known.equals(RegionLog.NOTHING)
+        return known.equals(RegionLog.NOTHING)
                 ? Optional.empty()
                 : Optional.of(new Nonce(known.getMostSignificantBits(), known.getLeastSignificantBits()));
     }
@@ -84,52 +73,17 @@ final class CrashLog implements AutoCloseable {
 
     /// Adds every cluster of a marked region.
     void addTo(ClusterBitmap lacking) {
-        for (long region = log.nextMarked(0); region < log.regions(); region = log.nextMarked(region + 1)) {
-            long offset = region * RegionLog.REGION_BYTES;
-            Lacking.add(lacking, offset, Math.min(RegionLog.REGION_BYTES, diskBytes - offset));
-        }
+        log.addMarkedTo(lacking, Lacking.CLUSTER_BYTES);
     }
 
     /// Marks a range that is about to be written to, if that needs no waiting.
     boolean markNow(long offset, long length) {
-        return givenUp || log.markNow(offset, length);
+        return log.markNow(offset, length);
     }
 
     /// The same. On return it is on stable storage.
     void mark(long offset, long length) throws BlockException {
-        if (markNow(offset, length)) {
-            return;
-        }
-        long before = offset / RegionLog.REGION_BYTES - 1;
-        boolean goesOn = before >= 0 && log.nextMarked(before) == before;
-        long ahead = goesOn ? (long) REGIONS_AHEAD * RegionLog.REGION_BYTES : 0;
-        try {
-            log.mark(offset, Math.min(Math.max(length, ahead), diskBytes - offset));
-        } catch (BlockException e) {
-            giveUp(e);
-        }
-    }
-
-    /// The next process must not believe it. A file that failed once may fail for good, so it is
-    /// removed where it cannot be told that.
-    private void giveUp(BlockException cause) throws BlockException {
-        try {
-            log.disown();
-        } catch (BlockException _) {
-            remove();
-        }
-        givenUp = true;
-        warn(cause);
-    }
-
-    private void remove() throws BlockException {
-        try {
-            Files.deleteIfExists(file);
-            StateFile.syncFolder(file);
-        } catch (IOException e) {
-            throw new BlockException(
-                    Kind.IO, "%s cannot be written, nor removed: %s".formatted(file, FileErrors.reason(e)), e);
-        }
+        log.mark(offset, length);
     }
 
     /// Has the log speak of a peer that was whole in another generation, or of none. Whoever calls
@@ -137,19 +91,15 @@ final class CrashLog implements AutoCloseable {
     ///
     /// @return whether it spoke of something else, so that everything is marked now
     boolean follow(Optional<Nonce> wholeIn) throws BlockException {
-        if (givenUp || wholeIn.equals(wholeIn())) {
+        if (log.isDisabled() || wholeIn.equals(wholeIn())) {
             return false;
         }
-        try {
-            if (wholeIn.isEmpty()) {
-                log.disown();
-            } else {
-                log.rebase(new UUID(wholeIn.get().high(), wholeIn.get().low()));
-            }
-        } catch (BlockException e) {
-            giveUp(e);
+        if (wholeIn.isEmpty()) {
+            log.disown();
+        } else {
+            log.rebase(new UUID(wholeIn.get().high(), wholeIn.get().low()));
         }
-        return wholeIn.isPresent() && !givenUp;
+        return wholeIn.isPresent() && !log.isDisabled();
     }
 
     /// Clears marks.
@@ -158,11 +108,11 @@ final class CrashLog implements AutoCloseable {
     /// @param hold keeps everybody from writing to a region that the peer has; null if it may lack
     ///     something there
     void tidy(boolean all, LongFunction<RangeLock.@Nullable Hold> hold) throws BlockException {
-        if (givenUp) {
+        if (log.isDisabled()) {
             return;
         }
         for (long region = log.nextMarked(0); region < log.regions(); region = log.nextMarked(region + 1)) {
-            if (log.rests(region) || all) {
+            if (log.isIdle(region) || all) {
                 try (var held = hold.apply(region)) {
                     if (held != null) {
                         log.clear(region);
@@ -170,11 +120,7 @@ final class CrashLog implements AutoCloseable {
                 }
             }
         }
-        try {
-            log.flush();
-        } catch (BlockException e) {
-            giveUp(e);
-        }
+        log.flush();
     }
 
     /// A log that says nothing is removed.

@@ -151,7 +151,8 @@ public final class Agent implements DiskAgent {
         if (disk.size() % Protocol.SECTOR_BYTES != 0) {
             throw invalid("%s does not end with a sector of 512 bytes", disk.description());
         }
-        Volume added = new Volume(volume, disk, log);
+        // On reconnecting, the hub starts a new generation, which voids a bitmap file that could not be deleted.
+        Volume added = new Volume(volume, disk, log, this::hangUp);
         if (changed && !added.returning) {
             added.compareAll(outgoing);
         }
@@ -218,14 +219,6 @@ public final class Agent implements DiskAgent {
     /// The disks that it protects.
     List<Volume> volumes() {
         return volumes;
-    }
-
-    /// A guest is about to change a range, which it holds.
-    void logChange(Volume volume, long offset, long length) {
-        if (volume.logChange(offset, length)) {
-            // The hub then gives the replica a new name, which the log does not know.
-            hangUp();
-        }
     }
 
     /// Nobody uses a disk any more.

@@ -108,7 +108,7 @@ final class HubSession implements Closeable {
         for (Volume volume : volumes) {
             if (returning) {
                 volume.beginReturn();
-            } else if (!volume.baseline().equals(welcome.generation())) {
+            } else if (!volume.log.baseline().equals(welcome.generation())) {
                 outgoing.exclusively(volume::suspectAll);
                 volume.rebase(welcome.generation());
             }
@@ -130,7 +130,7 @@ final class HubSession implements Closeable {
     private static UUID baseline(List<Volume> volumes) {
         List<UUID> known = volumes.stream()
                 .filter(volume -> !volume.isNew())
-                .map(Volume::baseline)
+                .map(volume -> volume.log.baseline())
                 .distinct()
                 .toList();
         if (known.contains(Protocol.RETURNING)) {

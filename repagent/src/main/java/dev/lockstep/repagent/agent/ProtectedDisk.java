@@ -80,7 +80,7 @@ final class ProtectedDisk extends FilterDevice {
     private void change(long offset, long length, Whole whole, ByteBuffer data) throws BlockException {
         try (Hold _ = volume.ranges.exclusive(offset, length)) {
             checkUsable();
-            agent.logChange(volume, offset, length);
+            volume.log.mark(offset, length);
             RoundSnapshot moment = volume.moment;
             if (moment != null) {
                 moment.preserve(offset, length);
@@ -103,7 +103,7 @@ final class ProtectedDisk extends FilterDevice {
             RoundSnapshot moment = volume.moment;
             return hold != null
                     && !volume.returning
-                    && volume.logChangeNow(offset, length)
+                    && volume.log.markNow(offset, length)
                     && (moment == null || moment.isPreserved(offset, length))
                     && report(offset, length, () -> super.writeNow(offset, source), source.duplicate());
         }

@@ -7,12 +7,10 @@ import dev.lockstep.block.RangeLock.Hold;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.bitmap.RegionLog;
 import dev.lockstep.block.bitmap.Unconfirmed;
-import dev.lockstep.block.file.FolderSync;
+import dev.lockstep.block.bitmap.WriteIntentBitmap;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.repagent.Protocol;
-import java.io.IOException;
 import java.nio.ByteBuffer;
-import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.UUID;
 import org.jspecify.annotations.Nullable;
@@ -27,11 +25,10 @@ import org.slf4j.LoggerFactory;
 final class Volume {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.repagent");
     private static final int UNREADABLE_MAX = 1024;
-    private static final int REGION_CLUSTERS = RegionLog.REGION_BYTES / Protocol.CLUSTER_BYTES;
 
     final String name;
     final Gate disk;
-    final RegionLog log;
+    final WriteIntentBitmap log;
     private final Path logFile;
     final RangeLock ranges = new RangeLock();
 
@@ -63,26 +60,43 @@ final class Volume {
     /// nobody else holds any range.
     volatile @Nullable RoundSnapshot moment;
 
-    /// The log could not be written, and says nothing any more until it is begun anew.
-    private volatile boolean logFailed;
+    private final Runnable onLogFailure;
 
     /// A disk whose replica may differ wherever the log has marks.
-    Volume(String name, Gate disk, Path logFile) throws BlockException {
+    ///
+    /// @param onLogFailure runs when the write-intent bitmap is disabled
+    Volume(String name, Gate disk, Path logFile, Runnable onLogFailure) throws BlockException {
+        this.onLogFailure = onLogFailure;
         this.name = name;
         this.disk = disk;
         this.logFile = logFile;
-        this.log = RegionLog.open(logFile, disk.size());
+        this.log = openLog(disk.size());
         returning = log.baseline().equals(Protocol.RETURNING);
         long clusters = Math.ceilDiv(disk.size(), (long) Protocol.CLUSTER_BYTES);
         stale = new ClusterBitmap(clusters);
         suspect = new ClusterBitmap(clusters);
         unreadable = new ClusterBitmap(clusters);
         unconfirmed = new Unconfirmed(clusters);
-        for (long region = log.nextMarked(0); region < log.regions(); region = log.nextMarked(region + 1)) {
-            long from = region * REGION_CLUSTERS;
-            suspect.set(from, Math.min(clusters, from + REGION_CLUSTERS));
-        }
+        log.addMarkedTo(suspect, Protocol.CLUSTER_BYTES);
         stale.setAll(suspect);
+    }
+
+    private WriteIntentBitmap openLog(long bytes) throws BlockException {
+        return new WriteIntentBitmap(logFile, RegionLog.open(logFile, bytes), bytes, new WriteIntentBitmap.Listener() {
+            @Override
+            public void disabled(BlockException cause) {
+                LOG.warn(
+                        "cannot write the write-intent bitmap of volume '{}': {}. After a crash the whole volume will be compared",
+                        name,
+                        cause.getMessage());
+                onLogFailure.run();
+            }
+
+            @Override
+            public void notInvalidated(BlockException failure) {
+                LOG.error("{}. Delete the file before the agent starts again", failure.getMessage());
+            }
+        });
     }
 
     /// The cluster in which an offset lies.
@@ -193,55 +207,10 @@ final class Volume {
                         .formatted(unreadableBytes() >> 10, name, unreadable.nextSet(0) * Protocol.CLUSTER_BYTES);
     }
 
-    /// Has the log on stable storage say that a range is changing. A log that cannot be written
-    /// keeps no guest from writing.
-    ///
-    /// @return whether it has just failed, so that nothing may be believed of it any more
-    boolean logChange(long offset, long length) {
-        if (logFailed) {
-            return false;
-        }
-        try {
-            log.mark(offset, length);
-            return false;
-        } catch (BlockException e) {
-            logFailed = true;
-            LOG.warn("after a crash all of '{}' has to be compared: {}", name, e.getMessage());
-            disownLog();
-            return true;
-        }
-    }
-
-    /// The same, if that needs no waiting.
-    boolean logChangeNow(long offset, long length) {
-        return logFailed || log.markNow(offset, length);
-    }
-
-    private void disownLog() {
-        try {
-            log.disown();
-        } catch (BlockException _) {
-            deleteLog();
-        }
-    }
-
-    private void deleteLog() {
-        try {
-            Files.deleteIfExists(logFile);
-            FolderSync.around(logFile);
-        } catch (IOException e) {
-            LOG.error("delete {} before the agent starts again: {}", logFile, e.getMessage());
-        }
-    }
-
     /// Stores the log and closes it: nobody changes the disk any more.
     void closeLog() throws BlockException {
         try {
-            if (logFailed) {
-                disownLog();
-            } else {
-                log.flush();
-            }
+            log.flush();
         } finally {
             log.close();
         }
@@ -249,18 +218,13 @@ final class Volume {
 
     /// Whether the log speaks of no replica yet, and has everything marked.
     boolean isNew() {
-        return !logFailed && log.baseline().equals(RegionLog.NOTHING);
-    }
-
-    /// Which state of the replica the log speaks of.
-    UUID baseline() {
-        return logFailed ? RegionLog.NOTHING : log.baseline();
+        return !log.isDisabled() && log.baseline().equals(RegionLog.NOTHING);
     }
 
     /// Something else has written to the disk: all of it may differ.
-    void compareAll(SendQueue outgoing) {
+    void compareAll(SendQueue outgoing) throws BlockException {
         LOG.warn("'{}' was changed without its agent: all of it is compared", name);
-        boolean _ = logChange(0, disk.size());
+        log.mark(0, disk.size());
         outgoing.exclusively(this::suspectAll);
     }
 
@@ -282,15 +246,9 @@ final class Volume {
 
     /// Has the log speak of another replica, of which everything is stale. If this disk was
     /// returning, the hub has brought it up to date: otherwise it would go on with that.
-    void rebase(UUID replica) {
+    void rebase(UUID replica) throws BlockException {
         returning = false;
-        try {
-            log.rebase(replica);
-            logFailed = false;
-        } catch (BlockException e) {
-            logFailed = true;
-            LOG.warn("after a crash all of '{}' has to be compared: {}", name, e.getMessage());
-        }
+        log.rebase(replica);
     }
 
     /// The hub brings the disk up to date from now on.
@@ -299,6 +257,11 @@ final class Volume {
         ranges.exclusive(0, disk.size()).close();
         if (!log.baseline().equals(Protocol.RETURNING)) {
             log.rebase(Protocol.RETURNING);
+        }
+        if (log.isDisabled()) {
+            // A crash would leave no sign that the disk is inconsistent.
+            throw new BlockException(
+                    BlockException.Kind.IO, "cannot start the failback: %s cannot be written".formatted(logFile));
         }
     }
 
@@ -316,7 +279,7 @@ final class Volume {
         LastState.confirm(logFile);
         ClusterBitmap resting = new ClusterBitmap(log.regions());
         for (long region = log.nextMarked(0); region < resting.size(); region = log.nextMarked(region + 1)) {
-            boolean rests = log.rests(region) || all;
+            boolean rests = log.isIdle(region) || all;
             // Whoever marked it before that may still be writing.
             try (var hold = ranges.tryExclusive(start(region), length(region))) {
                 if (rests && hold != null) {
@@ -339,7 +302,7 @@ final class Volume {
     /// disk was flushed. Called under the queue's lock.
     private void clearMark(long region) {
         try (var hold = ranges.tryExclusive(start(region), length(region))) {
-            if (hold != null && isReplicated(start(region), length(region)) && log.rests(region)) {
+            if (hold != null && isReplicated(start(region), length(region)) && log.isIdle(region)) {
                 log.clear(region);
             }
         }

@@ -110,7 +110,7 @@ class SessionTest {
         };
         InstantSource clock = InstantSource.system();
         SendQueue outgoing = new SendQueue(clock, SendQueue.LIMIT_BYTES);
-        List<Volume> volumes = List.of(new Volume("V1", new Gate(disk), folder.resolve("log")));
+        List<Volume> volumes = List.of(new Volume("V1", new Gate(disk), folder.resolve("log"), () -> {}));
         Rounds rounds = new Rounds(volumes, outgoing, BufferStore.inMemory(), clock);
         session.set(new HubSession(new MessageChannel(hub.heard()), volumes, outgoing, rounds, null));
         assertThrows(IOException.class, session.get()::run);

@@ -30,11 +30,11 @@ class VolumeTest {
                 super.flush();
             }
         };
-        Volume volume = new Volume("V1", new Gate(disk), folder.resolve("log"));
+        Volume volume = new Volume("V1", new Gate(disk), folder.resolve("log"), () -> {});
         SendQueue outgoing = new SendQueue(InstantSource.system(), SendQueue.LIMIT_BYTES);
         outgoing.exclusively(volume::endReturn);
         writing.add(volume.ranges.exclusive(0, 512));
-        volume.logChange(0, 512);
+        volume.log.mark(0, 512);
         volume.tidyLog(outgoing, true);
         assertEquals(0, volume.log.nextMarked(0));
         writing.forEach(Hold::close);

@@ -1,0 +1,183 @@
+package dev.lockstep.block.bitmap;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.FolderSync;
+import java.io.Closeable;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.UUID;
+import java.util.concurrent.atomic.AtomicBoolean;
+
+/// The write-intent bitmap of a replicated disk (DRBD's activity log): a [RegionLog] and the policy for
+/// using it. The pair and the agent share it.
+///
+/// A bitmap that cannot be written does not stop the guest. It is **disabled** instead: its file is
+/// invalidated, so that the whole disk is resynchronised after a crash.
+///
+/// Any thread may mark. The caller serialises [#rebase], [#disown], [#settle] and [#clear].
+///
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
+public final class WriteIntentBitmap implements Closeable {
+    /// How many regions are marked at once for a sequential writer, since each mark costs a sync.
+    private static final int REGIONS_AHEAD = 16;
+
+    /// Receives the failures of a bitmap.
+    @FunctionalInterface
+    public interface Listener {
+        /// Called when the bitmap changes from enabled to disabled.
+        void disabled(BlockException cause);
+
+        /// Called if the file can be neither invalidated nor deleted, so that the next process would trust
+        /// it. By default the operation fails. If this method returns, the bitmap is disabled anyway.
+        default void notInvalidated(BlockException failure) throws BlockException {
+            throw failure;
+        }
+    }
+
+    private final Path file;
+    private final RegionLog log;
+    private final long diskBytes;
+    private final Listener listener;
+    private final AtomicBoolean disabled = new AtomicBoolean();
+    private volatile boolean closed;
+
+    /// Takes ownership of an open log.
+    ///
+    /// @param file the log's file, which is deleted if it cannot be invalidated
+    public WriteIntentBitmap(Path file, RegionLog log, long diskBytes, Listener listener) {
+        this.file = file;
+        this.log = log;
+        this.diskBytes = diskBytes;
+        this.listener = listener;
+    }
+
+    /// Whether a failure has disabled the bitmap.
+    public boolean isDisabled() {
+        return disabled.get();
+    }
+
+    /// Returns the generation of the replica to which the marks refer, or [RegionLog#NOTHING].
+    public UUID baseline() {
+        return isDisabled() ? RegionLog.NOTHING : log.baseline();
+    }
+
+    /// Returns the number of regions.
+    public long regions() {
+        return log.regions();
+    }
+
+    /// Returns the first marked region at or after `from`, or [#regions] if there is none.
+    public long nextMarked(long from) {
+        return log.nextMarked(from);
+    }
+
+    /// Sets the bits of all clusters in marked regions.
+    ///
+    /// @param clusterBytes a power of two, at most [RegionLog#REGION_BYTES]
+    public void addMarkedTo(ClusterBitmap clusters, int clusterBytes) {
+        long perRegion = RegionLog.REGION_BYTES / clusterBytes;
+        for (long region = nextMarked(0); region < regions(); region = nextMarked(region + 1)) {
+            clusters.set(region * perRegion, Math.min(clusters.size(), (region + 1) * perRegion));
+        }
+    }
+
+    /// Marks a range that is about to be written, if that needs no I/O.
+    public boolean markNow(long offset, long length) {
+        return isDisabled() || log.markNow(offset, length);
+    }
+
+    /// Durably marks a range that is about to be written.
+    public void mark(long offset, long length) throws BlockException {
+        if (markNow(offset, length)) {
+            return;
+        }
+        long previous = offset / RegionLog.REGION_BYTES - 1;
+        boolean isSequential = previous >= 0 && log.nextMarked(previous) == previous;
+        long ahead = isSequential ? (long) REGIONS_AHEAD * RegionLog.REGION_BYTES : 0;
+        try {
+            log.mark(offset, Math.min(Math.max(length, ahead), diskBytes - offset));
+        } catch (BlockException e) {
+            disable(e);
+        }
+    }
+
+    /// Marks everything and refers to another generation. Success enables a disabled bitmap again.
+    public void rebase(UUID generation) throws BlockException {
+        try {
+            log.rebase(generation);
+            disabled.set(false);
+        } catch (BlockException e) {
+            disable(e);
+        }
+    }
+
+    /// Makes the bitmap refer to no generation.
+    public void disown() throws BlockException {
+        try {
+            log.disown();
+        } catch (BlockException e) {
+            disable(e);
+        }
+    }
+
+    /// Records that the disk equals the replica of a generation. No write may be in progress.
+    public void settle(UUID generation) throws BlockException {
+        log.settle(generation);
+    }
+
+    /// Whether a region has not been written since the previous call for it.
+    public boolean isIdle(long region) {
+        return log.rests(region);
+    }
+
+    /// Clears the mark of a region that is in sync. No write to it may be in progress.
+    public void clear(long region) {
+        log.clear(region);
+    }
+
+    /// Stores the cleared marks.
+    public void flush() throws BlockException {
+        try {
+            if (!isDisabled()) {
+                log.flush();
+            }
+        } catch (BlockException e) {
+            if (!closed) {
+                disable(e);
+            }
+        }
+    }
+
+    private void disable(BlockException cause) throws BlockException {
+        try {
+            log.disown();
+        } catch (BlockException _) {
+            deleteFile();
+        }
+        if (!disabled.getAndSet(true)) {
+            listener.disabled(cause);
+        }
+    }
+
+    private void deleteFile() throws BlockException {
+        try {
+            Files.deleteIfExists(file);
+            FolderSync.around(file);
+        } catch (IOException e) {
+            listener.notInvalidated(new BlockException(
+                    BlockException.Kind.IO,
+                    "%s cannot be written, nor removed: %s".formatted(file, FileErrors.reason(e)),
+                    e));
+        }
+    }
+
+    /// Closes the file without a flush.
+    @Override
+    public void close() throws BlockException {
+        closed = true;
+        log.close();
+    }
+}
