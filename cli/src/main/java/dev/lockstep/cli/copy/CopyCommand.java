@@ -22,22 +22,20 @@ import picocli.CommandLine.Parameters;
 @Command(
         name = "copy",
         description = {
-            "Copy a disk, with nbdcopy's options: between NBD servers, files, block devices and pipes.",
+            "Copy a disk between NBD servers, files, block devices and pipes. Accepts nbdcopy's options.",
             "",
-            "What the source says is empty is not read, blocks of zeroes are not written, and both"
-                    + " read as zeroes at the destination. A file is made, or replaced; any other"
-                    + " destination is at least as long as the source, and keeps what lies beyond.",
+            "Holes in the source are not read and zero blocks are not written; both read as zeroes at the" + " destination. A destination file is created or overwritten. Any other destination must be at" + " least as large as the source, and keeps its data beyond the source's size.",
             "",
-            "Whatever goes wrong ends it with one sentence and status 1; the destination is then incomplete."
+            "On any error the command prints a message and exits with status 1. The destination is then " + "incomplete."
         },
         footer = {
             "",
             "Examples:",
-            "  lockstep copy nbd://server/disk local.raw            a backup",
-            "  lockstep copy -p local.raw nbd+unix:///?socket=/s    with a bar",
-            "  lockstep copy --flush --verify nbd://a nbd://b       durable, and read back",
+            "  lockstep copy nbd://server/disk local.raw            back up an export",
+            "  lockstep copy -p local.raw nbd+unix:///?socket=/s    show a progress bar",
+            "  lockstep copy --flush --verify nbd://a nbd://b       flush, then compare",
             "  lockstep copy nbd://server - | zstd > disk.zst       through a pipe",
-            "  lockstep copy [ nbdkit curl URL ] local.raw          from a server made for it"
+            "  lockstep copy [ nbdkit curl URL ] local.raw          start a server for the copy"
         })
 public final class CopyCommand implements Callable<Integer> {
     @Mixin
@@ -45,12 +43,12 @@ public final class CopyCommand implements Callable<Integer> {
 
     @Option(
             names = "--flush",
-            description = "Return only when the copy is durable; otherwise the host may yet lose it.")
+            description = "Flush the destination before exiting, so that the copy survives a power failure.")
     private boolean flush;
 
     @Option(
             names = "--verify",
-            description = "Read both back and compare them; the first position that differs is an error.")
+            description = "Compare source and destination after the copy, and fail at the first difference.")
     private boolean verify;
 
     @Option(
@@ -59,21 +57,20 @@ public final class CopyCommand implements Callable<Integer> {
             paramLabel = "FD",
             fallbackValue = CopyProgress.BAR,
             preprocessor = AttachedValue.class,
-            description = "Show a bar on standard error, or write lines 'N/100' to a file descriptor.")
+            description = "Show a progress bar on standard error, or write 'N/100' lines to the file descriptor FD.")
     private @Nullable String progress;
 
     @Parameters(
             index = "0",
             paramLabel = "SOURCE",
-            description = "An NBD URI, a file, a block device, - for standard input, or [ COMMAND"
-                    + " ARGUMENT... ] to start a server, which is ended afterwards.")
+            description = "An NBD URI, a file, a block device, - for standard input, or [ COMMAND ARGUMENT... ] to run " + "a server for the duration of the copy.")
     @SuppressWarnings("NullAway.Init")
     private String sourceText;
 
     @Parameters(
             index = "1",
             paramLabel = "DESTINATION",
-            description = "The same, with - for standard output; or null: to forget it.")
+            description = "An NBD URI, a file, a block device, - for standard output, [ COMMAND ARGUMENT... ], or null:" + " to discard the data.")
     @SuppressWarnings("NullAway.Init")
     private String targetText;
 
@@ -95,10 +92,10 @@ public final class CopyCommand implements Callable<Integer> {
     private void check(CopyPlace source, CopyPlace target) throws IOException {
         boolean stream = source instanceof CopyPlace.Stream || target instanceof CopyPlace.Stream;
         if (source instanceof CopyPlace.Nowhere) {
-            throw new UsageError("null: is a destination; a source is a URI, a file or -");
+            throw new UsageError("null: can only be a destination; the source must be a URI, a file or -");
         }
         if (verify && (stream || target instanceof CopyPlace.Nowhere)) {
-            throw new UsageError("--verify reads both back, which a pipe or null: cannot");
+            throw new UsageError("--verify cannot read back a pipe or null:; omit --verify");
         }
         if (source instanceof CopyPlace.Local(Path from)
                 && target instanceof CopyPlace.Local(Path to)

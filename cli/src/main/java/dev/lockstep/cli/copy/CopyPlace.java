@@ -72,7 +72,7 @@ sealed interface CopyPlace {
     /// Understands a place.
     static CopyPlace parse(String text) throws IOException {
         if (text.isEmpty()) {
-            throw new UsageError("an empty path names no file");
+            throw new UsageError("the path is empty; give a URI, a file or -");
         }
         if (text.equals(STANDARD)) {
             return new Stream(Path.of(STANDARD));
@@ -108,7 +108,7 @@ sealed interface CopyPlace {
                 FileDevice file = FileDevice.open(FileOptions.of(path).asReadOnly());
                 yield Opened.of(file, exactLength(path, file));
             }
-            case Stream _, Nowhere _ -> throw new UsageError("that can be no source");
+            case Stream _, Nowhere _ -> throw new UsageError("a pipe or null: cannot be opened as a seekable source");
         };
     }
 
@@ -125,7 +125,7 @@ sealed interface CopyPlace {
                 yield Opened.of(file, exactLength(path, file));
             }
             case Nowhere _ -> Opened.of(new NullDevice(length, Duration.ZERO, true), length);
-            case Stream _ -> throw new UsageError("a stream has no positions");
+            case Stream _ -> throw new UsageError("a pipe cannot be opened as a seekable destination");
         };
     }
 
@@ -145,7 +145,7 @@ sealed interface CopyPlace {
             file.setLength(length);
         } catch (IOException e) {
             throw new IOException(
-                    "cannot make the file %s with %d bytes: %s".formatted(path, length, e.getMessage()), e);
+                    "cannot create the file %s with %d bytes: %s".formatted(path, length, e.getMessage()), e);
         }
     }
 

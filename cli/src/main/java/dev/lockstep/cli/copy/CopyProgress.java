@@ -55,7 +55,7 @@ final class CopyProgress implements AutoCloseable {
     /// Refuses what is no place to tell anything, before the copy begins.
     static void check(@Nullable String where) {
         if (where != null && !where.equals(BAR) && !(where.matches("[0-9]{1,9}") && Files.exists(descriptor(where)))) {
-            throw new UsageError("--progress=%s names no open file descriptor".formatted(where));
+            throw new UsageError("--progress=%s is not an open file descriptor".formatted(where));
         }
     }
 

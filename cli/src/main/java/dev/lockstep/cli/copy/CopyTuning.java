@@ -29,32 +29,31 @@ final class CopyTuning {
     @Option(
             names = {"-C", "--connections"},
             paramLabel = "N",
-            description = "Open so many connections to a server that allows several, up to 16. Default: one for"
-                    + " each core, 2 to 4.")
+            description = "Number of connections to a server that supports multi-conn, up to 16. Default: the number of" + " cores, between 2 and 4.")
     private int connections = Drivers.COPYING_CONNECTIONS;
 
     @Option(
             names = {"-R", "--requests"},
             paramLabel = "N",
-            description = "Have so many requests in flight on each connection. Default: 4.")
+            description = "Number of requests in flight on each connection. Default: 4.")
     private int requests = 4;
 
     @Option(
             names = "--request-size",
             paramLabel = "N",
-            description = "Read and write so many bytes at once, a power of 2 from 4096 to 32M. Default: 1M.")
+            description = "Size of each request in bytes, a power of 2 from 4096 to 32M. Default: 1M.")
     private Bytes requestSize = new Bytes(CopyOptions.REQUEST_BYTES_DEFAULT);
 
     @Option(
             names = "--queue-size",
             paramLabel = "N",
-            description = "Have at most so many bytes in flight. Default: 16M.")
+            description = "Maximum number of bytes in flight. Default: 16M.")
     private Bytes queueSize = new Bytes(16 << 20);
 
     @Option(
             names = {"-T", "--threads"},
             paramLabel = "N",
-            description = "Accepted for nbdcopy's sake, and means nothing here.")
+            description = "Ignored; accepted for compatibility with nbdcopy.")
     private int threads;
 
     @Option(names = "--synchronous", description = "Copy in order, one request at a time, on one connection.")
@@ -63,19 +62,18 @@ final class CopyTuning {
     @Option(
             names = {"-S", "--sparse"},
             paramLabel = "N",
-            description = "Leave out blocks of so many zero bytes, a power of 2 from 512; 0 writes all"
-                    + " data as it is. Default: 4096.")
+            description = "Skip zero blocks of N bytes, a power of 2 of at least 512; 0 disables zero detection. Default: 4096.")
     private @Nullable Bytes sparse;
 
-    @Option(names = "--allocated", description = "Make the destination take space everywhere.")
+    @Option(names = "--allocated", description = "Fully allocate the destination.")
     private boolean allocated;
 
     @Option(
             names = {"--destination-is-zero", "--target-is-zero"},
-            description = "Trust that the destination reads as zeroes, and leave zeroes out.")
+            description = "Assume that the destination already reads as zeroes, and do not write zeroes.")
     private boolean targetIsZero;
 
-    @Option(names = "--no-extents", description = "Read everything, and do not ask the source what is empty.")
+    @Option(names = "--no-extents", description = "Read the whole source instead of querying its block status.")
     private boolean noExtents;
 
     /// How many connections to open to each server.
@@ -90,7 +88,7 @@ final class CopyTuning {
         atLeastOne("--connections", connections);
         atLeastOne("--requests", requests);
         if (threads < 0 || threads > THREADS_MAX) {
-            throw new UsageError("--threads is from 0 to %d".formatted(THREADS_MAX));
+            throw new UsageError("--threads must be between 0 and %d".formatted(THREADS_MAX));
         }
         int requestBytes = powerOfTwo("--request-size", requestSize, REQUEST_BYTES_MIN, REQUEST_BYTES_MAX);
         int sparseBytes = CopyOptions.SPARSE_BYTES_DEFAULT;
@@ -98,7 +96,7 @@ final class CopyTuning {
             sparseBytes = sparse.count() == 0 ? 0 : powerOfTwo("--sparse", sparse, SPARSE_BYTES_MIN, SPARSE_BYTES_MAX);
         }
         if (queueSize.count() > QUEUE_BYTES_MAX) {
-            throw new UsageError("--queue-size is at most 1G");
+            throw new UsageError("--queue-size must be at most 1G");
         }
         long queued = Math.max(1, queueSize.count() / requestBytes);
         int workers = synchronous ? 1 : (int) Math.min(queued, (long) connections() * Math.min(requests, REQUESTS_MAX));
@@ -108,13 +106,13 @@ final class CopyTuning {
 
     private static void atLeastOne(String name, int value) {
         if (value < 1) {
-            throw new UsageError("%s is at least 1, not %d".formatted(name, value));
+            throw new UsageError("%s must be at least 1, not %d".formatted(name, value));
         }
     }
 
     private static int powerOfTwo(String name, Bytes value, int min, int max) {
         if (Long.bitCount(value.count()) != 1 || value.count() < min || value.count() > max) {
-            throw new UsageError("%s is a power of 2 from %d to %d, not %d".formatted(name, min, max, value.count()));
+            throw new UsageError("%s must be a power of 2 from %d to %d, not %d".formatted(name, min, max, value.count()));
         }
         return (int) value.count();
     }

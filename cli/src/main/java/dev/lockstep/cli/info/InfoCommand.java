@@ -26,10 +26,9 @@ import picocli.CommandLine.Parameters;
 @Command(
         name = "info",
         description = {
-            "Show what an NBD server and its exports are, with nbdinfo's options and output.",
+            "Describe an NBD server and its exports. Accepts nbdinfo's options and prints its output format.",
             "",
-            "--can, --is and --has print nothing: their exit status is 0 for yes, 2 for no, and 1 if"
-                    + " nobody knows; --cannot, --isnt and --hasnt turn 0 and 2 round."
+            "--can, --is and --has print nothing. They exit with status 0 for yes, 2 for no, and 1 on an " + "error. --cannot, --isnt and --hasnt swap 0 and 2."
         },
         footer = {
             "",
@@ -44,12 +43,12 @@ public final class InfoCommand implements Callable<Integer> {
     private static final int YES = 0;
     private static final int NO = 2;
 
-    @Option(names = "--json", description = "Print JSON, for programs.")
+    @Option(names = "--json", description = "Print JSON.")
     private boolean json;
 
     @Option(
             names = {"-L", "--list"},
-            description = "Show all exports that the server lists, whatever the URI names.")
+            description = "Show every export that the server lists, ignoring the export name in the URI.")
     private boolean list;
 
     @Option(names = "--size", description = "Show only the size in bytes.")
@@ -69,7 +68,7 @@ public final class InfoCommand implements Callable<Integer> {
 
     @Option(
             names = {"--totals", "--total"},
-            description = "With --map: show only how much there is of each.")
+            description = "With --map: show only the total size of each extent type.")
     private boolean totals;
 
     private @Nullable String question;
@@ -80,20 +79,19 @@ public final class InfoCommand implements Callable<Integer> {
     @Option(
             names = "--content",
             negatable = true,
-            description = "Look at the first bytes for an image format. Default: unless with --list.")
+            description = "Identify the content from the first bytes of the export. Default: on, except with --list.")
     private @Nullable Boolean content;
 
     @Parameters(
             paramLabel = "URI",
-            description = "The export, as an NBD URI; or [ COMMAND ARGUMENT... ] to start a server, which"
-                    + " is ended afterwards.")
+            description = "The export's NBD URI, or [ COMMAND ARGUMENT... ] to run a server for the duration of the command.")
     @SuppressWarnings("NullAway.Init")
     private ServerPlace place;
 
     /// The output is plain; scripts may say so or not.
     @Option(
             names = {"--color", "--colour", "--no-color", "--no-colour"},
-            description = "Accepted for nbdinfo's sake: the output is plain.")
+            description = "Ignored; accepted for compatibility with nbdinfo.")
     void color(boolean accepted) {}
 
     /// More spellings of the same.
@@ -107,9 +105,7 @@ public final class InfoCommand implements Callable<Integer> {
     @Option(
             names = {"--can", "--is", "--has", "--have"},
             paramLabel = "WHAT",
-            description = "Answer: cache, connect, df, fast-zero, flush, fua, multi-conn, read, trim,"
-                    + " write, zero, structured-reply, extended-headers,"
-                    + " block-status-payload, read-only, rotational or tls.")
+            description = "Test for a feature: cache, connect, df, fast-zero, flush, fua, multi-conn, read, trim, " + "write, zero, structured-reply, extended-headers, block-status-payload, read-only, rotational" + " or tls.")
     void ask(String what) {
         askFor(what, true);
     }
@@ -118,7 +114,7 @@ public final class InfoCommand implements Callable<Integer> {
     @Option(
             names = {"--cannot", "--isnt", "--hasnt", "--havent"},
             paramLabel = "WHAT",
-            description = "Answer the contrary.")
+            description = "Test for the absence of a feature.")
     void askContrary(String what) {
         askFor(what, false);
     }
@@ -127,7 +123,7 @@ public final class InfoCommand implements Callable<Integer> {
     @Option(
             names = {"--can-not", "--cant", "--is-not", "--isnot", "--has-not", "--hasnot", "--have-not", "--havenot"},
             hidden = true,
-            description = "Answer the contrary.")
+            description = "Test for the absence of a feature.")
     void askContraryOtherwise(String what) {
         askFor(what, false);
     }
@@ -145,10 +141,10 @@ public final class InfoCommand implements Callable<Integer> {
                 + (map != null ? 1 : 0)
                 + (question == null ? 0 : 1);
         if (modes > 1) {
-            throw new UsageError("give one of --list, --size, --uri, --map, --can and --is");
+            throw new UsageError("give only one of --list, --size, --uri, --map, --can and --is");
         }
         if (totals && map == null) {
-            throw new UsageError("--totals sums up a map: say --map --totals");
+            throw new UsageError("--totals requires --map");
         }
         return place.use(this::call);
     }
@@ -242,7 +238,7 @@ public final class InfoCommand implements Callable<Integer> {
             RemoteExport export = server.describe(uri.export());
             Boolean answer = ExportFacts.answer(asked, export, server.isEncrypted());
             if (answer == null) {
-                throw new UsageError("--can and --is know nothing of '%s'".formatted(asked));
+                throw new UsageError("unknown feature '%s' for --can or --is; --help lists the features".formatted(asked));
             }
             return answer == expected ? YES : NO;
         }

@@ -82,7 +82,7 @@ final class MapPrinter {
     /// @throws IOException if nobody reads it any more
     void flush() throws IOException {
         if (out.checkError()) {
-            throw new IOException("nobody reads the map any more");
+            throw new IOException("cannot write the map: standard output was closed");
         }
     }
 

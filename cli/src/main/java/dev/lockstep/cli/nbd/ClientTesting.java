@@ -15,14 +15,13 @@ final class ClientTesting {
             names = "--degrade",
             paramLabel = "no-WHAT",
             split = ",",
-            description = "For testing clients: do without parts of the protocol, as an older server"
-                    + " would. Any of ${COMPLETION-CANDIDATES}, with commas between.")
+            description = "For testing clients: disable protocol features to imitate an older server. A comma-separated" + " list of: ${COMPLETION-CANDIDATES}.")
     private List<Degradation> degradations = List.of();
 
     @Option(
             names = "--fault",
             paramLabel = "FAULT",
-            description = {"For testing clients: do something wrong.", FaultSyntax.HELP})
+            description = {"For testing clients: inject a fault.", FaultSyntax.HELP})
     private List<ServerFault> faults = List.of();
 
     ServerOptions applyTo(ServerOptions options) {

@@ -36,7 +36,7 @@ final class KernelDevice implements Closeable {
         check(device);
         if (!attacher(device).isEmpty()) {
             throw new IOException(
-                    "%s is in use: take another, or detach it first (lockstep nbd -d %s)".formatted(device, device));
+                    "%s is in use: choose another device, or disconnect it first (lockstep nbd -d %s)".formatted(device, device));
         }
     }
 
@@ -65,7 +65,7 @@ final class KernelDevice implements Closeable {
     private static void check(Path device) throws IOException {
         if (!Files.exists(device)) {
             throw new IOException(
-                    "there is no %s: the kernel's NBD driver is not loaded (modprobe nbd), or this kernel has none"
+                    "%s does not exist: the kernel's NBD driver is not loaded (modprobe nbd), or this kernel has none"
                             .formatted(device));
         }
     }

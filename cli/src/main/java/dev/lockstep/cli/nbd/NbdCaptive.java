@@ -20,14 +20,12 @@ final class NbdCaptive implements ServerProcess.Ending, Closeable {
     @Option(
             names = "--run",
             paramLabel = "COMMAND",
-            description = "Have a shell run COMMAND, and end with its status when it has ended. It finds the"
-                    + " server in $uri (or $nbd), $unixsocket, $port and $exportname. Without"
-                    + " an address that is a Unix socket of its own.")
+            description = "Run COMMAND in a shell, then exit with its status. $uri (or $nbd), $unixsocket, $port and " + "$exportname identify the server. Without an address option the server listens on a private " + "Unix socket.")
     private @Nullable String command;
 
     @Option(
             names = "--exit-with-parent",
-            description = "End when the process that has started the server ends, however it does.")
+            description = "Exit when the parent process exits or is killed.")
     private boolean withParent;
 
     private @Nullable PrivateSocket socket;

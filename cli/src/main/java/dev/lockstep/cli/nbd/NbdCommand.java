@@ -40,19 +40,11 @@ import picocli.CommandLine.Spec;
         description = {
             "Serve a disk image or a block device over NBD, with qemu-nbd's options and defaults.",
             "",
-            "FILE is a path, a URI (nbd://HOST/EXPORT, nbd+unix:///EXPORT?socket=PATH, null-co://),"
-                    + " json:{...}, or with --image-opts a list of options. With -L and -d there is"
-                    + " no FILE but a server to ask, or a device to detach.",
+            "FILE is a path, a URI (nbd://HOST/EXPORT, nbd+unix:///EXPORT?socket=PATH, null-co://), " + "json:{...}, or a list of options with --image-opts. -L takes no FILE, and -d takes a device " + "instead.",
             "",
-            "Once it listens it prints one line on standard output, 'ready: URI', with more URIs behind it if it"
-                    + " listens on more addresses; with --fork, --stdio and sockets that were handed in it prints nothing."
-                    + " It ends when its last client has left, or with -t when it is told to: SIGTERM and SIGINT answer"
-                    + " what is in flight, flush, and end it with status 0.",
+            "When it is listening, the server prints 'ready: URI' on standard output, with one URI for " + "each address. It prints nothing with --fork, --stdio or socket activation. It exits when the" + " last client disconnects, unless -t is given. On SIGTERM or SIGINT it completes the requests" + " in flight, flushes, and exits with status 0.",
             "",
-            "A write is durable once a later flush has been answered, with --cache=writethrough or"
-                    + " directsync once it has been answered itself, with unsafe never. The image is"
-                    + " locked as QEMU locks it, so nothing else that keeps to these locks writes to"
-                    + " it meanwhile."
+            "A write is durable when a later flush has completed. With --cache=writethrough or directsync" + " it is durable when it completes; with --cache=unsafe there is no guarantee. The image is " + "locked with QEMU's file locks, which keep out other writers that honour them."
         },
         footer = {
             "",
@@ -60,11 +52,11 @@ import picocli.CommandLine.Spec;
             "  lockstep nbd disk.qcow2                            one client, on TCP port 10809",
             "  lockstep nbd -f raw -t -e 0 -k /tmp/d.sock d.raw   many clients, until it is stopped",
             "  lockstep nbd -f raw -r -t -x data -b 127.0.0.1 -p 0 /dev/vdb",
-            "  lockstep nbd -L -k /tmp/d.sock                     what does a server export?",
-            "  nbdinfo -- [ lockstep nbd -f raw d.raw ]           a server of the client's own",
-            "  lockstep nbd -f raw --degrade no-structured,no-zeroes d.raw    as an old server",
+            "  lockstep nbd -L -k /tmp/d.sock                     list a server's exports",
+            "  nbdinfo -- [ lockstep nbd -f raw d.raw ]           started by the client",
+            "  lockstep nbd -f raw --degrade no-structured,no-zeroes d.raw    imitate an old server",
             "  lockstep nbd -f raw --fault write@1M+64k,nth=3,error=EIO d.raw",
-            "  lockstep nbd -f raw -t --fault any,p=0.01,seed=7,drop d.raw    lost connections"
+            "  lockstep nbd -f raw -t --fault any,p=0.01,seed=7,drop d.raw    drop connections"
         })
 public final class NbdCommand implements Callable<Integer> {
     /// As with qemu-nbd: the first sector, which must not look like another format's, is written as
@@ -77,32 +69,29 @@ public final class NbdCommand implements Callable<Integer> {
     @Option(
             names = {"-x", "--export-name"},
             paramLabel = "NAME",
-            description = "The export's name. Default: the empty one.")
+            description = "The export name. Default: the empty string.")
     private @Nullable String name;
 
     @Option(
             names = {"-D", "--description"},
             paramLabel = "TEXT",
-            description = "Words for people who list the exports.")
+            description = "The export description, shown to clients that list the exports.")
     private @Nullable String description;
 
     @Option(
             names = {"-A", "--allocation-depth"},
-            description = "Tell clients how deep in a chain of images each byte lies (qemu:allocation-depth).")
+            description = "Expose the qemu:allocation-depth context, which reports the layer of the backing chain that " + "holds each range.")
     private boolean allocationDepth;
 
     @Option(
             names = "--minimum-block",
             paramLabel = "BYTES",
-            description = "Tell clients that every request is a multiple of so many bytes, a power of two up"
-                    + " to 65536, and refuse others to those that have asked. Default: 1,"
-                    + " or 512 where a format was looked for and none found.")
+            description = "Advertise this minimum block size, a power of two up to 65536, and reject unaligned requests" + " from clients that negotiated block sizes. Default: 1, or 512 if the format was probed as " + "raw.")
     private int minimumBlock = 1;
 
     @Option(
             names = "--resize",
-            description = "Let clients that know how (an extension of NBD) change the disk's size; for a"
-                    + " disk with one client.")
+            description = "Allow clients to resize the disk with the NBD resize extension. Use it only with a single client.")
     private boolean resize;
 
     @Mixin
@@ -123,43 +112,42 @@ public final class NbdCommand implements Callable<Integer> {
     @Option(
             names = "--fork",
             description =
-                    "End once the server is ready, which goes on as a process of its own, silent unless -v is given.")
+                    "Run the server in the background, and exit when it is ready. The server logs nothing unless " + "-v is given.")
     private boolean fork;
 
     @Option(
             names = "--pid-file",
             paramLabel = "FILE",
-            description = "Write the server's process id there once it listens.")
+            description = "Write the server's process ID to FILE when it is listening.")
     private @Nullable Path pidFile;
 
     @Option(
             names = {"-L", "--list"},
-            description = "List what the server at -k, or -b and -p, exports, in qemu-nbd's layout.")
+            description = "List the exports of the server at -k, or at -b and -p, in qemu-nbd's format.")
     private boolean list;
 
     @Option(
             names = {"-c", "--connect"},
             paramLabel = "DEV",
-            description = "Make FILE the kernel's device DEV, such as /dev/nbd0, and go on in the"
-                    + " background until it is detached. Uses the program nbd-client.")
+            description = "Connect FILE to the kernel NBD device DEV, such as /dev/nbd0, and run in the background " + "until it is disconnected. Requires nbd-client.")
     private @Nullable Path device;
 
     @Option(
             names = {"-d", "--disconnect"},
-            description = "Detach the kernel's device that is given in place of FILE.")
+            description = "Disconnect the kernel NBD device that is given in place of FILE.")
     private boolean detach;
 
     @Option(
             names = {"-T", "--trace"},
             paramLabel = "PATTERN",
-            description = "Taken for the sake of scripts; -v is what shows more.")
+            description = "Ignored; accepted for compatibility with qemu-nbd. Use -v for more logging.")
     @SuppressWarnings("UnusedVariable")
     private List<String> trace = new ArrayList<>();
 
     @Option(
             names = {"-P", "--partition"},
             hidden = true,
-            description = "Gone.")
+            description = "No longer supported.")
     private @Nullable String partition;
 
     @Parameters(paramLabel = "FILE", arity = "0..1", description = "The image.")
@@ -181,7 +169,7 @@ public final class NbdCommand implements Callable<Integer> {
             KernelDevice.detach(Path.of(fileOr("-d needs the device, such as /dev/nbd0")));
             return 0;
         }
-        String disk = fileOr("FILE is missing: say which disk to serve");
+        String disk = fileOr("FILE is missing: give the disk to serve");
         image.check();
         listening.check();
         monitor.check();
@@ -207,30 +195,29 @@ public final class NbdCommand implements Callable<Integer> {
 
     private void check() {
         if (partition != null) {
-            throw new UsageError("-P is gone, from qemu-nbd too: give the partition's offset and size as in"
-                    + " --image-opts driver=raw,offset=1M,size=100M,file.driver=file,file.filename=FILE");
+            throw new UsageError("-P is not supported, as in current qemu-nbd: give the partition's offset and size, as in " + "--image-opts driver=raw,offset=1M,size=100M,file.driver=file,file.filename=FILE");
         }
         security.check(list);
         if (list && file != null) {
-            throw new UsageError("-L asks a server: leave FILE out");
+            throw new UsageError("-L lists the exports of a running server: omit FILE");
         }
         if (list && (fork || listening.isStdio() || listening.isActivated())) {
-            throw new UsageError("-L asks a server and ends: there is nothing to keep running");
+            throw new UsageError("-L lists the exports of a running server: it cannot be used with --fork, --stdio or socket " + "activation");
         }
         if (list && (isAboutExport() || image.isGiven() || device != null || detach)) {
-            throw new UsageError("-L asks a server: leave the options about a disk out");
+            throw new UsageError("-L lists the exports of a running server: omit the disk and export options");
         }
         if (fork && (listening.isStdio() || listening.isActivated())) {
-            throw new UsageError("--fork would lose the sockets that were handed in: leave it out");
+            throw new UsageError("--fork cannot be used with --stdio or socket activation: omit --fork");
         }
         if ((fork || device != null) && (captive.hasCommand() || captive.hasParent())) {
-            throw new UsageError("--run and --exit-with-parent keep the server in front: leave --fork and -c out");
+            throw new UsageError("--run and --exit-with-parent need a server in the foreground: omit --fork and -c");
         }
         if (captive.hasCommand() && (listening.isStdio() || listening.isActivated())) {
-            throw new UsageError("--run needs an address of the server's own: leave --stdio out");
+            throw new UsageError("--run cannot be used with --stdio or socket activation, because the command needs the " + "server's address");
         }
         if (device != null && listening.isStdio()) {
-            throw new UsageError("-c serves the kernel, --stdio another: give one or the other");
+            throw new UsageError("-c and --stdio cannot be used together");
         }
     }
 

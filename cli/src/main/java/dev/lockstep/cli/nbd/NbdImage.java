@@ -47,50 +47,46 @@ final class NbdImage {
     @Option(
             names = {"-f", "--format"},
             paramLabel = "FMT",
-            description = "The image's format. Default: found out by looking, with a warning if it looks raw.")
+            description = "The image format. Default: probe it, and warn if the result is raw.")
     private @Nullable String format;
 
     @Option(
             names = "--image-opts",
-            description = "FILE is a list of options, as in driver=raw,offset=1M,file.driver=file,"
-                    + "file.filename=PATH; a comma in a value is written twice.")
+            description = "Treat FILE as a list of options, such as " + "driver=raw,offset=1M,file.driver=file,file.filename=PATH. Double a comma to include it in a " + "value.")
     private boolean imageOptions;
 
     @Option(
             names = {"-o", "--offset"},
             paramLabel = "BYTES",
-            description = "Leave out so many bytes at the image's beginning.")
+            description = "Start the export at this offset in the image.")
     private Converters.@Nullable Bytes offset;
 
     @Option(
             names = {"-r", "--read-only"},
-            description = "Refuse all writing.")
+            description = "Export the disk read-only.")
     private boolean readOnly;
 
     @Option(
             names = {"-s", "--snapshot"},
-            description = "Leave FILE as it is: what is written goes to a temporary file, in TMPDIR or"
-                    + " /var/tmp, and is dropped at the end.")
+            description = "Do not modify FILE. Writes go to a temporary file in TMPDIR or /var/tmp, and are discarded on exit.")
     private boolean snapshot;
 
     @Option(
             names = {"-l", "--load-snapshot"},
             paramLabel = "SNAPSHOT",
-            description = "Export, read-only, the disk as it was at a snapshot inside the image: its id or"
-                    + " name, or snapshot.id=ID,snapshot.name=NAME.")
+            description = "Export an internal snapshot, read-only. Give its ID or name, or snapshot.id=ID,snapshot.name=NAME.")
     private @Nullable String internalSnapshot;
 
     @Option(
             names = {"-B", "--bitmap"},
             paramLabel = "NAME",
-            description = "Tell clients of the dirty bitmap NAME inside the image, or of the next one"
-                    + " below it in the chain (qemu:dirty-bitmap:NAME). May be repeated.")
+            description = "Expose the dirty bitmap NAME of the image, or of the nearest backing file that has it, as " + "qemu:dirty-bitmap:NAME. May be repeated.")
     private List<String> bitmaps = new ArrayList<>();
 
     @Option(
             names = "--cache",
             paramLabel = "MODE",
-            description = "writeback (the default), none (past the page cache), writethrough, directsync or unsafe.")
+            description = "The cache mode: writeback (the default), none (O_DIRECT), writethrough, directsync or unsafe.")
     private CacheMode cache = CacheMode.WRITEBACK;
 
     @Option(
@@ -101,24 +97,19 @@ final class NbdImage {
     @Option(
             names = "--aio",
             paramLabel = "MODE",
-            description = "How the image is read and written past the page cache: with threads, each"
-                    + " request has a thread wait for it; otherwise, and by default, the"
-                    + " kernel has many at once, where it can. native (with --cache=none or"
-                    + " directsync), io_uring and auto are the same.")
+            description = "The I/O engine for direct I/O. 'threads' uses one thread for each request. 'auto' (the " + "default), 'native' and 'io_uring' all use Linux native AIO where it is available. 'native' " + "requires --cache=none or directsync.")
     private @Nullable Aio aio;
 
     @Option(
             names = "--discard",
             paramLabel = "MODE",
-            description = "What becomes of a client's trim: unmap (or on) releases the space, ignore (or"
-                    + " off, the default) does nothing.")
+            description = "How to handle trim requests: unmap (or on) frees the space; ignore (or off, the default) " + "does nothing.")
     private Discard discard = Discard.IGNORE;
 
     @Option(
             names = "--detect-zeroes",
             paramLabel = "MODE",
-            description = "What becomes of a write of zeroes: off (the default) writes them, on zeroes"
-                    + " without writing, unmap (with --discard=unmap) releases the space.")
+            description = "How to handle writes that contain only zeroes: off (the default) writes them as data, on " + "converts them to write-zeroes, and unmap (with --discard=unmap) also frees the space.")
     private DetectZeroes detectZeroes = DetectZeroes.OFF;
 
     /// Whether clients may not write.
@@ -152,13 +143,13 @@ final class NbdImage {
             throw new UsageError("--aio=native needs --cache=none or directsync as well");
         }
         if (!bitmaps.isEmpty() && offset != null) {
-            throw new UsageError("-B tells of the whole disk: leave -o out");
+            throw new UsageError("-B cannot be used with -o, because a bitmap describes the whole disk");
         }
         if (internalSnapshot != null && format != null && !format.equals("qcow2")) {
-            throw new UsageError("-l: a %s image has no snapshots inside".formatted(format));
+            throw new UsageError("-l: a %s image has no internal snapshots".formatted(format));
         }
         if (internalSnapshot != null && snapshot) {
-            throw new UsageError("-l exports a snapshot that nobody writes to: leave -s out");
+            throw new UsageError("-l exports a read-only snapshot: omit -s");
         }
     }
 
@@ -226,7 +217,7 @@ final class NbdImage {
     private static void checkFormat(String format) {
         Set<String> drivers = Drivers.all().drivers();
         if (!drivers.contains(format)) {
-            throw new UsageError("the format '%s' is not known; there are %s"
+            throw new UsageError("unknown format '%s'; the formats are %s"
                     .formatted(format, String.join(", ", new TreeSet<>(drivers))));
         }
     }

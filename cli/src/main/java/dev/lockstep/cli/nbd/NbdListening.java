@@ -31,7 +31,7 @@ final class NbdListening {
     @Option(
             names = {"-k", "--socket"},
             paramLabel = "SOCKET",
-            description = "Listen on this unix socket instead of on TCP.")
+            description = "Listen on this Unix socket instead of TCP.")
     private @Nullable Path socket;
 
     @Option(
@@ -43,38 +43,35 @@ final class NbdListening {
     @Option(
             names = {"-p", "--port"},
             paramLabel = "PORT",
-            description = "Listen on this TCP port; 0 takes a free one. Default: 10809.")
+            description = "Listen on this TCP port; 0 chooses a free one. Default: 10809.")
     private @Nullable Integer port;
 
     @Option(
             names = "--listen",
             paramLabel = "ADDRESS",
-            description = "Listen here as well: unix:PATH, HOST:PORT or [IPV6]:PORT; may be repeated, and"
-                    + " without -k, -b and -p stands for them.")
+            description = "Also listen on unix:PATH, HOST:PORT or [IPV6]:PORT. May be repeated. Without -k, -b and -p " + "it replaces the default address.")
     private List<Address> more = new ArrayList<>();
 
     @Option(
             names = "--stdio",
-            description = "Serve one client on standard input and output, a socket or pipes, and end with"
-                    + " it: for clients that start their server.")
+            description = "Serve one client on standard input and output (a socket or pipes), and exit when it disconnects.")
     private boolean stdio;
 
     @Option(
             names = {"-e", "--shared"},
             paramLabel = "NUM",
-            description = "Let so many clients in at a time, 0 for any number; more wait. Default: 1, and"
-                    + " with --run any number.")
+            description = "The maximum number of simultaneous clients, or 0 for no limit. Further clients wait. " + "Default: 1, or no limit with --run.")
     private @Nullable Integer shared;
 
     @Option(
             names = {"-t", "--persistent"},
-            description = "Go on when the last client has left.")
+            description = "Keep running after the last client disconnects.")
     private boolean persistent;
 
     @Option(
             names = "--handshake-limit",
             paramLabel = "SECONDS",
-            description = "Drop a client that has not chosen an export by then, 0 for never. Default: 10.")
+            description = "Disconnect a client that has not completed the handshake within this time; 0 disables the " + "limit. Default: 10.")
     private int handshakeSeconds = (int) NbdProtocol.HANDSHAKE_DEADLINE.toSeconds();
 
     /// Listening sockets that were handed to this process, by number.
@@ -88,17 +85,17 @@ final class NbdListening {
     /// Refuses what cannot be, before anything is opened.
     void check() {
         if (shared != null && shared < 0) {
-            throw new UsageError("-e %d is less than no client".formatted(shared));
+            throw new UsageError("-e must be 0 or more, not %d".formatted(shared));
         }
         if (handshakeSeconds < 0) {
-            throw new UsageError("--handshake-limit %d is in the past".formatted(handshakeSeconds));
+            throw new UsageError("--handshake-limit must be 0 or more, not %d".formatted(handshakeSeconds));
         }
         boolean named = isNamed();
         if (stdio && (named || isActivated())) {
-            throw new UsageError("--stdio serves standard input: leave every address out");
+            throw new UsageError("--stdio cannot be used with an address or socket activation: omit the address");
         }
         if (isActivated() && named) {
-            throw new UsageError("the sockets to listen on were handed in (LISTEN_FDS): leave every address out");
+            throw new UsageError("socket activation (LISTEN_FDS) provides the listening sockets: omit every address option");
         }
         List<Address> _ = addresses();
     }

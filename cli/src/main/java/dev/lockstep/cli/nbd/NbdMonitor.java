@@ -26,8 +26,7 @@ final class NbdMonitor implements Closeable {
     @Option(
             names = "--monitor",
             paramLabel = "ADDRESS",
-            description = "Listen for commands there (unix:PATH or a port of this host, 127.0.0.1:PORT):"
-                    + " those of 'lockstep daemon', to which the disk is the device 'disk'. See 'lockstep ctl'.")
+            description = "Open a QMP monitor on unix:PATH or a loopback address such as 127.0.0.1:PORT. It has the " + "commands of 'lockstep daemon', and the disk is the device 'disk'. See 'lockstep ctl'.")
     private @Nullable Address address;
 
     @Mixin

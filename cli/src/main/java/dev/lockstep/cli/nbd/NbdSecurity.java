@@ -17,28 +17,25 @@ final class NbdSecurity {
     @Option(
             names = "--object",
             paramLabel = "TYPE,id=ID,...",
-            description = "Define what other options name: tls-creds-x509 (dir, endpoint=server|client,"
-                    + " verify-peer), tls-creds-psk (dir, endpoint, username), authz-simple"
-                    + " (identity), authz-list (policy, rules.0.match, ...), authz-list-file"
-                    + " (filename, refresh), secret.")
+            description = "Define an object for other options to refer to: tls-creds-x509 (dir, endpoint=server|client," + " verify-peer), tls-creds-psk (dir, endpoint, username), authz-simple (identity), authz-list " + "(policy, rules.0.match, ...), authz-list-file (filename, refresh) or secret.")
     private List<String> definitions = new ArrayList<>();
 
     @Option(
             names = "--tls-creds",
             paramLabel = "ID",
-            description = "Speak TLS with these credentials, and nothing else.")
+            description = "Require TLS, using the credentials object ID.")
     private @Nullable String credentialsId;
 
     @Option(
             names = "--tls-authz",
             paramLabel = "ID",
-            description = "Let in only clients whose certificates this authorization allows.")
+            description = "Accept only clients that the authorization object ID allows.")
     private @Nullable String authorizationId;
 
     @Option(
             names = "--tls-hostname",
             paramLabel = "NAME",
-            description = "With -L: the name that the server's certificate is made out to.")
+            description = "With -L: the host name to expect in the server's certificate.")
     private @Nullable String hostname;
 
     /// Refuses what cannot be.
@@ -52,10 +49,10 @@ final class NbdSecurity {
             throw new UsageError("--tls-hostname needs --tls-creds as well");
         }
         if (listing && authorizationId != null) {
-            throw new UsageError("--tls-authz is for a server: with -L leave it out");
+            throw new UsageError("--tls-authz applies to a server: omit it with -L");
         }
         if (!listing && hostname != null) {
-            throw new UsageError("--tls-hostname is for a client: it needs -L");
+            throw new UsageError("--tls-hostname applies to a client: it needs -L");
         }
     }
 
