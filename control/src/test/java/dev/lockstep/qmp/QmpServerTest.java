@@ -344,7 +344,7 @@ class QmpServerTest {
             assertEchoes(client);
         }
         IOException taken = assertThrows(IOException.class, () -> server.listen(place));
-        assertTrue(taken.toString().contains("another program listens there"), taken::toString);
+        assertTrue(taken.toString().contains("another program is listening on it"), taken::toString);
         Path disk = Files.writeString(folder.resolve("disk.raw"), "precious");
         assertThrows(IOException.class, () -> server.listen(new Address.Unix(disk)));
         server.close();

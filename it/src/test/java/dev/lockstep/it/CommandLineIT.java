@@ -64,7 +64,7 @@ class CommandLineIT {
         assertRefused("say what to do", "colo");
         assertRefused("--monitor", "colo", "status");
         assertRefused("unix:PATH", "colo", "status", "--monitor", "nonsense");
-        assertRefused("'bochs' is not known", "nbd", "-f", "bochs", disk.toString());
+        assertRefused("unknown format 'bochs'", "nbd", "-f", "bochs", disk.toString());
         assertRefused("--cache", "nbd", "--cache=fast", disk.toString());
     }
 

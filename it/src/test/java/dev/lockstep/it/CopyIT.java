@@ -115,7 +115,7 @@ class CopyIT {
     @Test
     void a_wrong_option_costs_the_destination_nothing() throws IOException {
         Path precious = Files.writeString(folder.resolve("precious.raw"), "precious");
-        assertRefused("no open file", "--progress=99", source.toString(), precious.toString());
+        assertRefused("not an open file", "--progress=99", source.toString(), precious.toString());
         assertEquals("precious", Files.readString(precious));
     }
 
@@ -135,11 +135,11 @@ class CopyIT {
         }
         assertRefused("same file", source.toString(), source.toString());
         assertRefused("No such file", folder.resolve("none").toString(), "null:");
-        assertRefused("an empty path", "", "null:");
-        assertRefused("null: is a destination", "null:", source.toString());
+        assertRefused("the path is empty", "", "null:");
+        assertRefused("null: can only be a destination", "null:", source.toString());
         assertRefused("No space left", source.toString(), "/dev/full");
         assertRefused("power of 2", "--request-size=5000", source.toString(), "null:");
-        assertRefused("reads both back", "--verify", source.toString(), "null:");
+        assertRefused("cannot read back", "--verify", source.toString(), "null:");
     }
 
     @Test

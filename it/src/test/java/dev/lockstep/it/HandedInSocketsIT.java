@@ -128,9 +128,9 @@ class HandedInSocketsIT {
             s.bind((socket.VMADDR_CID_ANY, socket.VMADDR_PORT_ANY))
             s.listen()
             """, "").expectOneSentence();
-        assertTrue(vsock.contains("neither TCP nor Unix"), vsock);
+        assertTrue(vsock.contains("neither a TCP nor a Unix"), vsock);
         String deaf = handIn("socket.socket()", "").expectOneSentence();
-        assertTrue(deaf.contains("does not listen"), deaf);
+        assertTrue(deaf.contains("not a listening socket"), deaf);
     }
 
     /// Hands the socket `s` to a server as systemd does, and exits with the server's status.
@@ -174,7 +174,7 @@ class HandedInSocketsIT {
             builder.environment().put("LOCKSTEP_NO_BUILD", "1");
             builder.command().addAll(extra);
             String said = Peer.run(builder, Duration.ofMinutes(1)).expectOneSentence();
-            assertTrue(said.contains("handed in"), said);
+            assertTrue(said.contains("socket activation"), said);
         }
     }
 

@@ -146,9 +146,9 @@ class InfoIT {
         try (ToolServer server = ToolServer.start(folder, "", "nbdkit", "-f", "-U", "SOCKET", "memory", "1M")) {
             String uri = server.uri();
             assertRefused("no metadata context 'a:b'", "--map=a:b", uri);
-            assertRefused("know nothing of 'fly'", "--can", "fly", uri);
+            assertRefused("unknown feature 'fly'", "--can", "fly", uri);
             assertRefused("one of --list, --size", "--size", "--list", uri);
-            assertRefused("--map --totals", "--totals", uri);
+            assertRefused("--totals requires --map", "--totals", uri);
         }
         assertRefused("there is no socket", "nbd+unix:///?socket=/nonexistent");
         assertRefused("it does not begin with nbd://", "disk.raw");

@@ -356,7 +356,7 @@ class NbdDropInIT {
         }
         assertNotListening("host is not known", "-b", "nowhere.invalid");
         assertNotListening("No such file", "-k", folder.resolve("none/sock").toString());
-        assertNotListening("there is a file of that name", "-k", disk.toString());
+        assertNotListening("a file with that name exists", "-k", disk.toString());
     }
 
     private static void assertNotListening(String reason, String... where) {

@@ -106,7 +106,7 @@ class ServerCommandIT {
         Peer.Result ended = lockstep("info", "[", "sh", "-c", "echo not today >&2; exit 3", "]");
         assertEquals(1, ended.exit());
         assertTrue(ended.errors().startsWith("not today\n"), ended.errors());
-        assertTrue(ended.errors().contains("ended instead of serving"), ended.errors());
+        assertTrue(ended.errors().contains("exited instead of serving"), ended.errors());
         assertTrue(lockstep("info", "[", "nbdkit", "null").expectOneSentence().contains("[ COMMAND ARGUMENT... ]"));
     }
 

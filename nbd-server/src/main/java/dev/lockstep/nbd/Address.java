@@ -25,7 +25,7 @@ public sealed interface Address {
         public Unix {
             int bytes = path.toString().getBytes(StandardCharsets.UTF_8).length;
             if (bytes == 0 || bytes > PATH_BYTES_MAX) {
-                throw new IllegalArgumentException("the socket path '%s' has %d bytes; give one of 1 to %d"
+                throw new IllegalArgumentException("the socket path '%s' has %d bytes; it must have 1 to %d"
                         .formatted(path, bytes, PATH_BYTES_MAX));
             }
         }
@@ -56,7 +56,7 @@ public sealed interface Address {
         /// Checks the parts.
         public Tcp {
             if (host.isEmpty() || host.matches(".*[\\[\\]/@?#\\s].*")) {
-                throw new IllegalArgumentException("'%s' is no host".formatted(host));
+                throw new IllegalArgumentException("'%s' is not a valid host name or address".formatted(host));
             }
             if (port < 0 || port > PORT_MAX) {
                 throw new IllegalArgumentException("port %d is not between 0 and %d".formatted(port, PORT_MAX));
@@ -157,6 +157,6 @@ public sealed interface Address {
 
     private static IllegalArgumentException malformed(String text) {
         return new IllegalArgumentException(
-                "'%s' is no address: write unix:PATH, HOST:PORT or [IPV6]:PORT".formatted(text));
+                "'%s' is not a valid address: use unix:PATH, HOST:PORT or [IPV6]:PORT".formatted(text));
     }
 }

@@ -139,7 +139,7 @@ public enum Degradation {
                 return each;
             }
         }
-        throw new IllegalArgumentException("'%s' is no degradation: there are %s"
+        throw new IllegalArgumentException("unknown degradation '%s'; the choices are %s"
                 .formatted(
                         text,
                         String.join(

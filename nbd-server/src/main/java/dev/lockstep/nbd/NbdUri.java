@@ -42,7 +42,7 @@ public record NbdUri(
         int bytes = export.getBytes(StandardCharsets.UTF_8).length;
         if (bytes > NbdProtocol.STRING_BYTES_MAX || export.indexOf('\0') >= 0) {
             throw new IllegalArgumentException(
-                    "an export's name has at most %d bytes and no NUL".formatted(NbdProtocol.STRING_BYTES_MAX));
+                    "an export name must have at most %d bytes and no NUL".formatted(NbdProtocol.STRING_BYTES_MAX));
         }
     }
 
@@ -65,11 +65,11 @@ public record NbdUri(
         }
         String scheme = text.substring(0, colon).toLowerCase(Locale.ROOT);
         if (scheme.endsWith("+vsock")) {
-            throw malformed(text, "vsock is not spoken here: reach the server over TCP or a Unix socket");
+            throw malformed(text, "vsock is not supported: connect over TCP or a Unix socket");
         }
         String rest = text.substring(colon + "://".length());
         if (rest.indexOf('#') >= 0) {
-            throw malformed(text, "an NBD URI has no '#' part");
+            throw malformed(text, "an NBD URI must not have a '#' fragment");
         }
         int question = rest.indexOf('?');
         String query = question < 0 ? "" : rest.substring(question + 1);
@@ -92,14 +92,14 @@ public record NbdUri(
             throw malformed(
                     text,
                     name.startsWith("tls-")
-                            ? "the parameter '%s' belongs to the scheme nbds".formatted(name)
+                            ? "the parameter '%s' requires the scheme nbds".formatted(name)
                             : "the parameter '%s' is not known".formatted(name));
         }
         if (scheme.equals(UNIX_SCHEME) || scheme.equals(UNIX_TLS_SCHEME)) {
             return new NbdUri(unix(text, host, socket), export, tls);
         }
         if (socket != null) {
-            throw malformed(text, "a socket belongs to the scheme nbd+unix");
+            throw malformed(text, "the parameter socket requires the scheme nbd+unix");
         }
         return new NbdUri(tcp(text, host), export, tls);
     }
@@ -120,13 +120,13 @@ public record NbdUri(
         String hostname = parameters.remove("tls-hostname");
         String verify = parameters.remove("tls-verify-peer");
         if (type != null && !type.equals(pskFile == null ? "x509" : "psk")) {
-            throw malformed(text, "tls-type is x509, or psk with the parameter tls-psk-file=FILE");
+            throw malformed(text, "tls-type must be x509, or psk with the parameter tls-psk-file=FILE");
         }
         if (certificates != null && pskFile != null) {
-            throw malformed(text, "give one of tls-certificates and tls-psk-file");
+            throw malformed(text, "give only one of tls-certificates and tls-psk-file");
         }
         if (verify != null && !verify.matches("0|1|false|true|no|yes")) {
-            throw malformed(text, "tls-verify-peer is 0 or 1");
+            throw malformed(text, "tls-verify-peer must be 0 or 1");
         }
         return new UriTls(
                 certificates == null ? null : Path.of(certificates),
@@ -143,7 +143,7 @@ public record NbdUri(
             if (equals > 0) {
                 String name = parameter.substring(0, equals);
                 if (found.put(name, decode(text, parameter.substring(equals + 1))) != null) {
-                    throw malformed(text, "the parameter '%s' is there twice".formatted(name));
+                    throw malformed(text, "the parameter '%s' is given twice".formatted(name));
                 }
             } else if (!parameter.isEmpty()) {
                 throw malformed(text, "the parameter '%s' is not known".formatted(parameter));
@@ -227,7 +227,7 @@ public record NbdUri(
             int high = i + 2 < bytes.length ? Character.digit(bytes[i + 1], 16) : -1;
             int low = i + 2 < bytes.length ? Character.digit(bytes[i + 2], 16) : -1;
             if (high < 0 || low < 0) {
-                throw malformed(text, "a '%' is followed by two hexadecimal digits");
+                throw malformed(text, "a '%' must be followed by two hexadecimal digits");
             }
             decoded.write(high << 4 | low);
             i += 2;

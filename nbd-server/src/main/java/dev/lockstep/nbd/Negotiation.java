@@ -188,23 +188,23 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
     /// Takes one message.
     public Step step(State state, Message message) {
         if (message instanceof ServerCloses) {
-            return state instanceof Haggling ? new Step(new Leaving(), List.of()) : closed("the server closes");
+            return state instanceof Haggling ? new Step(new Leaving(), List.of()) : closed("the server is shutting down");
         }
         return switch (state) {
             case AwaitingFlags _ ->
                 message instanceof ClientFlags(int flags)
                         ? clientFlags(flags)
-                        : closed("an option before the client's flags");
+                        : closed("an option arrived before the client flags");
             case Haggling(Agreement agreed) ->
                 message instanceof Asked(Option option)
                         ? option(agreed, Degradation.understood(degradations, option))
-                        : closed("the client's flags a second time");
+                        : closed("the client flags were sent twice");
             case StartingTls(boolean noZeroes) ->
                 message instanceof TlsBegun
                         ? new Step(new Haggling(Agreement.behindTls(noZeroes)), List.of())
                         : closed("an option between STARTTLS and TLS");
             case Leaving _ ->
-                message instanceof Asked(Option option) ? leaving(option) : closed("the client's flags a second time");
+                message instanceof Asked(Option option) ? leaving(option) : closed("the client flags were sent twice");
             case Transmission _ -> closed("an option after the handshake");
             case Closed _ -> new Step(state, List.of());
         };
@@ -212,13 +212,13 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
 
     private static Step leaving(Option option) {
         return switch (option.code()) {
-            case NbdProtocol.OPT_EXPORT_NAME -> closed("EXPORT_NAME while the server closes");
+            case NbdProtocol.OPT_EXPORT_NAME -> closed("EXPORT_NAME arrived while the server is shutting down");
             case NbdProtocol.OPT_ABORT -> abort();
             default ->
                 reply(
                         new Leaving(),
                         option.code(),
-                        List.of(new OptionReply.Refusal(NbdProtocol.REP_ERR_SHUTDOWN, "the server is closing")));
+                        List.of(new OptionReply.Refusal(NbdProtocol.REP_ERR_SHUTDOWN, "the server is shutting down")));
         };
     }
 
@@ -254,7 +254,7 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
                             agreed,
                             option.code(),
                             NbdProtocol.REP_ERR_TLS_REQD,
-                            "this server speaks of nothing before STARTTLS");
+                            "this server requires TLS: send STARTTLS first");
         }
         return switch (option) {
             case Option.ExportName(String name) -> exportName(agreed, name);
@@ -275,7 +275,7 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
                         agreed,
                         code,
                         NbdProtocol.REP_ERR_UNSUP,
-                        "option %s is not known here".formatted(Integer.toUnsignedString(code)));
+                        "option %s is not supported".formatted(Integer.toUnsignedString(code)));
             case Option.Malformed(int code, int errorReply, String reason) ->
                 code == NbdProtocol.OPT_EXPORT_NAME
                         ? closed("EXPORT_NAME: " + reason)
@@ -295,10 +295,10 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
 
     private Step startTls(Agreement agreed, int code) {
         if (agreed.tls) {
-            return refuse(agreed, code, NbdProtocol.REP_ERR_INVALID, "TLS has begun already");
+            return refuse(agreed, code, NbdProtocol.REP_ERR_INVALID, "TLS is already active");
         }
         return tls == Tls.OFF
-                ? refuse(agreed, code, NbdProtocol.REP_ERR_UNSUP, "this server speaks no TLS")
+                ? refuse(agreed, code, NbdProtocol.REP_ERR_UNSUP, "TLS is not configured on this server")
                 : new Step(new StartingTls(agreed.noZeroes), List.of(new ToOption(code, new OptionReply.Ack())));
     }
 
@@ -314,8 +314,8 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
             return answer;
         }
         return tls == Tls.OFF
-                ? new Refused("an export that needs TLS, which this server does not speak")
-                : new Refused(NbdProtocol.REP_ERR_TLS_REQD, "begin TLS to learn of this export");
+                ? new Refused("the export requires TLS, which is not configured on this server")
+                : new Refused(NbdProtocol.REP_ERR_TLS_REQD, "this export requires TLS: send STARTTLS first");
     }
 
     private static Step structuredReply(Agreement agreed, int code) {
@@ -324,7 +324,7 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
                         agreed,
                         code,
                         NbdProtocol.REP_ERR_EXT_HEADER_REQD,
-                        "extended headers were agreed on, which include structured replies")
+                        "extended headers are already negotiated, and include structured replies")
                 : stay(agreed.withStyle(HeaderStyle.STRUCTURED), code, new OptionReply.Ack());
     }
 
@@ -403,7 +403,7 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
                 ? resolve(agreed, name)
                 : new Refused(
                         NbdProtocol.REP_ERR_INVALID,
-                        "metadata contexts need structured replies, which were not agreed on");
+                        "metadata contexts need structured replies, which were not negotiated");
     }
 
     /// @param blockSize 1 for a client that has not asked: as the kernel's, it may know of none

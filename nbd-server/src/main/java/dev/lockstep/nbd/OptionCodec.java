@@ -140,7 +140,7 @@ public final class OptionCodec {
         try {
             String string = StandardCharsets.UTF_8.newDecoder().decode(text).toString();
             if (string.indexOf('\0') >= 0) {
-                throw new MalformedException(NbdProtocol.REP_ERR_INVALID, "a string holds a NUL");
+                throw new MalformedException(NbdProtocol.REP_ERR_INVALID, "a string contains a NUL");
             }
             return string;
         } catch (CharacterCodingException e) {
@@ -150,7 +150,7 @@ public final class OptionCodec {
 
     private static ByteBuffer need(ByteBuffer data, int bytes) throws MalformedException {
         if (data.remaining() < bytes) {
-            throw new MalformedException(NbdProtocol.REP_ERR_INVALID, "the data end before what they announce");
+            throw new MalformedException(NbdProtocol.REP_ERR_INVALID, "the option data is shorter than its length fields specify");
         }
         return data;
     }

@@ -122,7 +122,7 @@ public final class RequestStatistics {
         for (int index = 0; index < boundaries.size(); index++) {
             if (boundaries.get(index) <= (index == 0 ? 0 : boundaries.get(index - 1))) {
                 throw new IllegalArgumentException(
-                        "the boundaries of a histogram ascend from above 0, unlike " + boundaries);
+                        "histogram boundaries must be positive and ascending: " + boundaries);
             }
         }
         counter(operation).bins = boundaries.isEmpty() ? null : new Bins(boundaries);

@@ -41,10 +41,10 @@ public final class SocketFile {
         }
         if (((int) Files.getAttribute(path, "unix:mode") & TYPE_MASK) != SOCKET) {
             if (!Files.isRegularFile(path) || Files.size(path) > 0) {
-                throw new IOException("there is a file of that name");
+                throw new IOException("a file with that name exists");
             }
         } else if (isListenedOn(address)) {
-            throw new IOException("another program listens there");
+            throw new IOException("another program is listening on it");
         }
         Files.deleteIfExists(path);
     }
@@ -75,7 +75,7 @@ public final class SocketFile {
                 Files.deleteIfExists(path);
             }
         } catch (IOException e) {
-            LOG.warn("the socket {} stays behind: {}", path, e.toString());
+            LOG.warn("cannot remove the socket {}: {}", path, e.toString());
         }
     }
 

@@ -50,7 +50,7 @@ class SocketFileTest {
         assertEquals(0, new ProcessBuilder("mkfifo", pipe).start().waitFor());
         for (String name : List.of("disk.raw", "folder", "link", "pipe")) {
             IOException e = assertThrows(IOException.class, () -> SocketFile.makeWay(at(name)), name);
-            assertEquals("there is a file of that name", e.getMessage());
+            assertEquals("a file with that name exists", e.getMessage());
             assertTrue(Files.exists(folder.resolve(name)), name);
         }
     }
@@ -64,7 +64,7 @@ class SocketFileTest {
             first.connect(busy.socketAddress());
             second.connect(busy.socketAddress());
             IOException e = assertThrows(IOException.class, () -> SocketFile.makeWay(busy));
-            assertEquals("another program listens there", e.getMessage());
+            assertEquals("another program is listening on it", e.getMessage());
             assertTrue(Files.exists(folder.resolve("busy")));
         }
     }

@@ -64,7 +64,7 @@ final class Connecting {
         } catch (IOException e) {
             // In TLS 1.3 a server judges what we have shown after our side of the handshake.
             throw dialogue.link().isEncrypted()
-                    ? new IOException(words(e) + "; perhaps the server wants other credentials", e)
+                    ? new IOException(words(e) + "; the server may require other credentials", e)
                     : e;
         }
     }
@@ -91,8 +91,7 @@ final class Connecting {
     private static void tellOfSilence(RemoteOptions options) {
         LoggerFactory.getLogger(Connecting.class)
                 .warn(
-                        "{}: no answer for {} s, still waiting; is it an NBD server, and does it let"
-                                + " one more client in?",
+                        "{}: no answer for {} s, still waiting; check that it is an NBD server and has not reached " + "its connection limit",
                         options.uri(),
                         SILENCE.toSeconds());
     }
@@ -100,7 +99,7 @@ final class Connecting {
     private static BlockException late(RemoteOptions options, Duration time, IOException cause) {
         return new BlockException(
                 Kind.TIMEOUT,
-                "%s: no answer within %s ms; is it an NBD server, and is it well?"
+                "%s: no answer within %s ms; check that it is an NBD server and is responsive"
                         .formatted(options.uri(), time.toMillis()),
                 cause);
     }
@@ -128,7 +127,7 @@ final class Connecting {
             case Address.Unix(var path)
             when !Files.exists(path) -> "there is no socket %s; start the server, or correct the path".formatted(path);
             case Address.Unix(var path)
-            when !Files.isWritable(path) -> "you may not use the socket %s; ask for the permission".formatted(path);
+            when !Files.isWritable(path) -> "permission denied for the socket %s; check its owner and mode".formatted(path);
             case Address.Unix(var path) -> "no server listens on the socket %s; start it".formatted(path);
             case Address.Tcp tcp ->
                 "no connection to %s; start the server there, or correct the host and port".formatted(tcp);
@@ -137,7 +136,7 @@ final class Connecting {
 
     private static BlockException explained(RemoteOptions options, Kind kind, Exception why) {
         String reason = why instanceof UnknownHostException
-                ? "its host is not known (%s); correct the name, or write the address".formatted(words(why))
+                ? "the host cannot be resolved (%s); correct the name, or give an IP address".formatted(words(why))
                 : words(why);
         return new BlockException(kind, "%s: %s".formatted(options.uri(), reason), why);
     }

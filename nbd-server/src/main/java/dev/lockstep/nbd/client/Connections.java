@@ -318,7 +318,7 @@ final class Connections {
         String lack = fresh.export().lack(export);
         if (lack != null) {
             fresh.close();
-            fail(cannotUse("after connecting again " + lack));
+            fail(cannotUse("after reconnecting " + lack));
             return;
         }
         lock.lock();

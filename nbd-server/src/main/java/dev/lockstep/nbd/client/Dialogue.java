@@ -58,7 +58,7 @@ final class Dialogue {
         long first = magics.getLong();
         long second = magics.getLong();
         if (first != NbdProtocol.INIT_MAGIC) {
-            throw new ProtocolException("this is no NBD server");
+            throw new ProtocolException("this is not an NBD server");
         }
         if (second != NbdProtocol.OPTION_MAGIC && second != NbdProtocol.OLDSTYLE_MAGIC) {
             throw new ProtocolException("its greeting is malformed");
@@ -85,7 +85,7 @@ final class Dialogue {
             return;
         }
         if (!input.isEmpty()) {
-            throw new ProtocolException("it sent something in the clear after it agreed to TLS");
+            throw new ProtocolException("it sent unencrypted data after accepting STARTTLS");
         }
         link = Link.encrypted(link, tls.newEngine(options.address()));
         input = new ReplyInput(link);
@@ -135,7 +135,7 @@ final class Dialogue {
     /// @throws ProtocolException if there are more than `repliesMax`
     List<OptionReply> ask(Option option, int repliesMax) throws IOException {
         if (!isFixed()) {
-            throw new BlockException(Kind.UNSUPPORTED, "the server is too old to be asked what it has");
+            throw new BlockException(Kind.UNSUPPORTED, "the server is too old to list or describe its exports");
         }
         send(OptionCodec.encode(option));
         List<OptionReply> replies = new ArrayList<>();
@@ -147,7 +147,7 @@ final class Dialogue {
             int type = header.getInt();
             long length = Integer.toUnsignedLong(header.getInt());
             if (magic != NbdProtocol.OPTION_REPLY_MAGIC || answered != option.code()) {
-                throw new ProtocolException("what came is no reply to %s".formatted(option));
+                throw new ProtocolException("the data received is not a reply to %s".formatted(option));
             }
             if (length > REPLY_BYTES_MAX) {
                 throw new ProtocolException("a reply of %d bytes to %s".formatted(length, option));
@@ -211,7 +211,7 @@ final class Dialogue {
             case NbdProtocol.REP_ERR_TLS_REQD ->
                 new BlockException(
                         Kind.UNSUPPORTED,
-                        "the server insists on TLS: give credentials, with --tls-creds or in an nbds:// URI" + why);
+                        "the server requires TLS: give credentials with --tls-creds or in an nbds:// URI" + why);
             case NbdProtocol.REP_ERR_SHUTDOWN -> new BlockException(Kind.GONE, "the server is shutting down" + why);
             default ->
                 new BlockException(

@@ -69,7 +69,7 @@ final class Handshake {
     static RemoteExport ask(Dialogue dialogue, HeaderStyle headers, String export) throws IOException {
         Handshake handshake = new Handshake(dialogue, headers, export);
         if (!handshake.isTold(new Option.ExportInfo(export, ITEMS))) {
-            throw new BlockException(Kind.UNSUPPORTED, "the server cannot be asked about an export without using it");
+            throw new BlockException(Kind.UNSUPPORTED, "the server does not support querying an export without opening it");
         }
         handshake.contexts = listContexts(dialogue, export, List.of());
         return handshake.checked();
@@ -154,7 +154,7 @@ final class Handshake {
                 || Integer.bitCount(sizes.preferred()) != 1
                 || sizes.preferred() < minimum
                 || sizes.maximum() < minimum) {
-            throw new ProtocolException("block sizes that make no sense: " + sizes);
+            throw new ProtocolException("invalid block sizes: " + sizes);
         }
         return sizes;
     }
@@ -162,15 +162,14 @@ final class Handshake {
     /// Asks for the export by a name alone; an oldstyle server has told of its only one unasked.
     private void exportName() throws IOException {
         if (headers == HeaderStyle.EXTENDED) {
-            throw new ProtocolException("it knows extended headers but not GO");
+            throw new ProtocolException("it supports extended headers but not GO");
         }
         if (!dialogue.isOldstyle()) {
             dialogue.send(OptionCodec.encode(new Option.ExportName(export)));
         } else if (!export.isEmpty()) {
             throw new BlockException(
                     Kind.INVALID,
-                    "the server speaks the oldstyle handshake and has one export without a name;"
-                            + " leave '%s' out".formatted(export));
+                    "the server uses the oldstyle handshake and has one export without a name; omit '%s'".formatted(export));
         }
         dialogue.end();
         ReplyInput input = dialogue.input();
@@ -178,7 +177,7 @@ final class Handshake {
         try {
             answer = input.need(8 + (dialogue.isOldstyle() ? 4 : 2));
         } catch (IOException e) {
-            throw new BlockException(Kind.INVALID, "the server hung up on this export's name", e);
+            throw new BlockException(Kind.INVALID, "the server closed the connection on receiving this export name", e);
         }
         size = answer.getLong();
         flags = (dialogue.isOldstyle() ? answer.getInt() : answer.getShort()) & 0xffff;
@@ -187,13 +186,13 @@ final class Handshake {
 
     private RemoteExport checked() throws IOException {
         if (size < 0) {
-            throw new ProtocolException("it never told the export's size, or one beyond 2^63");
+            throw new ProtocolException("it did not send the export size, or sent one beyond 2^63");
         }
         RemoteExport told = new RemoteExport(name, description, size, flags, blockSizes, headers, contexts);
         if (size % told.minimumBlock() != 0) {
             throw new BlockException(
                     Kind.UNSUPPORTED,
-                    "the export's size of %d bytes is no multiple of the server's block size %d"
+                    "the export's size of %d bytes is not a multiple of the server's block size %d"
                             .formatted(size, told.minimumBlock()));
         }
         return told;

@@ -58,7 +58,7 @@ final class Incoming {
 
     private static void checkStyle(String style, boolean agreed) throws ProtocolException {
         if (!agreed) {
-            throw new ProtocolException("%s reply, which was not agreed on".formatted(style));
+            throw new ProtocolException("%s reply, which was not negotiated".formatted(style));
         }
     }
 
@@ -180,7 +180,7 @@ final class Incoming {
     private static ByteBuffer hold(ClientRequest request, int start, int bytes) throws IOException {
         ByteBuffer payload = request.payload;
         if (payload == null || !request.holdForReader()) {
-            throw new IOException("the request was given up");
+            throw new IOException("the request was abandoned");
         }
         return payload.slice(payload.position() + start, bytes);
     }
@@ -199,7 +199,7 @@ final class Incoming {
         ByteBuffer body = input.need(head);
         int context = body.getInt();
         if (wide && Integer.toUnsignedLong(body.getInt()) != count) {
-            throw new ProtocolException("a chunk of extents that counts them wrongly");
+            throw new ProtocolException("a chunk of extents with a wrong count");
         }
         List<StatusExtent> extents = readExtents(request, (int) count, wide);
         if (!export.hasContext(context) || request.statuses.put(context, extents) != null) {

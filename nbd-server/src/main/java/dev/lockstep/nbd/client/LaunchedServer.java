@@ -85,7 +85,7 @@ public final class LaunchedServer implements AutoCloseable {
     public IOException explained(IOException noticed) {
         return hasEndedWithin(Duration.ofMillis(500))
                 ? new IOException(
-                        "the command '%s' ended instead of serving; what it said is above"
+                        "the command '%s' exited instead of serving; see its output above"
                                 .formatted(String.join(" ", command)),
                         noticed)
                 : noticed;
@@ -141,7 +141,7 @@ public final class LaunchedServer implements AutoCloseable {
                 : Arrays.stream(System.getenv("PATH").split(File.pathSeparator, -1))
                         .anyMatch(dir -> Files.isExecutable(Path.of(dir, program)));
         if (!found) {
-            throw new IOException("there is no command '%s': install it, or write its whole path".formatted(program));
+            throw new IOException("there is no command '%s': install it, or give its full path".formatted(program));
         }
     }
 
@@ -203,7 +203,7 @@ public final class LaunchedServer implements AutoCloseable {
 
     private static void require(boolean success) throws IOException {
         if (!success) {
-            throw new IOException("the system refuses to start a server's command");
+            throw new IOException("cannot start the server command");
         }
     }
 

@@ -112,7 +112,7 @@ public record NbdOpener(Function<String, @Nullable TlsCredentials> credentials, 
         long port = server.number("port", 1, PORT_MAX, NbdProtocol.DEFAULT_PORT);
         long _ = server.number("to", port, PORT_MAX, port);
         if (server.truth("numeric", false) && !isLiteral(host)) {
-            throw server.invalid("'%s' is a name, and numeric takes addresses".formatted(host));
+            throw server.invalid("'%s' is a host name, but numeric requires an IP address".formatted(host));
         }
         return new Address.Tcp(host, (int) port);
     }

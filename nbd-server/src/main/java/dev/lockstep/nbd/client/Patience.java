@@ -22,10 +22,10 @@ public record Patience(
     /// Checks the durations.
     public Patience {
         if (!connectDeadline.isPositive()) {
-            throw new IllegalArgumentException("a deadline is longer than nothing");
+            throw new IllegalArgumentException("a deadline must be positive");
         }
         if (requestDeadline.isNegative() || openTimeout.isNegative() || reconnectDelay.isNegative()) {
-            throw new IllegalArgumentException("a waiting time is not negative");
+            throw new IllegalArgumentException("a timeout must not be negative");
         }
     }
 

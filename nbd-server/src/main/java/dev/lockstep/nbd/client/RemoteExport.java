@@ -98,10 +98,10 @@ public record RemoteExport(
         int was = before.flags & CAPABILITIES;
         boolean lostWriting = has(NbdProtocol.FLAG_READ_ONLY) && !before.has(NbdProtocol.FLAG_READ_ONLY);
         if ((was & flags) != was || lostWriting) {
-            return "the export can do less: its flags are 0x%x instead of 0x%x".formatted(flags, before.flags);
+            return "the export has fewer capabilities: its flags are 0x%x instead of 0x%x".formatted(flags, before.flags);
         }
         if (minimumBlock() > before.minimumBlock() || payloadMax() < before.payloadMax()) {
-            return "the export takes fewer sizes of requests: %s instead of %s"
+            return "the export has stricter block sizes: %s instead of %s"
                     .formatted(blockSizes, before.blockSizes);
         }
         if (headers.compareTo(before.headers) < 0) {
@@ -109,7 +109,7 @@ public record RemoteExport(
         }
         for (OptionReply.MetaContext context : before.contexts) {
             if (contextId(context.name()) == null) {
-                return "the server no longer tells '%s'".formatted(context.name());
+                return "the server no longer provides the metadata context '%s'".formatted(context.name());
             }
         }
         return null;
@@ -119,7 +119,7 @@ public record RemoteExport(
     @Nullable
     String refusal(int command, int requestFlags, long offset, long length) {
         if (command == ClientRequest.RAW) {
-            return length == 0 ? null : "a strict connection sends nothing but requests";
+            return length == 0 ? null : "a strict connection can only send valid requests";
         }
         if (!knows(command)) {
             return "the server does not offer this command";
@@ -138,7 +138,7 @@ public record RemoteExport(
         }
         boolean hasPayload = command == NbdProtocol.CMD_READ || command == NbdProtocol.CMD_WRITE;
         long max = hasPayload ? payloadMax() : rangeMax();
-        return length > max ? "the server takes at most %d bytes at once".formatted(max) : null;
+        return length > max ? "the server accepts at most %d bytes in one request".formatted(max) : null;
     }
 
     /// The longest range of a request without a payload.

@@ -20,13 +20,13 @@ public final class FaultSyntax {
     public static final String HELP = """
         OPERATIONS[@OFFSET[+LENGTH]],SETTING,...
         OPERATIONS: any, or some of read, write, zero, trim, flush, status, joined by '/'.
-        Sizes take a suffix k, M, G or T, times ns, us, ms or s.
-        Which of them: nth=N only the Nth; after=N not the first N; times=N only so many;\
-         p=P only with this probability, decided by seed=N.
-        What happens: error=EIO (or EPERM, ENOMEM, EINVAL, ENOSPC, EOVERFLOW, ENOTSUP,\
-         ESHUTDOWN, or a number); delay=TIME; drop hangs up; cut=N hangs up after N bytes of\
-         the reply; corrupt=N inverts byte N of the reply; late carries the request out before\
-         its error or drop.\
+        Sizes take a suffix k, M, G or T, durations ns, us, ms or s.
+        Selection: nth=N only the Nth request; after=N skips the first N; times=N at most N times;\
+         p=P with probability P, using seed=N.
+        Effect: error=EIO (or EPERM, ENOMEM, EINVAL, ENOSPC, EOVERFLOW, ENOTSUP,\
+         ESHUTDOWN, or a number); delay=TIME; drop disconnects; cut=N disconnects after N bytes of\
+         the reply; corrupt=N inverts byte N of the reply; late executes the request before\
+         the error or drop.\
         """;
 
     private static final Pattern HEAD = Pattern.compile("([a-z/]+)(?:@([0-9]+[kMGT]?)(?:\\+([0-9]+[kMGT]?))?)?");
@@ -73,7 +73,7 @@ public final class FaultSyntax {
             setting(key, equals < 0 ? "" : parts[i].substring(equals + 1));
         }
         if (effect instanceof ServerFault.Nothing && delay.isZero()) {
-            throw wrong("it has no effect: say error=, delay=, drop, cut= or corrupt=");
+            throw wrong("it has no effect: add error=, delay=, drop, cut= or corrupt=");
         }
         return new ServerFault(when.sometimes(when.probability(), seed), delay, effect, late);
     }
@@ -81,7 +81,7 @@ public final class FaultSyntax {
     private void head(String head) {
         Matcher matcher = HEAD.matcher(head);
         if (!matcher.matches()) {
-            throw wrong("it begins with OPERATIONS[@OFFSET[+LENGTH]], as in write@1M+64k");
+            throw wrong("it must begin with OPERATIONS[@OFFSET[+LENGTH]], as in write@1M+64k");
         }
         when = when.on(operations(matcher.group(1)));
         String offset = matcher.group(2);
@@ -99,7 +99,7 @@ public final class FaultSyntax {
         for (String name : names.split("/", -1)) {
             Operation operation = OPERATIONS.get(name);
             if (operation == null) {
-                throw wrong("'%s' is none of any, read, write, zero, trim, flush, status".formatted(name));
+                throw wrong("'%s' is not one of any, read, write, zero, trim, flush, status".formatted(name));
             }
             found.add(operation);
         }
@@ -120,14 +120,14 @@ public final class FaultSyntax {
             case "cut" -> choose(new ServerFault.Cut((int) Math.min(size(value), Integer.MAX_VALUE)));
             case "corrupt" -> choose(new ServerFault.Corrupt((int) Math.min(size(value), Integer.MAX_VALUE)));
             default ->
-                throw wrong("'%s' is none of nth, after, times, p, seed, error, delay, drop, cut, corrupt, late"
+                throw wrong("'%s' is not one of nth, after, times, p, seed, error, delay, drop, cut, corrupt, late"
                         .formatted(key));
         }
     }
 
     private void choose(Effect chosen) {
         if (!(effect instanceof ServerFault.Nothing)) {
-            throw wrong("it has one of error=, drop, cut= and corrupt=");
+            throw wrong("it may have only one of error=, drop, cut= and corrupt=");
         }
         effect = chosen;
     }
@@ -143,7 +143,7 @@ public final class FaultSyntax {
 
     private double probability(String value) {
         if (!value.matches("0|1|[01]?\\.[0-9]+") || Double.parseDouble(value) > 1) {
-            throw wrong("'%s' is no probability between 0 and 1".formatted(value));
+            throw wrong("'%s' is not a probability between 0 and 1".formatted(value));
         }
         return Double.parseDouble(value);
     }
@@ -167,7 +167,7 @@ public final class FaultSyntax {
     private Duration time(String value) {
         Matcher matcher = Pattern.compile("([0-9]{1,9})(ns|us|ms|s)").matcher(value);
         if (!matcher.matches()) {
-            throw wrong("'%s' is no time: write 10ms or 2s".formatted(value));
+            throw wrong("'%s' is not a duration such as 10ms or 2s".formatted(value));
         }
         long count = Long.parseLong(matcher.group(1));
         return switch (matcher.group(2)) {

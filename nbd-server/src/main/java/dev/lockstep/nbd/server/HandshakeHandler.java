@@ -130,7 +130,7 @@ final class HandshakeHandler extends ByteToMessageDecoder {
             case Negotiation.Haggling _, Negotiation.Leaving _ -> decodeOption(context, in);
             case Negotiation.StartingTls _ -> {
                 state = new Negotiation.Closed("bytes in the clear");
-                connection.drop("it sent something between STARTTLS and TLS");
+                connection.drop("it sent data between STARTTLS and the TLS handshake");
             }
             case Negotiation.Transmission _ -> {}
             case Negotiation.Closed _ -> in.skipBytes(in.readableBytes());
@@ -204,7 +204,7 @@ final class HandshakeHandler extends ByteToMessageDecoder {
                 SSLEngine engine = using.credentials().newEngine(null);
                 context.executor().execute(() -> startTls(context, engine, replies));
             } catch (IOException e) {
-                connection.refuse("TLS cannot begin: " + e.getMessage());
+                connection.refuse("cannot start TLS: " + e.getMessage());
             } catch (RejectedExecutionException _) {
                 // The server was closed meanwhile, and this connection with it.
             } catch (RuntimeException e) {
@@ -227,7 +227,7 @@ final class HandshakeHandler extends ByteToMessageDecoder {
         ServerTls using = tls;
         if (!completion.isSuccess() || handler == null || using == null) {
             // The handler hangs up by itself, once its alert has been sent.
-            connection.refused("TLS did not come about: " + TlsFailure.words(completion.cause()));
+            connection.refused("the TLS handshake failed: " + TlsFailure.words(completion.cause()));
             return;
         }
         String identity = TlsIdentity.of(handler.engine());

@@ -66,14 +66,14 @@ public final class InheritedSockets {
         return switch (option(fd, SO_DOMAIN)) {
             case AF_UNIX -> true;
             case AF_INET, AF_INET6 -> false;
-            default -> throw new IOException("descriptor %d is a socket of neither TCP nor Unix".formatted(fd));
+            default -> throw new IOException("descriptor %d is neither a TCP nor a Unix socket".formatted(fd));
         };
     }
 
     /// Refuses a socket that nobody can connect to.
     static void requireListening(int fd) throws IOException {
         if (option(fd, SO_ACCEPTCONN) == 0) {
-            throw new IOException("descriptor %d is a socket that does not listen".formatted(fd));
+            throw new IOException("descriptor %d is not a listening socket".formatted(fd));
         }
     }
 
@@ -82,7 +82,7 @@ public final class InheritedSockets {
             MemorySegment value = arena.allocate(JAVA_INT);
             long length = arena.allocateFrom(JAVA_INT, Integer.BYTES).address();
             if (Libc.call("getsockopt", fd, SOL_SOCKET, name, value.address(), length) < 0) {
-                throw new IOException("descriptor %d is no socket".formatted(fd));
+                throw new IOException("descriptor %d is not a socket".formatted(fd));
             }
             return value.get(JAVA_INT, 0);
         }

@@ -297,7 +297,7 @@ public final class NbdServer implements AutoCloseable {
     }
 
     void negotiated(Connection connection) {
-        LOG.debug("{}: uses an export", connection);
+        LOG.debug("{}: opened an export", connection);
         lock.lock();
         try {
             users++;
@@ -417,7 +417,7 @@ public final class NbdServer implements AutoCloseable {
             Connection connection = new Connection(NbdServer.this, channel);
             connections.add(connection);
             if (channel instanceof EpollSocketChannel tcp) {
-                HostWatch.over(tcp, () -> connection.drop("its host does not answer any more"));
+                HostWatch.over(tcp, () -> connection.drop("its host no longer responds"));
             }
             channel.pipeline().addLast(new HandshakeHandler(connection, exports, options));
         }

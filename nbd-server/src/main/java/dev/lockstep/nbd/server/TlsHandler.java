@@ -36,7 +36,7 @@ final class TlsHandler extends SslHandler {
         if (waiting != null
                 && waiting.size() > SMALL_RECORDS_MAX
                 && waiting.totalPendingWriteBytes() / waiting.size() < SMALL_BYTES) {
-            connection.drop("it changes its keys and does not read the answers");
+            connection.drop("it sends TLS key updates without reading the responses");
         }
     }
 }

@@ -153,7 +153,7 @@ final class Transport {
 
     private void requireEpoll() throws IOException {
         if (!epoll) {
-            throw new IOException("sockets can only be handed in where there is epoll: on Linux");
+            throw new IOException("inherited sockets require epoll, which is only available on Linux");
         }
     }
 

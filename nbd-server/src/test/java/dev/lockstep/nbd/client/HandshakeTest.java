@@ -32,7 +32,7 @@ class HandshakeTest {
 
     @Test
     void a_greeting_of_something_else() throws Exception {
-        handshakeFails(Kind.GONE, "this is no NBD server", wire -> wire.out.writeBytes("SSH-2.0-OpenSSH_10.0\r\n"));
+        handshakeFails(Kind.GONE, "this is not an NBD server", wire -> wire.out.writeBytes("SSH-2.0-OpenSSH_10.0\r\n"));
     }
 
     @Test
@@ -73,7 +73,7 @@ class HandshakeTest {
     @Shows("size.nonsense")
     void block_sizes_that_make_no_sense() throws Exception {
         for (int[] sizes : new int[][] {{0, 4096}, {3, 4096}, {1 << 20, 1 << 20}, {512, 100}}) {
-            handshakeFails(Kind.GONE, "block sizes that make no sense", wire -> {
+            handshakeFails(Kind.GONE, "invalid block sizes", wire -> {
                 wire.greet();
                 OptionReply no = new OptionReply.Refusal(NbdProtocol.REP_ERR_UNSUP, "");
                 wire.answer(wire.option(), no);
@@ -86,7 +86,7 @@ class HandshakeTest {
 
     @Test
     void an_export_whose_size_is_never_told() throws Exception {
-        handshakeFails(Kind.GONE, "never told the export's size", wire -> {
+        handshakeFails(Kind.GONE, "did not send the export size", wire -> {
             wire.greet();
             OptionReply no = new OptionReply.Refusal(NbdProtocol.REP_ERR_UNSUP, "");
             wire.answer(wire.option(), no);
@@ -96,7 +96,7 @@ class HandshakeTest {
 
     @Test
     void a_refusal_is_told_in_the_servers_words() throws Exception {
-        handshakeFails(Kind.UNSUPPORTED, "insists on TLS", wire -> {
+        handshakeFails(Kind.UNSUPPORTED, "requires TLS", wire -> {
             wire.greet();
             OptionReply no = new OptionReply.Refusal(NbdProtocol.REP_ERR_TLS_REQD, "");
             wire.answer(wire.option(), no);

@@ -133,7 +133,7 @@ class HostileExtendedTest {
     void extents_that_are_counted_wrongly() throws Exception {
         for (int count : new int[] {0, 2, -1}) {
             statusIsCutOff(
-                    "counts them wrongly",
+                    "a wrong count",
                     (wire, request) -> wire.wideStatus(true, request.cookie(), FakeServer.CONTEXT, count, BYTES, 0));
         }
     }

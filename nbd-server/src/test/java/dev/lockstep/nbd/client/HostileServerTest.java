@@ -172,7 +172,7 @@ class HostileServerTest {
     @Test
     void a_structured_reply_where_none_was_agreed() throws Exception {
         isCutOff(
-                "not agreed on",
+                "not negotiated",
                 false,
                 RemoteDevice::flush,
                 (wire, request) -> wire.chunk(DONE, NbdProtocol.REPLY_TYPE_NONE, request.cookie(), new byte[0]));

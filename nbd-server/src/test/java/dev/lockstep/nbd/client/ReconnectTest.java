@@ -206,8 +206,8 @@ class ReconnectTest {
 
     @Test
     void an_export_that_can_do_less_fails_the_device_for_good() throws Exception {
-        failsForGood("can do less", wire -> wire.handshake(true, FLAGS | NbdProtocol.FLAG_READ_ONLY));
-        failsForGood("can do less", wire -> wire.handshake(true, NbdProtocol.FLAG_HAS_FLAGS));
+        failsForGood("fewer capabilities", wire -> wire.handshake(true, FLAGS | NbdProtocol.FLAG_READ_ONLY));
+        failsForGood("fewer capabilities", wire -> wire.handshake(true, NbdProtocol.FLAG_HAS_FLAGS));
         failsForGood("only SIMPLE headers", wire -> wire.handshake(false, FLAGS));
     }
 

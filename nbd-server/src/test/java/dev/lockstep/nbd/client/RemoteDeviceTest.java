@@ -265,7 +265,7 @@ class RemoteDeviceTest {
     @Test
     void a_host_that_is_not_known_is_named() throws Exception {
         NbdUri uri = NbdUri.parse("nbd://no-such-host.invalid/x");
-        assertSays("its host is not known", failure(() -> RemoteDevice.open(RemoteOptions.of(uri))));
+        assertSays("the host cannot be resolved", failure(() -> RemoteDevice.open(RemoteOptions.of(uri))));
     }
 
     private static void manyThreadsWriteAndReadTheirOwnRanges(RemoteDevice device) throws Exception {

@@ -241,7 +241,7 @@ class TlsClientTest {
     void a_server_that_insists_on_tls_is_told_apart() throws Exception {
         try (PeerServer server = nbdkitWithCertificates()) {
             String words = failure(server.options());
-            assertTrue(words.contains("insists on TLS"), words);
+            assertTrue(words.contains("requires TLS"), words);
         }
     }
 
@@ -256,7 +256,7 @@ class TlsClientTest {
             wire.answer(NbdProtocol.OPT_GO, new OptionReply.Ack());
         })) {
             String words = failure(server.options().withTls(x509()));
-            assertTrue(words.contains("in the clear") || words.contains("TLS does not"), words);
+            assertTrue(words.contains("unencrypted data") || words.contains("TLS does not"), words);
         }
     }
 

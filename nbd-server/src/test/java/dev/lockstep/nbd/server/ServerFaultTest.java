@@ -187,15 +187,15 @@ class ServerFaultTest {
             quoteCharacter = '`',
             value = {
                 "read | it has no effect",
-                "reed,drop | 'reed' is none of any, read",
-                "read@x,drop | it begins with OPERATIONS[@OFFSET[+LENGTH]]",
-                "read,drop,cut=1 | it has one of",
-                "read,p=2,drop | '2' is no probability",
+                "reed,drop | 'reed' is not one of any, read",
+                "read@x,drop | it must begin with OPERATIONS[@OFFSET[+LENGTH]]",
+                "read,drop,cut=1 | it may have only one of",
+                "read,p=2,drop | '2' is not a probability",
                 "read,nth=-1,drop | '-1' is no number",
-                "read,delay=5 | '5' is no time",
+                "read,delay=5 | '5' is not a duration",
                 "read,error=EFOO | 'EFOO' is no number",
-                "read,sometimes,drop | 'sometimes' is none of nth",
-                "`` | it begins with"
+                "read,sometimes,drop | 'sometimes' is not one of nth",
+                "`` | it must begin with"
             })
     void what_is_no_fault_is_refused_with_a_sentence(String text, String words) {
         var e = assertThrows(IllegalArgumentException.class, () -> ServerFault.parse(text));

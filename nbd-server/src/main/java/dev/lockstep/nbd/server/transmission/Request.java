@@ -304,7 +304,7 @@ final class Request implements Runnable {
     /// Gives up what nobody waits for any more.
     void requireOpen() throws BlockException {
         if (owner.isGone()) {
-            throw new BlockException(Kind.GONE, "the client has gone");
+            throw new BlockException(Kind.GONE, "the client has disconnected");
         }
     }
 

@@ -144,7 +144,7 @@ final class RequestDecoder {
                 bytes,
                 payloadLeft,
                 NbdProtocol.EINVAL,
-                "a filter of BLOCK_STATUS names contexts that were agreed on, each once",
+                "a BLOCK_STATUS payload must name only negotiated contexts, each once",
                 Replies.NOWHERE);
     }
 }

@@ -130,7 +130,7 @@ final class RequestRules {
         return switch (error) {
             case NbdProtocol.EPERM -> "the export is read-only";
             case NbdProtocol.ENOSPC -> "the export ends at %d".formatted(size);
-            case NbdProtocol.EOVERFLOW -> "one read is at most %d bytes".formatted(NbdProtocol.PAYLOAD_BYTES_MAX);
+            case NbdProtocol.EOVERFLOW -> "a read must not exceed %d bytes".formatted(NbdProtocol.PAYLOAD_BYTES_MAX);
             default ->
                 ("command %d with flags 0x%x at %s, %s bytes, is invalid on an export of" + " %d bytes in blocks of %d")
                         .formatted(
