@@ -11,17 +11,16 @@ import java.nio.channels.SocketChannel;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 
-/// Where a server listens, as it is written on the command line: `unix:PATH`, `HOST:PORT` or
-/// `[IPV6]:PORT`.
+/// A server address in command-line form: `unix:PATH`, `HOST:PORT` or `[IPV6]:PORT`.
 public sealed interface Address {
     /// A Unix domain socket.
     ///
     /// @param path the socket's file
     record Unix(Path path) implements Address {
-        /// What fits into the kernel's `sun_path`, less the NUL that ends it.
+        /// The size of the kernel's `sun_path`, excluding the terminating NUL.
         private static final int PATH_BYTES_MAX = 108 - 1;
 
-        /// Checks that the kernel can take the path.
+        /// Checks that the path fits into `sun_path`.
         public Unix {
             int bytes = path.toString().getBytes(StandardCharsets.UTF_8).length;
             if (bytes == 0 || bytes > PATH_BYTES_MAX) {
@@ -48,12 +47,12 @@ public sealed interface Address {
 
     /// A TCP port of a host.
     ///
-    /// @param host a name or a literal address; an IPv6 address without brackets
-    /// @param port 0 takes a free one where it is listened on
+    /// @param host a name or a literal address; an IPv6 address has no brackets
+    /// @param port 0 makes a listener choose a free port
     record Tcp(String host, int port) implements Address {
         private static final int PORT_MAX = 65535;
 
-        /// Checks the parts.
+        /// Validates the host and the port.
         public Tcp {
             if (host.isEmpty() || host.matches(".*[\\[\\]/@?#\\s].*")) {
                 throw new IllegalArgumentException("'%s' is not a valid host name or address".formatted(host));
@@ -88,14 +87,14 @@ public sealed interface Address {
         }
     }
 
-    /// Returns a free TCP port that only this host reaches.
+    /// Returns a loopback TCP address with port 0, which makes a listener choose a free port.
     static Address loopback() {
         return new Tcp("127.0.0.1", 0);
     }
 
-    /// Reads an address as a person writes it.
+    /// Parses an address in command-line form.
     ///
-    /// @throws IllegalArgumentException if it is none, with one sentence that says what is expected
+    /// @throws IllegalArgumentException if the text is not a valid address
     static Address parse(String text) {
         if (text.startsWith("unix:")) {
             return new Unix(Path.of(text.substring("unix:".length())));
@@ -117,12 +116,11 @@ public sealed interface Address {
     /// Returns what a socket connects to or listens on; a host name is looked up, which may block.
     SocketAddress socketAddress();
 
-    /// Whether only processes of this host can reach it: a Unix socket, or a host all of whose
-    /// addresses are loopback ones. A name that cannot be looked up is not. May block.
+    /// Returns whether only local processes can reach this address: a Unix socket, or a host with only loopback
+    /// addresses. Returns false if the name cannot be resolved. May block.
     boolean isLoopback();
 
-    /// Returns the address as processes in any folder can use it: a socket's path is made absolute,
-    /// unless it is only short enough while it is relative.
+    /// Returns this address with an absolute socket path, unless the absolute path would be too long.
     default Address absolute() {
         if (this instanceof Unix(Path path)) {
             try {
@@ -134,7 +132,7 @@ public sealed interface Address {
         return this;
     }
 
-    /// Whether who listens here is given a free port, so that others have to be told which.
+    /// Returns whether a listener on this address chooses a free port.
     default boolean takesFreePort() {
         return this instanceof Tcp tcp && tcp.port() == 0;
     }

@@ -4,25 +4,25 @@ import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// The metadata contexts that a client selected, for one export by one name. They count only if
-/// that name is used in the end, and still leads to that export.
+/// The metadata contexts that a client selected for one export name. The selection applies only if the client
+/// finally opens that name, and the name still resolves to the same export.
 ///
-/// @param name by which the export was asked for, or null as long as nothing was selected
-/// @param export whose contexts they are
+/// @param name the requested export name, or null if nothing was selected
+/// @param export the export that owns the contexts
 /// @param selected may be empty
 public record ContextSelection(
         @Nullable String name, @Nullable Export export, List<Selected> selected) {
     /// Nothing is selected.
     static final ContextSelection NONE = new ContextSelection(null, null, List.of());
 
-    /// One context that BLOCK_STATUS answers for.
+    /// One selected context.
     ///
-    /// @param id what the connection calls it
-    /// @param context what it tells
+    /// @param id the context ID on this connection
+    /// @param context the context
     public record Selected(int id, MetaContext context) {}
 
-    /// Selects what the queries name exactly. Others select nothing, nor do contexts that need more
-    /// bits than the client's headers have.
+    /// Selects the contexts that the queries name exactly. Wildcards select nothing, and contexts with 64-bit flags
+    /// are skipped without extended headers.
     static ContextSelection of(String name, Export export, HeaderStyle style, List<String> queries) {
         List<Selected> selected = new ArrayList<>();
         for (MetaContext context : export.contexts()) {
@@ -61,7 +61,7 @@ public record ContextSelection(
         return replies;
     }
 
-    /// What counts for a client that uses `used` in the end, asked for as `usedName`.
+    /// Returns the contexts that apply when the client opens `used` under the name `usedName`.
     List<Selected> forUse(String usedName, Export used) {
         return usedName.equals(name) && used.equals(export) ? selected : List.of();
     }

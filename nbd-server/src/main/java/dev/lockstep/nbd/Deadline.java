@@ -6,17 +6,17 @@ import java.time.Duration;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 
-/// Does something, on a thread of its own, unless it is closed in time.
+/// Runs an action on its own thread unless the deadline is closed before it expires.
 public final class Deadline implements AutoCloseable {
     private final CountDownLatch finished = new CountDownLatch(1);
     private volatile boolean expired;
 
-    /// Begins to count.
+    /// Starts the timer.
     public Deadline(Duration time, Runnable action) {
         Thread.startVirtualThread(() -> runUnlessFinished(time, action));
     }
 
-    /// Closes a channel, and so ends whatever blocks on it, unless it is itself closed in time.
+    /// Returns a deadline that closes the channel when it expires, which aborts any blocked operation on it.
     public static Deadline closing(Duration time, Channel channel) {
         return new Deadline(time, () -> closeQuietly(channel));
     }
@@ -32,7 +32,7 @@ public final class Deadline implements AutoCloseable {
         }
     }
 
-    /// Whether it was too late.
+    /// Returns whether the deadline has expired.
     public boolean hasExpired() {
         return expired;
     }
@@ -46,7 +46,7 @@ public final class Deadline implements AutoCloseable {
         try {
             channel.close();
         } catch (IOException _) {
-            // It is given up either way.
+            // The channel is abandoned either way.
         }
     }
 }

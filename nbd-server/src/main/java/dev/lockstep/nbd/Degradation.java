@@ -5,13 +5,12 @@ import java.util.List;
 import java.util.Locale;
 import java.util.Set;
 
-/// Something of today's protocol that a server leaves out on purpose, as an older or a simpler one
-/// would, so that people who write clients can test the paths that few servers make them take.
+/// A protocol feature that the server omits on purpose, to imitate an older or simpler server when testing clients.
 ///
-/// All of them are within the protocol: what is left out is not offered, and the options and
-/// commands that need it are refused as unknown.
+/// A degraded server still conforms to the protocol: the feature is not advertised, and the options and commands
+/// that need it are rejected as unknown.
 public enum Degradation {
-    /// The greeting offers no fixed newstyle: a client can only name an export, and hope.
+    /// The greeting does not offer fixed newstyle, so a client can only send EXPORT_NAME.
     NO_FIXED_NEWSTYLE(0),
 
     /// The padding after the answer to EXPORT_NAME is always sent.
@@ -23,13 +22,13 @@ public enum Degradation {
     /// LIST is unknown.
     NO_LIST(0, NbdProtocol.OPT_LIST),
 
-    /// INFO and GO are unknown: EXPORT_NAME is the only way in.
+    /// INFO and GO are unknown, so a client must use EXPORT_NAME.
     NO_GO(0, NbdProtocol.OPT_INFO, NbdProtocol.OPT_GO),
 
-    /// INFO and GO do not tell block sizes.
+    /// INFO and GO do not report block sizes.
     NO_BLOCK_SIZE(0),
 
-    /// Replies are simple ones, and what builds on the others is unknown.
+    /// Only simple replies are sent, and features that need structured replies are unknown.
     NO_STRUCTURED(
             0,
             NbdProtocol.OPT_STRUCTURED_REPLY,
@@ -37,7 +36,7 @@ public enum Degradation {
             NbdProtocol.OPT_LIST_META_CONTEXT,
             NbdProtocol.OPT_SET_META_CONTEXT),
 
-    /// Lengths have 32 bits.
+    /// Extended headers are unknown, so lengths have 32 bits.
     NO_EXTENDED(0, NbdProtocol.OPT_EXTENDED_HEADERS),
 
     /// There are no metadata contexts, hence no BLOCK_STATUS.
@@ -67,13 +66,13 @@ public enum Degradation {
     /// RESIZE is unknown.
     NO_RESIZE(NbdProtocol.FLAG_SEND_RESIZE),
 
-    /// Nothing is promised about a second connection.
+    /// CAN_MULTI_CONN is not advertised.
     NO_MULTI_CONN(NbdProtocol.FLAG_CAN_MULTI_CONN);
 
-    /// The transmission flags that it takes away.
+    /// The transmission flags that this degradation clears.
     private final int transmissionFlags;
 
-    /// The options that it makes unknown, a bit each.
+    /// The options that this degradation hides, one bit each.
     private final long options;
 
     Degradation(int transmissionFlags, int... options) {
@@ -81,7 +80,7 @@ public enum Degradation {
         this.options = Arrays.stream(options).mapToLong(option -> 1L << option).sum();
     }
 
-    /// What the greeting still offers.
+    /// Returns the handshake flags that remain.
     static int handshakeFlags(Set<Degradation> these, int flags) {
         int left = flags;
         if (these.contains(NO_FIXED_NEWSTYLE)) {
@@ -93,7 +92,7 @@ public enum Degradation {
         return left;
     }
 
-    /// Returns what a degraded server takes the option for.
+    /// Returns the option as a degraded server sees it: a hidden option becomes unknown.
     static Option understood(Set<Degradation> these, Option option) {
         for (Degradation each : these) {
             if (each.hides(option.code())) {
@@ -111,7 +110,7 @@ public enum Degradation {
         };
     }
 
-    /// What a client is still told it may do.
+    /// Returns the transmission flags that remain.
     static int transmissionFlags(Set<Degradation> these, int flags) {
         int left = flags;
         for (Degradation each : these) {
@@ -130,9 +129,9 @@ public enum Degradation {
                 .toList();
     }
 
-    /// Reads the form of [#toString].
+    /// Parses the form of [#toString].
     ///
-    /// @throws IllegalArgumentException if it is none, with a sentence that lists them
+    /// @throws IllegalArgumentException if the name is unknown; the message lists the valid names
     public static Degradation parse(String text) {
         for (Degradation each : values()) {
             if (each.toString().equals(text)) {
@@ -149,7 +148,7 @@ public enum Degradation {
                                         .toList())));
     }
 
-    /// Returns its name as the command line has it: `no-structured`.
+    /// Returns the command-line name, such as `no-structured`.
     @Override
     public String toString() {
         return name().toLowerCase(Locale.ROOT).replace('_', '-');

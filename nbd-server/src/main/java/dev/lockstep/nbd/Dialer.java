@@ -15,21 +15,21 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.stream.Stream;
 
-/// Connects to where a server listens.
+/// Opens connections to an [Address].
 ///
 /// @param ipv4 whether a host's IPv4 addresses are tried
 /// @param ipv6 whether a host's IPv6 addresses are tried
-/// @param keepAlive whether the end of the other host is noticed, see [KeepAlive]
+/// @param keepAlive whether TCP keepalive is enabled; see [KeepAlive]
 public record Dialer(boolean ipv4, boolean ipv6, boolean keepAlive) {
-    /// Tries every address of a host, and notices its end.
+    /// Tries every address of a host, and enables keepalive.
     public static final Dialer DEFAULT = new Dialer(true, true, true);
 
-    /// Connects to the first of a host's addresses where somebody listens.
+    /// Connects to the first of a host's addresses that accepts the connection.
     ///
-    /// @param patience how long that may take for all of them together
+    /// @param patience the timeout for all addresses together
     /// @return a blocking socket
-    /// @throws UnknownHostException if the host has no address that may be tried
-    /// @throws SocketTimeoutException if nobody answered in time
+    /// @throws UnknownHostException if the host has no address of an allowed family
+    /// @throws SocketTimeoutException if the timeout expires
     public SocketChannel connect(Address address, Duration patience) throws IOException {
         List<SocketAddress> places = places(address);
         long end = System.nanoTime() + patience.toNanos();

@@ -7,21 +7,20 @@ import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.List;
 
-/// A block device under the name by which clients ask for it.
+/// A block device that is exported under a name.
 ///
-/// @param name what a client asks for; may be empty, which is the default export
-/// @param description words for people, shown in listings; may be empty
-/// @param root the edge through which every request of every client goes. It belongs to this
-///     export alone, so that shutting it stops the clients and nothing else; a read-only export has
-///     a [Gate#readOnly] one
-/// @param tlsOnly whether only clients that use TLS may use it, or learn of it
-/// @param minimumBlockSize what every offset and length is a multiple of, a power of two up to
-///     [#MINIMUM_BLOCK_SIZE_MAX], for clients that ask for block sizes: requests of theirs that do
-///     not fit are refused. Others, such as older ones of the kernel, may ask for any bytes
-/// @param resizable whether clients may change its size. It should then have one client: others
-///     keep the size that they were told, and fail beyond the end
-/// @param contexts what BLOCK_STATUS can tell, each under a name of its own
-/// @param statistics counts what clients ask for
+/// @param name the export name; the empty name is the default export
+/// @param description shown in listings; may be empty
+/// @param root the gate that all client requests pass. It belongs to this export alone, so quiescing it stops only
+///     these clients. A read-only export has a [Gate#readOnly] gate
+/// @param tlsOnly whether the export is visible and usable only over TLS
+/// @param minimumBlockSize the required alignment of offsets and lengths, a power of two up to
+///     [#MINIMUM_BLOCK_SIZE_MAX]. It is enforced only for clients that negotiate block sizes; others, such as older
+///     kernels, may send unaligned requests
+/// @param resizable whether clients may resize the export. It should then have one client, because other clients
+///     keep the size from their handshake
+/// @param contexts the metadata contexts for BLOCK_STATUS, with distinct names
+/// @param statistics counts the clients' requests
 public record Export(
         String name,
         String description,
@@ -34,7 +33,7 @@ public record Export(
     /// The largest minimum that the protocol allows.
     public static final int MINIMUM_BLOCK_SIZE_MAX = 64 << 10;
 
-    /// Checks that everything fits the protocol.
+    /// Checks the arguments against the protocol's limits.
     public Export {
         requireShort("name", name);
         requireShort("description", description);
@@ -46,39 +45,39 @@ public record Export(
         }
     }
 
-    /// An export that needs no TLS, takes requests of any size, and tells what is allocated.
+    /// Creates an export that does not require TLS, accepts any alignment, and offers `base:allocation`.
     public Export(String name, String description, Gate root) {
         this(name, description, root, false, 1, false, List.of(MetaContext.allocation(root)), new RequestStatistics());
     }
 
-    /// An export without a description.
+    /// Creates an export without a description.
     public Export(String name, Gate root) {
         this(name, "", root);
     }
 
-    /// An export of a device, behind a gate of its own.
+    /// Creates an export of a device, with a new gate.
     public Export(String name, BlockDevice device) {
         this(name, new Gate(device));
     }
 
-    /// The same for clients that use TLS alone.
+    /// Returns a copy that requires TLS.
     public Export withTlsOnly() {
         return with(true, minimumBlockSize, resizable, contexts);
     }
 
-    /// The same with one more metadata context.
+    /// Returns a copy with one more metadata context.
     public Export withContext(MetaContext context) {
         List<MetaContext> more = new ArrayList<>(contexts);
         more.add(context);
         return with(tlsOnly, minimumBlockSize, resizable, more);
     }
 
-    /// The same with another minimum block size.
+    /// Returns a copy with the given minimum block size in bytes.
     public Export withMinimumBlockSize(int bytes) {
         return with(tlsOnly, bytes, resizable, contexts);
     }
 
-    /// The same whose size clients may change, if the device and its permissions let them.
+    /// Returns a copy that clients may resize, if the device and its permissions allow it.
     public Export withResizing() {
         return with(tlsOnly, minimumBlockSize, true, contexts);
     }
@@ -87,22 +86,21 @@ public record Export(
         return new Export(name, description, root, onlyTls, minimum, mayResize, told, statistics);
     }
 
-    /// Whether writing is refused.
+    /// Returns whether writes are rejected.
     public boolean readOnly() {
         return root.capabilities().readOnly();
     }
 
-    /// The size that new clients are told: what the device has grown to, in whole blocks, since
-    /// clients could not reach the rest.
+    /// Returns the size that new clients receive: the device's current size, rounded down to whole blocks.
     public long size() {
         return root.remeasure() & -minimumBlockSize;
     }
 
-    /// Returns what a client is told it may do.
+    /// Returns the transmission flags to advertise.
     ///
-    /// @param manyConnections whether a second connection to this export would be let in
-    /// @param style what was agreed on
-    /// @param contexts whether metadata contexts of this export were chosen
+    /// @param manyConnections whether the server would accept a second connection to this export
+    /// @param style the negotiated header style
+    /// @param contexts whether the client selected metadata contexts of this export
     public int transmissionFlags(boolean manyConnections, HeaderStyle style, boolean contexts) {
         Capabilities capabilities = root.capabilities();
         int flags = NbdProtocol.FLAG_HAS_FLAGS
@@ -127,7 +125,7 @@ public record Export(
         return flags;
     }
 
-    /// The size that requests are best a multiple of.
+    /// Returns the preferred block size in bytes.
     public int preferredBlockSize() {
         int preferred = root.capabilities().preferredBlockSize();
         return Math.max(Math.max(preferred, minimumBlockSize), NbdProtocol.PREFERRED_BLOCK_BYTES_MIN);

@@ -3,21 +3,20 @@ package dev.lockstep.nbd;
 import java.util.Arrays;
 import java.util.List;
 
-/// Which exports there are at this moment. Both calls come from an event loop: they answer from
-/// memory and never wait.
+/// The current set of exports. Both methods are called on an event loop and must not block.
 public interface Exports {
-    /// What a client that asks for a name is told.
+    /// The result of looking up an export name.
     sealed interface Answer {}
 
-    /// It may use this export.
+    /// The client may use this export.
     ///
-    /// @param export the export, whose own name may differ from the one asked for
+    /// @param export the export, whose own name may differ from the requested one
     record Found(Export export) implements Answer {}
 
-    /// It may not.
+    /// The request is rejected.
     ///
     /// @param errorReply `NbdProtocol.REP_ERR_*`
-    /// @param reason one sentence for the client's user
+    /// @param reason the message that is sent to the client
     record Refused(int errorReply, String reason) implements Answer {
         private static final int NAME_CHARACTERS = 80;
 
@@ -26,7 +25,7 @@ public interface Exports {
             this(NbdProtocol.REP_ERR_UNKNOWN, reason);
         }
 
-        /// There is no export of this name, of which a long one is told in part.
+        /// Returns the rejection of an unknown name. A long name is truncated in the message.
         public static Refused absent(String name) {
             boolean whole = name.length() < NAME_CHARACTERS;
             String told = whole ? name : name.substring(0, NAME_CHARACTERS) + "...";
@@ -34,13 +33,13 @@ public interface Exports {
         }
     }
 
-    /// Answers a client that asks for `name`.
+    /// Looks up the export that a client requested.
     Answer resolve(String name);
 
-    /// The exports that a listing shows.
+    /// Returns the exports that a listing shows.
     List<Export> list();
 
-    /// Exports that never change, found by their exact names.
+    /// Returns a fixed set of exports, looked up by exact name.
     static Exports of(Export... exports) {
         List<Export> all = List.copyOf(Arrays.asList(exports));
         return new Exports() {

@@ -7,9 +7,9 @@ import java.util.List;
 import java.util.function.LongBinaryOperator;
 import java.util.function.ToLongFunction;
 
-/// A context that shows the extents of the device itself.
+/// A context that reports the device's extents.
 ///
-/// @param mixing of the flags of parts of a block
+/// @param mixing combines the flags of two parts of one block
 record ExtentsContext(String name, Gate root, ToLongFunction<Extent> flags, LongBinaryOperator mixing)
         implements MetaContext {
     @Override

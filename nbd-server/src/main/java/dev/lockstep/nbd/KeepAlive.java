@@ -12,25 +12,23 @@ import java.nio.file.Path;
 import java.util.List;
 import jdk.net.ExtendedSocketOptions;
 
-/// How the end of a TCP connection is noticed whose other host is gone: after [#IDLE_SECONDS]
-/// without a packet it is asked every [#INTERVAL_SECONDS], and lost after [#PROBES] questions
-/// without an answer.
+/// Detects a dead peer host on a TCP connection. After [#IDLE_SECONDS] without a packet the kernel sends a probe
+/// every [#INTERVAL_SECONDS], and drops the connection after [#PROBES] unanswered probes.
 ///
-/// While something that was sent is not acknowledged, the kernel does not ask but sends it again,
-/// for a quarter of an hour; [#isGone] tells sooner. `TCP_USER_TIMEOUT` is no part of this: it
-/// would also end the connection to a program that lives and reads nothing for a while.
+/// While sent data is unacknowledged, the kernel retransmits for about 15 minutes instead of probing; [#isGone]
+/// detects that case sooner. `TCP_USER_TIMEOUT` is not used, because it would also disconnect a live peer that is
+/// not reading.
 public final class KeepAlive {
-    /// How long a connection is silent before the other side is asked.
+    /// The idle time before the first probe.
     public static final int IDLE_SECONDS = 20;
 
-    /// The time between two questions.
+    /// The time between two probes.
     public static final int INTERVAL_SECONDS = 10;
 
-    /// How many questions may stay without an answer.
+    /// The number of unanswered probes after which the connection is dropped.
     public static final int PROBES = 3;
 
-    /// The eighth time that the same bytes are sent again is 50 s after the first on a fast
-    /// network.
+    /// On a fast network the eighth retransmission occurs 50 s after the first transmission.
     private static final int RETRANSMISSIONS = 8;
 
     /// The kernel's tables of TCP sockets. The columns, from 0: 1 is the local address and 2 the
@@ -41,7 +39,7 @@ public final class KeepAlive {
 
     private KeepAlive() {}
 
-    /// Switches it on for a TCP socket.
+    /// Enables keepalive on a TCP socket.
     public static void enable(NetworkChannel socket) throws IOException {
         socket.setOption(StandardSocketOptions.SO_KEEPALIVE, true);
         socket.setOption(ExtendedSocketOptions.TCP_KEEPIDLE, IDLE_SECONDS);
@@ -49,8 +47,8 @@ public final class KeepAlive {
         socket.setOption(ExtendedSocketOptions.TCP_KEEPCOUNT, PROBES);
     }
 
-    /// Whether the other host has left what was sent to it unacknowledged for most of a minute.
-    /// Looks through all TCP sockets of the system; false where the kernel does not tell.
+    /// Returns whether the peer has left data unacknowledged for about 50 s. Scans all TCP sockets of the system,
+    /// and returns false if the kernel's tables are unavailable.
     public static boolean isGone(SocketChannel socket) {
         try {
             if (!(socket.getLocalAddress() instanceof InetSocketAddress local)
@@ -63,7 +61,7 @@ public final class KeepAlive {
                 }
             }
         } catch (IOException _) {
-            // Only the kernel's own patience is left.
+            // Only the kernel's own timeout applies then.
         }
         return false;
     }
@@ -78,8 +76,8 @@ public final class KeepAlive {
                         columns[5].startsWith(RETRANSMITTING) && Integer.parseInt(columns[6], 16) >= RETRANSMISSIONS);
     }
 
-    /// The end of an address in a table, the same for IPv4 and for IPv4 within IPv6: words of four
-    /// bytes as numbers of this machine, then the port.
+    /// Formats the end of an address as the tables do, identically for IPv4 and IPv4-mapped IPv6: 32-bit words in
+    /// native byte order, then the port.
     private static String inTable(InetSocketAddress address) {
         ByteBuffer bytes = ByteBuffer.wrap(address.getAddress().getAddress()).order(ByteOrder.nativeOrder());
         StringBuilder text = new StringBuilder();

@@ -5,32 +5,31 @@ import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import java.util.function.Supplier;
 
-/// Which bytes of a device are marked: what a dirty bitmap, or a list of what a peer lacks, has to
-/// offer in order to be a [MetaContext]. Any thread may ask at any time; the answer is that of the
-/// moment.
+/// The marked ranges of a device, such as a dirty bitmap or a peer's out-of-sync blocks, as the source of a
+/// [MetaContext]. Thread-safe; each call reflects the current state.
 public interface MarkedBytes {
-    /// The first marked byte at or after `offset`; beyond the device if there is none.
+    /// Returns the first marked byte at or after `offset`, or a position beyond the device if there is none.
     long nextMarked(long offset);
 
-    /// The first byte at or after `offset` that is not marked; beyond the device if there is none.
+    /// Returns the first unmarked byte at or after `offset`, or a position beyond the device if there is none.
     long nextUnmarked(long offset);
 
-    /// The bytes of the clusters whose bits are set.
+    /// Returns a view of a cluster bitmap.
     ///
-    /// @param clusterBytes what one bit stands for
+    /// @param clusterBytes the number of bytes for each bit
     static MarkedBytes of(ClusterBitmap bitmap, long clusterBytes) {
         return of(() -> bitmap, clusterBytes);
     }
 
-    /// What a dirty bitmap marks, whatever becomes of the disk's length.
+    /// Returns a view of a dirty bitmap that remains valid when the disk is resized.
     ///
-    /// @throws BlockException if it cannot be read or believed
+    /// @throws BlockException if the bitmap is unreadable or inconsistent
     static MarkedBytes of(DirtyBitmap bitmap) throws BlockException {
         ClusterBitmap _ = bitmap.bits();
         return of(bitmap::marked, bitmap.granularity());
     }
 
-    /// What is marked of a device from `start` on.
+    /// Returns a view of `all` that begins at `start`.
     static MarkedBytes after(long start, MarkedBytes all) {
         if (start == 0) {
             return all;

@@ -7,7 +7,7 @@ import java.util.List;
 record MarkedContext(String name, MarkedBytes marked) implements MetaContext {
     private static final long MARKED = 1;
 
-    /// A list of 4096 stretches is about 100 KiB; the next question goes on from there.
+    /// A list of 4096 extents takes about 100 KiB. The next query continues from its end.
     private static final int STATUSES_MAX = 4096;
 
     @Override
@@ -17,7 +17,7 @@ record MarkedContext(String name, MarkedBytes marked) implements MetaContext {
         for (long at = offset; at < end && found.size() < STATUSES_MAX; ) {
             long firstMarked = marked.nextMarked(at);
             boolean isMarked = firstMarked == at;
-            // A bit may change between the two questions, so the stretch may come out empty.
+            // A bit may change between the two calls, so the extent may be empty.
             long next = Math.min(end, isMarked ? marked.nextUnmarked(at) : firstMarked);
             if (next > at) {
                 found.add(new Status(next - at, isMarked ? MARKED : 0));

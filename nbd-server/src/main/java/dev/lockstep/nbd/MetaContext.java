@@ -4,23 +4,23 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Gate;
 import java.util.List;
 
-/// Something that BLOCK_STATUS can tell about every byte of an export; a client asks for it by its
-/// name. An export offers a list of them ([Export#contexts]).
+/// A metadata context: a named property of each range of an export, which clients query with BLOCK_STATUS.
+/// [Export#contexts] lists those of an export.
 ///
 /// | name | flags of an extent |
 /// |---|---|
 /// | `base:allocation` | 1: not allocated; 2: reads as zeroes |
-/// | `qemu:allocation-depth` | 0: no layer has it; 1: the device itself; 2: its backing; ... |
-/// | `qemu:dirty-bitmap:NAME` | 1: changed since the bitmap was begun |
-/// | `x-lockstep:replication` | 1: the peer may lack it; 0: it is on stable storage on both sides |
+/// | `qemu:allocation-depth` | 0: unallocated in all layers; 1: the device itself; 2: its backing; ... |
+/// | `qemu:dirty-bitmap:NAME` | 1: changed since the bitmap was started |
+/// | `x-lockstep:replication` | 1: may be out of sync; 0: on stable storage on both nodes |
 ///
-/// Queries of LIST_META_CONTEXT match a name exactly or, with a colon at their end, all names that
-/// begin with them; those of SET_META_CONTEXT match exactly.
+/// A LIST_META_CONTEXT query matches a name exactly or, if it ends in a colon, as a prefix. A SET_META_CONTEXT
+/// query matches exactly.
 public interface MetaContext {
-    /// A stretch that is alike throughout.
+    /// An extent with uniform flags.
     ///
     /// @param length in bytes, at least 1
-    /// @param flags what is true of it, as the context defines them
+    /// @param flags as the context defines them
     record Status(long length, long flags) {}
 
     /// Namespace, colon and leaf: `base:allocation`.
@@ -32,38 +32,35 @@ public interface MetaContext {
         return false;
     }
 
-    /// Tells what `[offset, offset + length)` is like: at least one stretch, the first beginning at
-    /// `offset`, each where the one before ends. The last may go beyond the range. It may stop
-    /// short of the end, and does so before the list becomes large; ask again from there.
+    /// Returns at least one extent of `[offset, offset + length)`. The extents are contiguous and begin at
+    /// `offset`. The last may extend beyond the range, or end before it to keep the list small; the caller then
+    /// queries again from there.
     ///
     /// @param length at least 1; the range lies within the export
     List<Status> statuses(long offset, long length) throws BlockException;
 
-    /// What is true of a block of which one part has one's flags and the rest the other's, where a
-    /// client takes nothing smaller than a block.
+    /// Combines the flags of two parts of one minimum-size block into the flags of the whole block.
     long mixed(long one, long other);
 
-    /// `base:allocation`: what is allocated and what reads as zeroes. A block is either only if all
-    /// of it is.
+    /// Returns `base:allocation`. A block is reported as a hole or as zero only if all of it is.
     static MetaContext allocation(Gate root) {
         return new ExtentsContext(
                 NbdProtocol.META_BASE_ALLOCATION, root, ExtentsContext::allocationFlags, (one, other) -> one & other);
     }
 
-    /// `qemu:allocation-depth`: which layer of the chain provides the bytes; of a block, the
-    /// deepest.
+    /// Returns `qemu:allocation-depth`, the layer of the backing chain that holds each range. A block with several
+    /// layers reports the deepest.
     static MetaContext allocationDepth(Gate root) {
         return new ExtentsContext(NbdProtocol.META_QEMU_ALLOCATION_DEPTH, root, ExtentsContext::depthFlags, Math::max);
     }
 
-    /// `qemu:dirty-bitmap:NAME`: what was changed.
+    /// Returns `qemu:dirty-bitmap:NAME`.
     static MetaContext dirtyBitmap(String name, MarkedBytes dirty) {
         return new MarkedContext(NbdProtocol.META_QEMU_DIRTY_BITMAP + name, dirty);
     }
 
-    /// `x-lockstep:replication`: what the peer of a replicated disk may lack, if this side went on
-    /// alone from now on: what was written since both sides flushed, or everything as long as the
-    /// peer has not been given the whole disk.
+    /// Returns `x-lockstep:replication`, the ranges that the peer of a replicated disk may be missing if it is lost
+    /// now: those written since both nodes flushed, or all of them until the first full sync completes.
     static MetaContext replication(MarkedBytes lacking) {
         return new MarkedContext(NbdProtocol.META_LOCKSTEP_REPLICATION, lacking);
     }

@@ -2,13 +2,12 @@ package dev.lockstep.nbd;
 
 import dev.lockstep.block.BlockException.Kind;
 
-/// The one place where the errors of block devices and those of the wire are translated into each
-/// other.
+/// Translates between block device errors and NBD error numbers.
 public final class NbdErrors {
     private NbdErrors() {}
 
-    /// Returns the error that answers a request that a device failed. One beyond the end was inside
-    /// when the client was told the size: since then the device has become smaller.
+    /// Returns the NBD error for a request that the device failed. An out-of-range failure means that the device
+    /// has shrunk since the client received its size.
     ///
     /// @param command the request that failed, one of `NbdProtocol.CMD_*`
     public static int errno(Kind kind, int command) {
@@ -22,7 +21,7 @@ public final class NbdErrors {
         };
     }
 
-    /// Returns what an error on the wire means for a device; an unexpected one counts as invalid.
+    /// Returns the kind of an NBD error. An unknown error counts as an invalid request.
     public static Kind kind(int errno) {
         return switch (errno) {
             case NbdProtocol.EPERM -> Kind.READ_ONLY;
@@ -35,7 +34,7 @@ public final class NbdErrors {
         };
     }
 
-    /// Names an error for people: `ENOSPC`.
+    /// Returns the symbolic name of an error, such as `ENOSPC`.
     public static String name(int errno) {
         return switch (errno) {
             case NbdProtocol.EPERM -> "EPERM";

@@ -2,9 +2,8 @@ package dev.lockstep.nbd;
 
 import java.time.Duration;
 
-/// Every number of the NBD protocol, once, for the server, the client and the tests that misbehave.
-/// Names and sections follow the protocol document (doc/proto.md of the NBD project); all fields on
-/// the wire are big-endian.
+/// The constants of the NBD protocol. Names and sections follow the protocol document (doc/proto.md of the NBD
+/// project). All fields on the wire are big-endian.
 public final class NbdProtocol {
     private NbdProtocol() {}
 
@@ -27,16 +26,16 @@ public final class NbdProtocol {
     /// Opens every reply to an option.
     public static final long OPTION_REPLY_MAGIC = 0x3e889045565a9L;
 
-    /// Handshake flag: the server answers unknown options with an error and goes on.
+    /// Handshake flag: the server rejects unknown options with an error and continues.
     public static final int FLAG_FIXED_NEWSTYLE = 1;
 
-    /// Handshake flag: the server can leave out the padding after its answer to EXPORT_NAME.
+    /// Handshake flag: the server can omit the padding after its reply to EXPORT_NAME.
     public static final int FLAG_NO_ZEROES = 1 << 1;
 
-    /// Client flag: the client knows [#FLAG_FIXED_NEWSTYLE].
+    /// Client flag: the client supports [#FLAG_FIXED_NEWSTYLE].
     public static final int FLAG_C_FIXED_NEWSTYLE = 1;
 
-    /// Client flag: the client wants the padding left out.
+    /// Client flag: the client wants the padding omitted.
     public static final int FLAG_C_NO_ZEROES = 1 << 1;
 
     /// Zeroes that follow the answer to EXPORT_NAME unless they were negotiated away.
@@ -53,7 +52,7 @@ public final class NbdProtocol {
 
     // ---- Options ----
 
-    /// Choose an export and enter transmission, with no way to refuse but hanging up.
+    /// Choose an export and enter transmission. The server can reject it only by disconnecting.
     public static final int OPT_EXPORT_NAME = 1;
 
     /// End the session.
@@ -141,7 +140,7 @@ public final class NbdProtocol {
     /// The canonical name.
     public static final int INFO_NAME = 1;
 
-    /// Words for people.
+    /// A human-readable description.
     public static final int INFO_DESCRIPTION = 2;
 
     /// Minimum, preferred and maximum size of a request.
@@ -155,34 +154,34 @@ public final class NbdProtocol {
     /// Writing is refused.
     public static final int FLAG_READ_ONLY = 1 << 1;
 
-    /// FLUSH is known.
+    /// FLUSH is supported.
     public static final int FLAG_SEND_FLUSH = 1 << 2;
 
-    /// [#CMD_FLAG_FUA] is known.
+    /// [#CMD_FLAG_FUA] is supported.
     public static final int FLAG_SEND_FUA = 1 << 3;
 
     /// Seeks are slow.
     public static final int FLAG_ROTATIONAL = 1 << 4;
 
-    /// TRIM is known.
+    /// TRIM is supported.
     public static final int FLAG_SEND_TRIM = 1 << 5;
 
-    /// WRITE_ZEROES is known.
+    /// WRITE_ZEROES is supported.
     public static final int FLAG_SEND_WRITE_ZEROES = 1 << 6;
 
-    /// [#CMD_FLAG_DF] is known; only with structured replies.
+    /// [#CMD_FLAG_DF] is supported; only with structured replies.
     public static final int FLAG_SEND_DF = 1 << 7;
 
     /// A flush covers all connections.
     public static final int FLAG_CAN_MULTI_CONN = 1 << 8;
 
-    /// RESIZE is known.
+    /// RESIZE is supported.
     public static final int FLAG_SEND_RESIZE = 1 << 9;
 
-    /// CACHE is known.
+    /// CACHE is supported.
     public static final int FLAG_SEND_CACHE = 1 << 10;
 
-    /// [#CMD_FLAG_FAST_ZERO] is known.
+    /// [#CMD_FLAG_FAST_ZERO] is supported.
     public static final int FLAG_SEND_FAST_ZERO = 1 << 11;
 
     /// BLOCK_STATUS takes a payload that selects contexts; only with extended headers.
@@ -199,7 +198,7 @@ public final class NbdProtocol {
     /// The header of a request: magic, flags, type, cookie, offset, length.
     public static final int REQUEST_BYTES = 4 + 2 + 2 + 8 + 8 + 4;
 
-    /// The same with a length of 64 bits.
+    /// The header of a request with a 64-bit length.
     public static final int EXTENDED_REQUEST_BYTES = 4 + 2 + 2 + 8 + 8 + 8;
 
     /// Read bytes.
@@ -223,7 +222,7 @@ public final class NbdProtocol {
     /// Write zeroes.
     public static final int CMD_WRITE_ZEROES = 6;
 
-    /// What is the range made of?
+    /// Query the extents of a range.
     public static final int CMD_BLOCK_STATUS = 7;
 
     /// Change the size (experimental).
@@ -288,7 +287,7 @@ public final class NbdProtocol {
     /// Extents of one metadata context.
     public static final int REPLY_TYPE_BLOCK_STATUS = 5;
 
-    /// The same with 64-bit lengths.
+    /// Extents of one metadata context, with 64-bit lengths.
     public static final int REPLY_TYPE_BLOCK_STATUS_EXT = 6;
 
     /// Set in every chunk that is an error.
@@ -311,8 +310,8 @@ public final class NbdProtocol {
     /// What has changed; the name of a bitmap follows.
     public static final String META_QEMU_DIRTY_BITMAP = "qemu:dirty-bitmap:";
 
-    /// What the peer of a replicated disk lacks. The specification keeps names that begin with `x-`
-    /// for contexts that nobody registered.
+    /// The ranges of a replicated disk that may be out of sync. The specification reserves the prefix `x-` for
+    /// unregistered contexts.
     public static final String META_LOCKSTEP_REPLICATION = "x-lockstep:replication";
 
     /// `base:allocation`: nothing is allocated.
@@ -361,6 +360,6 @@ public final class NbdProtocol {
     /// The smallest preferred block size that may be advertised.
     public static final int PREFERRED_BLOCK_BYTES_MIN = 512;
 
-    /// How long a whole handshake may take before the server hangs up.
+    /// The time limit for a whole handshake, after which the server disconnects.
     public static final Duration HANDSHAKE_DEADLINE = Duration.ofSeconds(10);
 }

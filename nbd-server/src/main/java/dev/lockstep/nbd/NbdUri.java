@@ -12,15 +12,15 @@ import java.util.Locale;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/// Names an export of a server: `nbd://HOST[:PORT]/EXPORT` or `nbd+unix:///EXPORT?socket=PATH`, as
-/// the NBD project's URI document defines it; with `nbds` in place of `nbd`, through TLS.
+/// The URI of an export: `nbd://HOST[:PORT]/EXPORT` or `nbd+unix:///EXPORT?socket=PATH`, as the NBD project's URI
+/// document defines it. The scheme `nbds` selects TLS.
 ///
-/// `nbd:HOST:PORT` and `nbd:unix:PATH`, either with `:exportname=EXPORT`, are understood too: so
-/// QEMU named servers before there were URIs, and so old images name their backing files.
+/// QEMU's legacy forms `nbd:HOST:PORT` and `nbd:unix:PATH`, with an optional `:exportname=EXPORT`, are also
+/// accepted, because old images use them for their backing files.
 ///
-/// @param address where the server listens
-/// @param export the export's name; empty for the server's default one
-/// @param tls how TLS is spoken, or null where it is not
+/// @param address the server's address
+/// @param export the export name; empty for the server's default export
+/// @param tls the TLS parameters, or null without TLS
 public record NbdUri(
         Address address, String export, @Nullable UriTls tls) {
     private static final String TCP_SCHEME = "nbd";
@@ -46,15 +46,14 @@ public record NbdUri(
         }
     }
 
-    /// An export that is used without TLS.
+    /// Creates a URI without TLS.
     public NbdUri(Address address, String export) {
         this(address, export, null);
     }
 
-    /// Reads a URI.
+    /// Parses a URI.
     ///
-    /// @throws IllegalArgumentException if it is none or asks for what we cannot do, with one
-    ///     sentence that says so
+    /// @throws IllegalArgumentException if the URI is malformed or uses an unsupported feature
     public static NbdUri parse(String text) {
         if (text.startsWith(PLAIN) && !text.startsWith("//", PLAIN.length())) {
             return parsePlain(text.substring(PLAIN.length()));
@@ -111,7 +110,7 @@ public record NbdUri(
                 : new NbdUri(Address.parse(text.substring(0, end)), text.substring(end + PLAIN_EXPORT.length()));
     }
 
-    /// Takes the parameters about TLS out of all there are.
+    /// Removes the TLS parameters from the map and returns them.
     private static UriTls tls(String text, String user, Map<String, String> parameters) {
         String type = parameters.remove("tls-type");
         String certificates = parameters.remove("tls-certificates");

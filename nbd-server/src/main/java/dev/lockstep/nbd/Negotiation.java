@@ -7,43 +7,42 @@ import java.util.List;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
-/// The server's side of the fixed newstyle handshake, as a table of states:
+/// The server's side of the fixed newstyle handshake, as a state machine:
 ///
-/// | state | what comes next | leads to |
+/// | state | input | next state |
 /// |---|---|---|
-/// | [AwaitingFlags] | the client's flags | [Haggling], or [Closed] if one is unknown |
-/// | [Haggling] | any number of options | itself |
+/// | [AwaitingFlags] | the client flags | [Haggling], or [Closed] if a flag is unknown |
+/// | [Haggling] | most options | unchanged |
 /// | | STARTTLS, once | [StartingTls] |
-/// | | GO or EXPORT_NAME that is granted | [Transmission] |
-/// | | ABORT; EXPORT_NAME that is refused | [Closed] |
-/// | [StartingTls] | TLS is there | [Haggling], with nothing agreed on |
-/// | | the server's end | [Leaving] |
-/// | [Leaving] | any number of options, which are refused | itself |
+/// | | a successful GO or EXPORT_NAME | [Transmission] |
+/// | | ABORT, or a rejected EXPORT_NAME | [Closed] |
+/// | [StartingTls] | TLS is established | [Haggling], with all negotiated state reset |
+/// | | server shutdown | [Leaving] |
+/// | [Leaving] | any option, which is rejected | unchanged |
 /// | | ABORT | [Closed] |
-/// | [Transmission] | requests; the handshake is over | |
-/// | [Closed] | nothing: the replies are sent, then the server hangs up | |
+/// | [Transmission] | none; the handshake is complete | |
+/// | [Closed] | none; the server sends the replies and disconnects | |
 ///
-/// [#step] is a pure function but for the question put to [Exports]. It owns no socket, clock or
-/// buffer.
+/// [#step] is a pure function except for its calls to [Exports]. It owns no socket, clock or buffer.
 ///
-/// @param exports answers which exports there are
+/// @param exports resolves export names
 /// @param manyConnections whether an export may be used by more than one connection at a time
-/// @param degradations what this server does without
-/// @param tls what is said of TLS
+/// @param degradations the features that this server omits
+/// @param tls the TLS mode
 public record Negotiation(Exports exports, boolean manyConnections, Set<Degradation> degradations, Tls tls) {
     private static final int HANDSHAKE_FLAGS = NbdProtocol.FLAG_FIXED_NEWSTYLE | NbdProtocol.FLAG_NO_ZEROES;
 
     /// The specification's modes of TLS.
     public enum Tls {
-        /// NOTLS: there is none.
+        /// NOTLS: TLS is not available.
         OFF,
         /// OPTIONALTLS, and SELECTIVETLS as soon as one of the exports needs TLS.
         ALLOWED,
-        /// FORCEDTLS: nothing else is talked about before.
+        /// FORCEDTLS: other options are rejected until TLS is established.
         REQUIRED
     }
 
-    /// Where a handshake stands.
+    /// The state of a handshake.
     public sealed interface State {}
 
     /// The greeting is sent; the client's flags are next.
@@ -52,17 +51,17 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
     /// Options are exchanged.
     public record Haggling(Agreement agreed) implements State {}
 
-    /// The consent to TLS is on its way: what the client sent before TLS does not count after it.
+    /// STARTTLS was acknowledged. Options that were negotiated before it are discarded.
     public record StartingTls(boolean noZeroes) implements State {}
 
-    /// The handshake is over, requests follow.
+    /// The handshake is complete, and requests follow.
     ///
-    /// @param export what the client uses
-    /// @param size what it was told the export's size is
-    /// @param flags what it was told it may do
-    /// @param style how requests and replies are framed
-    /// @param blockSize what every offset and length is a multiple of
-    /// @param contexts what BLOCK_STATUS tells; with none, it may not be asked
+    /// @param export the export that the client opened
+    /// @param size the size that the client received
+    /// @param flags the transmission flags that the client received
+    /// @param style the framing of requests and replies
+    /// @param blockSize the required alignment of offsets and lengths
+    /// @param contexts the selected metadata contexts; BLOCK_STATUS is invalid without any
     public record Transmission(
             Export export,
             long size,
@@ -82,7 +81,7 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
         }
     }
 
-    /// The server is closing: options are refused until the client leaves or its time is up.
+    /// The server is shutting down. Options are rejected until the client disconnects or times out.
     public record Leaving() implements State {}
 
     /// The session is over.
@@ -90,13 +89,13 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
     /// @param reason for the log
     public record Closed(String reason) implements State {}
 
-    /// What both sides have agreed on so far.
+    /// The state that has been negotiated so far.
     ///
-    /// @param fixedNewstyle the client knows how to read errors
-    /// @param tls everything goes through TLS
-    /// @param noZeroes the padding after EXPORT_NAME is left out
-    /// @param style how requests and replies will be framed
-    /// @param contexts what the client selected last
+    /// @param fixedNewstyle the client can parse error replies
+    /// @param tls TLS is established
+    /// @param noZeroes the padding after EXPORT_NAME is omitted
+    /// @param style the framing of requests and replies
+    /// @param contexts the client's latest selection
     public record Agreement(
             boolean fixedNewstyle, boolean tls, boolean noZeroes, HeaderStyle style, ContextSelection contexts) {
 
@@ -124,7 +123,7 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
             return null;
         }
 
-        /// TLS has begun: nothing but the client's flags counts any more.
+        /// Returns the state after the TLS handshake, which retains only the client flags.
         static Agreement behindTls(boolean noZeroes) {
             return new Agreement(true, true, noZeroes, HeaderStyle.SIMPLE, ContextSelection.NONE);
         }
@@ -144,10 +143,10 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
     /// The four bytes that follow the greeting.
     public record ClientFlags(int flags) implements Message {}
 
-    /// The TLS that was to begin has begun, and the client is one that may come in.
+    /// TLS is established and the client is authorized.
     public record TlsBegun() implements Message {}
 
-    /// The server closes.
+    /// The server is shutting down.
     public record ServerCloses() implements Message {}
 
     /// One option.
@@ -170,22 +169,22 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
     /// @param replies to be sent, in this order
     public record Step(State next, List<Reply> replies) {}
 
-    /// The whole of the protocol but TLS.
+    /// Creates a negotiation with all features except TLS.
     public Negotiation(Exports exports, boolean manyConnections) {
         this(exports, manyConnections, Set.of(), Tls.OFF);
     }
 
-    /// What the greeting offers.
+    /// Returns the handshake flags of the greeting.
     public int handshakeFlags() {
         return Degradation.handshakeFlags(degradations, HANDSHAKE_FLAGS);
     }
 
-    /// Where every handshake begins.
+    /// Returns the initial state.
     public State start() {
         return new AwaitingFlags();
     }
 
-    /// Takes one message.
+    /// Applies one message to a state.
     public Step step(State state, Message message) {
         if (message instanceof ServerCloses) {
             return state instanceof Haggling ? new Step(new Leaving(), List.of()) : closed("the server is shutting down");
@@ -228,7 +227,7 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
                 List.of(new ToOption(NbdProtocol.OPT_ABORT, new OptionReply.Ack())));
     }
 
-    /// The client's flags have the numbers of those that were offered.
+    /// Client flags use the same bit positions as the handshake flags that they answer.
     private Step clientFlags(int flags) {
         if ((flags & ~handshakeFlags()) != 0) {
             return closed("client flags 0x%x, which were not offered".formatted(flags));
@@ -302,8 +301,8 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
                 : new Step(new StartingTls(agreed.noZeroes), List.of(new ToOption(code, new OptionReply.Ack())));
     }
 
-    /// Finds an export, and in SELECTIVETLS hides from a client without TLS whether there is one
-    /// that it could use with TLS.
+    /// Looks up an export. In SELECTIVETLS mode, a client without TLS cannot distinguish a TLS-only export from a
+    /// missing one.
     private Exports.Answer resolve(Agreement agreed, String name) {
         Exports.Answer answer = exports.resolve(name);
         boolean hidden = !agreed.tls
@@ -406,7 +405,7 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
                         "metadata contexts need structured replies, which were not negotiated");
     }
 
-    /// @param blockSize 1 for a client that has not asked: as the kernel's, it may know of none
+    /// @param blockSize 1 for a client that did not request block sizes, such as the kernel's
     private Transmission transmission(Agreement agreed, Export export, String name, int blockSize) {
         var contexts = agreed.contexts.forUse(name, export);
         int flags = export.transmissionFlags(manyConnections, agreed.style, !contexts.isEmpty());

@@ -7,7 +7,7 @@ public sealed interface Option {
     /// The number of the option on the wire.
     int code();
 
-    /// Use this export; no refusal is possible but hanging up.
+    /// Open this export. The server can reject it only by disconnecting.
     record ExportName(String name) implements Option {
         @Override
         public int code() {
@@ -39,9 +39,9 @@ public sealed interface Option {
         }
     }
 
-    /// Tell about an export.
+    /// Query an export.
     ///
-    /// @param items the `INFO_*` wanted beyond the mandatory one
+    /// @param items the `INFO_*` items requested in addition to the mandatory one
     record ExportInfo(String name, List<Integer> items) implements Option {
         @Override
         public int code() {
@@ -49,9 +49,9 @@ public sealed interface Option {
         }
     }
 
-    /// Tell about an export and use it.
+    /// Query an export and open it.
     ///
-    /// @param items the `INFO_*` wanted beyond the mandatory one
+    /// @param items the `INFO_*` items requested in addition to the mandatory one
     record Go(String name, List<Integer> items) implements Option {
         @Override
         public int code() {
@@ -75,7 +75,7 @@ public sealed interface Option {
         }
     }
 
-    /// Which metadata contexts match these queries? None means all.
+    /// List the metadata contexts that match these queries, or all of them if there is no query.
     record ListMetaContext(String export, List<String> queries) implements Option {
         @Override
         public int code() {
@@ -94,9 +94,9 @@ public sealed interface Option {
     /// An option that this implementation does not know.
     record Unknown(int code) implements Option {}
 
-    /// A known option whose data are wrong.
+    /// A known option with malformed data.
     ///
-    /// @param errorReply the `REP_ERR_*` that answers it
-    /// @param reason one sentence for the client's user
+    /// @param errorReply the `REP_ERR_*` to reply with
+    /// @param reason the message that is sent to the client
     record Malformed(int code, int errorReply, String reason) implements Option {}
 }

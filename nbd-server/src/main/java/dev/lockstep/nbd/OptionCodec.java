@@ -6,11 +6,11 @@ import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.List;
 
-/// The bytes of an [Option], both ways. Decoding accepts any bytes: what cannot be understood is an
-/// option too, [Option.Malformed] or [Option.Unknown].
+/// Encodes and decodes an [Option]. Decoding never throws: invalid input becomes [Option.Malformed] or
+/// [Option.Unknown].
 public final class OptionCodec {
-    /// The most data that an option may carry and be understood: a name and all the queries of a
-    /// sensible client fit (see [#META_QUERIES_MAX]); a longer option is skipped and refused.
+    /// The maximum data length of an option, enough for a name and [#META_QUERIES_MAX] typical queries. A longer
+    /// option is skipped and rejected.
     public static final int OPTION_BYTES_MAX = 64 << 10;
 
     /// The most metadata queries in one option. An export offers a handful of contexts, and no
@@ -22,7 +22,7 @@ public final class OptionCodec {
 
     private OptionCodec() {}
 
-    /// Understands the data of an option, which are all of the buffer's remaining bytes.
+    /// Decodes an option from the buffer's remaining bytes.
     public static Option decode(int code, ByteBuffer data) {
         try {
             return switch (code) {
@@ -43,7 +43,7 @@ public final class OptionCodec {
         }
     }
 
-    /// The answer to an option that is too long to be understood at all.
+    /// Returns the malformed option that stands for one whose data is too long.
     public static Option tooLong(int code, long length) {
         return new Option.Malformed(
                 code,

@@ -16,25 +16,25 @@ public sealed interface OptionReply {
     /// Size and transmission flags of the export asked for.
     record InfoExport(long size, int transmissionFlags) implements OptionReply {}
 
-    /// Its canonical name.
+    /// The export's canonical name.
     record InfoName(String name) implements OptionReply {}
 
-    /// Words about it.
+    /// The export's description.
     record InfoDescription(String description) implements OptionReply {}
 
-    /// The sizes of its requests in bytes.
+    /// The export's block size constraints, in bytes.
     ///
-    /// @param minimum every offset and length is a multiple of it
-    /// @param preferred multiples of it are cheapest
+    /// @param minimum the required alignment of offsets and lengths
+    /// @param preferred the most efficient alignment
     /// @param maximum the largest payload
     record InfoBlockSize(int minimum, int preferred, long maximum) implements OptionReply {}
 
     /// A metadata context.
     ///
-    /// @param id what BLOCK_STATUS calls it; 0 in a listing
+    /// @param id the context ID in BLOCK_STATUS replies; 0 in a listing
     record MetaContext(int id, String name) implements OptionReply {}
 
-    /// No.
+    /// An error reply.
     ///
     /// @param type one of `REP_ERR_*`
     /// @param message for the client's user; may be empty

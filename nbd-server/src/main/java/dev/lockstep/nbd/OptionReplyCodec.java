@@ -5,7 +5,7 @@ import java.nio.BufferUnderflowException;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 
-/// The bytes of an [OptionReply], both ways.
+/// Encodes and decodes an [OptionReply].
 public final class OptionReplyCodec {
     private OptionReplyCodec() {}
 
@@ -52,9 +52,9 @@ public final class OptionReplyCodec {
         };
     }
 
-    /// Understands the data of a reply, which are all of the buffer's remaining bytes.
+    /// Decodes a reply from the buffer's remaining bytes.
     ///
-    /// @throws IOException if they are too short for what they are
+    /// @throws IOException if the data is too short for its type
     public static OptionReply decode(int type, ByteBuffer data) throws IOException {
         try {
             return switch (type) {
@@ -89,8 +89,7 @@ public final class OptionReplyCodec {
         };
     }
 
-    /// Reads a string for people or for comparison; bytes that are not UTF-8 become replacement
-    /// characters.
+    /// Reads a string. Bytes that are not UTF-8 become replacement characters.
     private static String text(ByteBuffer data, int bytes) {
         if (bytes < 0 || bytes > data.remaining()) {
             throw new BufferUnderflowException();

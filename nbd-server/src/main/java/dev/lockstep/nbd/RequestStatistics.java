@@ -10,12 +10,12 @@ import java.util.concurrent.atomic.AtomicLongArray;
 import java.util.concurrent.atomic.LongAdder;
 import org.jspecify.annotations.Nullable;
 
-/// What the clients of an export have asked for, and how long they waited. Used by any number of
-/// threads; sums that are read while requests end may be a request apart.
+/// Request counts and latencies of one export. Thread-safe; totals that are read while requests complete may differ
+/// from each other by one request.
 public final class RequestStatistics {
-    /// What requests do.
+    /// The kinds of request that are counted.
     public enum Operation {
-        /// Reads, also those that only warm a cache.
+        /// Reads, including cache requests.
         READ,
         /// Writes of bytes and of zeroes.
         WRITE,
@@ -25,14 +25,14 @@ public final class RequestStatistics {
         FLUSH
     }
 
-    /// What the requests of one kind came to.
+    /// The totals of one operation.
     ///
-    /// @param done those that succeeded
-    /// @param bytes of those that succeeded
-    /// @param nanos the time of all that were tried, one after the other
-    /// @param failed those that the device failed
-    /// @param invalid those that were refused untried
-    /// @param histogram how long each took; null unless [#measure] was asked for
+    /// @param done the number of successful requests
+    /// @param bytes the bytes of successful requests
+    /// @param nanos the summed latency of all executed requests
+    /// @param failed the number of requests that the device failed
+    /// @param invalid the number of requests that were rejected without being executed
+    /// @param histogram the latency distribution; null unless enabled by [#measure]
     public record Sums(
             long done,
             long bytes,
@@ -41,11 +41,11 @@ public final class RequestStatistics {
             long invalid,
             @Nullable Histogram histogram) {}
 
-    /// How many requests took how long.
+    /// A latency histogram.
     ///
     /// @param boundaries in nanoseconds, ascending
-    /// @param bins one more: the first counts what took less than the first boundary, the last what
-    ///     took at least the last
+    /// @param bins one more than the boundaries; the first counts latencies below the first boundary, and the last
+    ///     those at or above the last
     public record Histogram(List<Long> boundaries, List<Long> bins) {}
 
     /// A request that failed with an I/O error or for lack of space.
@@ -57,17 +57,17 @@ public final class RequestStatistics {
     private final Map<Operation, Counter> counters = new EnumMap<>(Operation.class);
     private volatile long lastNanos;
 
-    /// Counts from nothing.
+    /// Creates statistics with all counters at zero.
     public RequestStatistics() {
         for (Operation operation : Operation.values()) {
             counters.put(operation, new Counter());
         }
     }
 
-    /// Adds requests that succeeded.
+    /// Counts successful requests.
     ///
-    /// @param bytes of all together
-    /// @param nanos that each took
+    /// @param bytes the total of all requests
+    /// @param nanos the latency of each request
     public void done(Operation operation, long requests, long bytes, long nanos) {
         Counter counter = counter(operation);
         counter.done.add(requests);
@@ -98,26 +98,26 @@ public final class RequestStatistics {
         return counter(operation).diskError;
     }
 
-    /// Adds a request that was refused untried.
+    /// Counts a request that was rejected without being executed.
     public void refused(Operation operation) {
         counter(operation).invalid.increment();
     }
 
-    /// What the requests of one kind came to so far.
+    /// Returns the totals of one operation.
     public Sums sums(Operation operation) {
         return counter(operation).sums();
     }
 
-    /// How long ago the last request ended, or -1 if there was none.
+    /// Returns the time since the last request completed, or -1 if there was none.
     public long idleNanos() {
         long last = lastNanos;
         return last == 0 ? -1 : System.nanoTime() - last;
     }
 
-    /// Sorts requests by the time they take from now on, or no more.
+    /// Starts a new latency histogram, or disables it.
     ///
     /// @param boundaries ascending, in nanoseconds; empty for no histogram
-    /// @throws IllegalArgumentException if they are not
+    /// @throws IllegalArgumentException if the boundaries are not ascending
     public void measure(Operation operation, List<Long> boundaries) {
         for (int index = 0; index < boundaries.size(); index++) {
             if (boundaries.get(index) <= (index == 0 ? 0 : boundaries.get(index - 1))) {

@@ -12,12 +12,12 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// The file of a Unix socket that this process listens on. Whoever listens on an [Address] calls
-/// [#makeWay] before, [#of] after, and [#remove] in the end.
+/// The file of a Unix socket that this process listens on. A listener calls [#makeWay] before it binds, [#of]
+/// afterwards, and [#remove] when it stops.
 public final class SocketFile {
     private static final Logger LOG = LoggerFactory.getLogger(SocketFile.class);
 
-    /// The bits of a file's mode that tell its type, and those of a socket.
+    /// The file type bits of a mode, and their value for a socket.
     private static final int TYPE_MASK = 0xF000;
 
     private static final int SOCKET = 0xC000;
@@ -30,11 +30,10 @@ public final class SocketFile {
         this.key = key(path);
     }
 
-    /// Removes what a server that was killed has left where another is to listen: a socket that
-    /// nobody listens on. So is an empty file: mktemp makes one, where scripts take a socket's name
-    /// from it. Anything else stays.
+    /// Removes a stale socket, which has no listener, from the address. Also removes an empty file, because scripts
+    /// create one when they take a socket name from mktemp.
     ///
-    /// @throws IOException if something else is there, with words that say what
+    /// @throws IOException if any other file or a live socket is there
     public static void makeWay(Address address) throws IOException {
         if (!(address instanceof Address.Unix(Path path)) || !Files.exists(path)) {
             return;
@@ -49,7 +48,7 @@ public final class SocketFile {
         Files.deleteIfExists(path);
     }
 
-    /// One that has no room for another client, which is an error here, is not waited for.
+    /// Does not wait for a listener whose backlog is full; that is reported as an error.
     private static boolean isListenedOn(Address address) throws IOException {
         try (SocketChannel probe = address.openSocket()) {
             probe.configureBlocking(false);
@@ -62,13 +61,13 @@ public final class SocketFile {
         }
     }
 
-    /// The file that listening on `address` has just made, or null where that makes none.
+    /// Returns the file that binding to `address` has just created, or null if the address has no file.
     public static @Nullable SocketFile of(Address address) {
         return address instanceof Address.Unix(Path path) ? new SocketFile(path) : null;
     }
 
-    /// Removes the file, unless another has taken its place. To be called while the socket is open:
-    /// after that the other may have the same number.
+    /// Removes the file unless another file has replaced it. Call this while the socket is open, because the inode
+    /// number can be reused afterwards.
     public void remove() {
         try {
             if (key != null && key.equals(key(path))) {
@@ -79,7 +78,7 @@ public final class SocketFile {
         }
     }
 
-    /// Device and number, or null if there is no file any more.
+    /// Returns the device and inode number, or null if the file is gone.
     private static @Nullable Object key(Path path) {
         try {
             return Files.readAttributes(path, BasicFileAttributes.class, LinkOption.NOFOLLOW_LINKS)

@@ -1,15 +1,13 @@
-/// The NBD protocol itself, without sockets.
+/// The NBD protocol, independent of the server and the client.
 ///
-/// - [dev.lockstep.nbd.NbdProtocol] holds every number of the protocol, and
-///   [dev.lockstep.nbd.NbdErrors] translates between the wire's errors and those of block devices.
-/// - Options and the replies to them are sealed records, each with its codec beside it.
-/// - [dev.lockstep.nbd.Export] is a block device under a name; [dev.lockstep.nbd.Exports] says
-///   which there are.
-/// - The negotiation is a table of states and a pure function `step(state, message) -> (state,
-///   replies)`: it can be tested, and simulated, without a socket.
+/// - [dev.lockstep.nbd.NbdProtocol] defines the protocol's constants, and [dev.lockstep.nbd.NbdErrors] translates
+///   between NBD errors and block device errors.
+/// - Options and their replies are sealed records, each with a codec.
+/// - [dev.lockstep.nbd.Export] is a named block device; [dev.lockstep.nbd.Exports] is the set that a server offers.
+/// - The negotiation is a state machine with a pure function `step(state, message) -> (state, replies)`, so it can
+///   be tested without a socket.
 ///
-/// The server is `dev.lockstep.nbd.server`, the client `dev.lockstep.nbd.client`; both speak
-/// through this package.
+/// The server is in `dev.lockstep.nbd.server`, and the client in `dev.lockstep.nbd.client`.
 @NullMarked
 package dev.lockstep.nbd;
 

@@ -13,15 +13,15 @@ import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.LockSupport;
 import org.jspecify.annotations.Nullable;
 
-/// One request on one connection, from being queued to being settled.
+/// One request on one connection, from being queued until it is settled.
 ///
-/// It is settled once, by its reply or by whatever ended the connection. The waiter is woken when
-/// it is settled and nobody holds its buffer, whichever comes last.
+/// A request is settled once, by its reply or by the end of the connection. The waiter is woken when the request is
+/// settled and neither the reader nor the writer holds its buffer.
 final class ClientRequest implements Pending {
-    /// The command of bytes that are sent as they are; on the wire it does not exist.
+    /// A pseudo-command for bytes that are sent unchanged. It does not exist on the wire.
     static final int RAW = -1;
 
-    /// Who is at work on the buffer, and how far the request is: bits of [#state].
+    /// The bits of [#state]: which threads hold the buffer, and the request's progress.
     static final int HELD_BY_WRITER = 1;
 
     static final int HELD_BY_READER = 2;
@@ -30,13 +30,13 @@ final class ClientRequest implements Pending {
     private static final int SETTLED = 8;
     private static final int DONE = 16;
 
-    /// 64 TiB: more deadlines than this are no deadline.
+    /// The maximum multiplier of the deadline, reached at 64 TiB.
     private static final int PATIENCE_MAX = 64 << 10;
 
-    /// How it ended.
+    /// The result of a request.
     ///
     /// @param kind null for success
-    /// @param lost whether the connection ended before the server had answered
+    /// @param lost whether the connection ended before the server replied
     private record Outcome(
             @Nullable Kind kind, String reason, @Nullable Throwable cause, boolean lost) {
         static final Outcome SUCCESS = new Outcome(null, "", null, false);
@@ -47,7 +47,7 @@ final class ClientRequest implements Pending {
     final long offset;
     final long length;
 
-    /// The bytes to send or the room to read into. A read's or write's has `length` bytes.
+    /// The bytes to send, or the buffer to read into. For a read or a write it has `length` bytes.
     final @Nullable ByteBuffer payload;
 
     private final NbdConnection connection;
@@ -58,10 +58,10 @@ final class ClientRequest implements Pending {
     /// Set before the request is published in its slot.
     long cookie;
 
-    /// When it was made, in the connection's time.
+    /// The watchdog tick at which the request was created.
     final int bornTick;
 
-    /// What the reader has learnt so far; no other thread looks before the request is settled.
+    /// The parts of a read that have arrived. Only the reader accesses this until the request is settled.
     @Nullable
     Coverage coverage;
 
@@ -70,10 +70,10 @@ final class ClientRequest implements Pending {
 
     int errno;
 
-    /// By the number of the metadata context.
+    /// The extents received, by metadata context ID.
     final Map<Integer, List<StatusExtent>> statuses = new HashMap<>(2);
 
-    /// How many metadata contexts the reply is to tell about.
+    /// The number of metadata contexts that the reply must cover.
     int contextsAsked;
 
     ClientRequest(
@@ -104,8 +104,8 @@ final class ClientRequest implements Pending {
         return carried && payload != null ? payload.remaining() : length;
     }
 
-    /// How many deadlines it has: one for each GiB of a range, since a server may have to go
-    /// through all of it.
+    /// Returns the multiplier of the deadline: one for each GiB of the range, because a server may have to process
+    /// all of it.
     int patience() {
         return Math.clamp(length >>> 30, 1, PATIENCE_MAX);
     }
@@ -162,7 +162,7 @@ final class ClientRequest implements Pending {
         return how != null && how.lost();
     }
 
-    /// Whether it may be sent again on another connection, see [Replay].
+    /// Returns whether the request may be sent again on another connection; see [Replay].
     boolean isSafeToRepeat() {
         return isLost() && (!changesData() || !wasSent() || connection.wasEndedByServer());
     }
@@ -179,7 +179,7 @@ final class ClientRequest implements Pending {
         }
     }
 
-    /// The last of settler and holders to leave wakes the waiter, once.
+    /// Wakes the waiter once, when the request is settled and its last holder has released it.
     private void wakeIfFree(int bits) {
         if ((bits & SETTLED) == 0 || (bits & HELD) != 0) {
             return;
@@ -190,7 +190,7 @@ final class ClientRequest implements Pending {
         }
     }
 
-    /// What the reply to a status request said of a context.
+    /// Returns the extents of one context from the reply to a status request.
     List<StatusExtent> said(String context) {
         Integer id = connection.export().contextId(context);
         return id == null ? List.of() : statuses.getOrDefault(id, List.of());
@@ -200,19 +200,19 @@ final class ClientRequest implements Pending {
         return (state.get() & SETTLED) != 0;
     }
 
-    /// Whether somebody waits for its reply.
+    /// Returns whether a thread is waiting for the reply.
     boolean isAwaited() {
         return waiter != null && !isSettled();
     }
 
-    /// Whether who awaits it can read its reply: virtual threads are cheap to wake, and wait for a
-    /// socket by a detour.
+    /// Returns whether the waiting thread may read the reply itself. Virtual threads do not, because waking one is
+    /// cheaper than letting it wait for a socket.
     boolean isReadByWaiter() {
         Thread thread = waiter;
         return thread != null && !thread.isVirtual() && expectsReply() && !isSettled();
     }
 
-    /// Wakes who awaits it if that can read.
+    /// Wakes the waiting thread if it may read replies.
     boolean wakeToRead() {
         boolean reads = isReadByWaiter();
         if (reads) {

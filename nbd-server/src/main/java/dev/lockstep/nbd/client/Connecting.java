@@ -15,33 +15,31 @@ import java.nio.file.Files;
 import java.time.Duration;
 import org.slf4j.LoggerFactory;
 
-/// Makes connections, in time, and says in words for people what went wrong.
+/// Opens connections within a deadline, and turns failures into messages for users.
 final class Connecting {
-    /// A few of the largest usual writes, so that their threads need not wait for the server to
-    /// read each. TCP sizes its buffer by itself; for a Unix socket the system allows up to
-    /// `net.core.wmem_max`.
+    /// Holds a few large writes, so that their threads need not wait for the server to read each one. TCP sizes its
+    /// buffer automatically; a Unix socket is limited by `net.core.wmem_max`.
     private static final int SEND_BUFFER_BYTES = 1 << 20;
 
-    /// After how long a silence somebody may wonder.
+    /// The time without a response after which a message is logged.
     private static final Duration SILENCE = Duration.ofSeconds(10);
 
     private Connecting() {}
 
-    /// What is done while the clock runs.
+    /// An action that runs under a deadline.
     interface Step<T> {
         T run() throws IOException;
     }
 
-    /// What is said on a new connection, after the greeting and the beginning of TLS.
+    /// The exchange on a new connection, after the greeting and STARTTLS.
     interface Talk<T> {
         T over(Dialogue dialogue) throws IOException;
     }
 
-    /// Connects and talks. If that fails, the server is told if it can be, and the socket is
-    /// closed.
+    /// Connects and runs the exchange. On failure it sends ABORT if possible, and closes the socket.
     ///
-    /// @param deadline for each of the two; with zero there is [RemoteOptions#connectDeadline] to
-    ///     connect, and all the time that the server needs to talk
+    /// @param deadline applies to each of the two steps; with zero, connecting is limited by
+    ///     [RemoteOptions#connectDeadline] and the exchange has no limit
     static <T> T within(RemoteOptions options, Duration deadline, Talk<T> talk) throws BlockException {
         SocketChannel socket = connect(options, deadline.isZero() ? options.connectDeadline() : deadline);
         try {
@@ -62,17 +60,17 @@ final class Connecting {
         } catch (ProtocolException e) {
             throw e;
         } catch (IOException e) {
-            // In TLS 1.3 a server judges what we have shown after our side of the handshake.
+            // In TLS 1.3 the server checks our credentials after our side of the handshake has completed.
             throw dialogue.link().isEncrypted()
                     ? new IOException(words(e) + "; the server may require other credentials", e)
                     : e;
         }
     }
 
-    /// Takes a step in time. The channel is closed if that fails, unless with a [BlockException],
-    /// which is a server's proper refusal.
+    /// Runs a step under a deadline. The channel is closed if the step fails, except with a [BlockException], which
+    /// is an orderly rejection by the server.
     ///
-    /// @param time zero for as long as it takes; people are told if that is long
+    /// @param time zero for no limit; a long wait is then logged
     static <T> T inTime(RemoteOptions options, Duration time, Channel channel, Step<T> step) throws BlockException {
         Deadline deadline =
                 time.isZero() ? new Deadline(SILENCE, () -> tellOfSilence(options)) : Deadline.closing(time, channel);

@@ -17,24 +17,23 @@ import java.util.function.Consumer;
 import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
 
-/// The connections of a device: opens them, watches their deadlines, and, where the options say so,
-/// brings a lost one back.
+/// The connections of one device. Opens them, enforces their deadlines, and reconnects if the options allow it.
 ///
-/// Each has a place. What is lost keeps its place until its keeper, a thread that does nothing
-/// else, has replaced it; a request that comes to it meanwhile fails at once, as lost.
+/// Each connection has a slot. A lost connection stays in its slot until that slot's keeper thread has replaced it;
+/// a request that is sent to it meanwhile fails immediately as lost.
 final class Connections {
-    /// How finely a deadline is measured: a late request is noticed within a tenth of it more.
+    /// The resolution of a deadline: a timeout is detected at most 10 % late.
     private static final int TICKS_PER_DEADLINE = 10;
 
-    /// How often it is looked whether who answers nothing is there at all.
+    /// The interval at which an unresponsive server's host is checked.
     private static final Duration HOST_CHECK = Duration.ofSeconds(10);
 
-    /// A server that was restarted is found soon; one that is away is not hammered at.
+    /// The initial reconnect backoff.
     private static final Duration PAUSE_MIN = Duration.ofMillis(20);
 
     private static final Duration PAUSE_MAX = Duration.ofSeconds(1);
 
-    /// How long a server may keep the second connection and those after it waiting.
+    /// The time limit for the handshake of each connection after the first.
     private static final Duration OTHERS_DEADLINE_MAX = Duration.ofSeconds(2);
 
     private final RemoteOptions options;
@@ -52,21 +51,21 @@ final class Connections {
     private final Thread watchdog;
     private volatile boolean closed;
 
-    /// Guards: downSince, impatient. Condition: `changed` wakes who waits for a connection when
-    /// there is one, or when there will be none.
+    /// Guards: downSince, impatient. Condition: `changed` is signalled when a connection becomes available, or when
+    /// waiting has become pointless.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final Condition changed = lock.newCondition();
 
-    /// Since when no connection has worked, by [System#nanoTime]; null while one does.
+    /// The [System#nanoTime] since which no connection has worked, or null while one works.
     private @Nullable Long downSince;
 
-    /// Whether nobody waits until one does.
+    /// Whether requests fail instead of waiting for a connection.
     private boolean impatient;
 
-    /// Connects, for as long as [Patience#openTimeout] says.
+    /// Connects, retrying for [Patience#openTimeout].
     ///
-    /// @param onFailure hears once if all is lost for good
+    /// @param onFailure called once if the device fails permanently
     Connections(RemoteOptions options, Consumer<BlockException> onFailure) throws BlockException {
         this.options = options;
         this.onFailure = onFailure;
@@ -122,10 +121,10 @@ final class Connections {
         }
     }
 
-    /// Opens as many more as there may be. A server that has enough clients refuses the next one or
-    /// leaves it waiting, and those it let in do without.
+    /// Opens the additional connections. If the server rejects one or leaves it waiting, the device uses those that
+    /// it has.
     ///
-    /// @return how many connections there are
+    /// @return the number of connections
     private int openOthers() throws BlockException {
         Duration deadline = Collections.min(List.of(options.connectDeadline(), OTHERS_DEADLINE_MAX));
         int opened = 1;
@@ -161,7 +160,7 @@ final class Connections {
         return new BlockException(Kind.INVALID, "%s: %s".formatted(options.uri(), why));
     }
 
-    /// What every connection offers at least.
+    /// Returns the capabilities that every connection has.
     RemoteExport export() {
         return export;
     }
@@ -175,7 +174,7 @@ final class Connections {
         return options.patience().reconnectDelay().isPositive();
     }
 
-    /// The next connection in turn that works, or one that does not if none does.
+    /// Returns the next working connection in round-robin order, or a lost one if none works.
     NbdConnection pick() {
         int first = count == 1 ? 0 : Math.floorMod(nextTurn(), count);
         NbdConnection connection = at(first);
@@ -185,16 +184,14 @@ final class Connections {
         return connection;
     }
 
-    /// Where those who wait read for themselves, each thread has a connection that it stays with,
-    /// so that as few as possible meet on one.
+    /// If waiters read their own replies, each thread keeps to one connection, so that few threads share one.
     private int nextTurn() {
         return options.waitersRead() ? home.get() : turn.getAndIncrement();
     }
 
-    /// Waits for a connection that works: no longer than [Patience#reconnectDelay] after the last
-    /// of them was lost.
+    /// Waits for a working connection, until [Patience#reconnectDelay] after the last one was lost.
     ///
-    /// @throws BlockException if there was none in time, or if there will be none
+    /// @throws BlockException if the delay expires or the device has failed permanently
     NbdConnection await() throws BlockException {
         boolean interrupted = false;
         lock.lock();
@@ -222,7 +219,7 @@ final class Connections {
         }
     }
 
-    /// Has requests fail that wait for a connection, until there is one.
+    /// Fails the requests that wait for a connection, and further ones until there is a connection.
     void stopWaiting() {
         lock.lock();
         try {
@@ -245,8 +242,8 @@ final class Connections {
         return new BlockException(Kind.GONE, "%s: %s".formatted(options.uri(), why), connection.loss());
     }
 
-    /// Begins to count if no connection works. One that is there by the time that it is counted
-    /// would otherwise leave the next loss no time at all.
+    /// Starts the reconnect delay, but only if no connection works. Otherwise the next loss would find the delay
+    /// already expired.
     private void noteLoss() {
         lock.lock();
         try {
@@ -258,7 +255,7 @@ final class Connections {
         }
     }
 
-    /// For how long no connection has worked.
+    /// Returns how long no connection has worked.
     private long downNanos() {
         lock.lock();
         try {
@@ -271,10 +268,9 @@ final class Connections {
         }
     }
 
-    /// The one place that hears of a lost connection. Without reconnecting, all others are given up
-    /// with it: which of the requests in flight the server has done is unknown, and so is whether a
-    /// new connection would reach the same server with the same bytes. A server that breaks the
-    /// protocol is not asked again.
+    /// Handles the loss of a connection. Without reconnects this aborts all other connections too, because it is
+    /// unknown which requests the server executed and whether a new connection would reach the same data. A server
+    /// that violated the protocol is never reconnected.
     private void hear(int place, BlockException loss) {
         if (!comesBack() || isBreach(loss)) {
             fail(loss);
@@ -287,7 +283,7 @@ final class Connections {
         return loss.getCause() instanceof ProtocolException;
     }
 
-    /// Replaces the connection of one place whenever it is lost.
+    /// Replaces the connection of one slot whenever it is lost.
     private void keep(int place) {
         Duration pause = PAUSE_MIN;
         long since = System.nanoTime();
@@ -298,7 +294,7 @@ final class Connections {
                 continue;
             }
             noteLoss();
-            // A connection that did not last is no reason to hurry.
+            // Keep backing off if the connection was short-lived.
             pause = System.nanoTime() - since > PAUSE_MAX.toNanos() ? PAUSE_MIN : longer(pause);
             since = System.nanoTime();
             LockSupport.parkNanos(this, pause.toNanos());
@@ -344,7 +340,7 @@ final class Connections {
         return closed || failure.get() != null;
     }
 
-    /// Why there is no connection and never will be, or null.
+    /// Returns the cause of the permanent failure, or null.
     @Nullable
     BlockException failure() {
         return failure.get();
@@ -356,9 +352,9 @@ final class Connections {
         }
     }
 
-    /// Gives all connections up for good, without telling the owner.
+    /// Aborts all connections permanently, without notifying the owner.
     ///
-    /// @return whether they had not been given up before
+    /// @return whether they had not been aborted before
     boolean end(BlockException cause) {
         boolean first = failure.compareAndSet(null, cause);
         forEach(connection -> connection.abort(cause));
@@ -366,7 +362,7 @@ final class Connections {
         return first;
     }
 
-    /// Ends all waiting. A keeper may be talking to a server that does not answer.
+    /// Ends all waits, including that of a keeper whose server does not respond.
     private void wake() {
         lock.lock();
         try {
@@ -401,7 +397,7 @@ final class Connections {
         }
     }
 
-    /// Says goodbye and closes all of them.
+    /// Sends DISC on all connections and closes them.
     void close() {
         forEach(NbdConnection::close);
         closed = true;

@@ -5,8 +5,7 @@ import org.jspecify.annotations.Nullable;
 
 /// Which bytes of a read have arrived. Chunks may come in any order, but not twice.
 final class Coverage {
-    /// A server that scatters its chunks so that more ranges than this are open at once only wants
-    /// our memory.
+    /// The maximum number of disjoint ranges, which bounds the memory that a server can make the client use.
     private static final int RANGES_MAX = 1024;
 
     private final int length;

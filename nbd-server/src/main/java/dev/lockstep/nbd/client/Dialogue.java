@@ -14,31 +14,31 @@ import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
 
-/// The handshake from the greeting on: one option at a time and what the server says to it.
+/// The client's side of the handshake: the greeting, then one option at a time with its replies.
 final class Dialogue {
-    /// More replies to one option than this serve no purpose: GO has four kinds of items.
+    /// The maximum number of replies to one option. GO has four kinds of items.
     static final int REPLIES_MAX = 64;
 
-    /// Longer data in one reply to an option serves no purpose: the longest is a description.
+    /// The maximum data length of one option reply. The longest legitimate one is a description.
     private static final int REPLY_BYTES_MAX = 64 << 10;
 
     /// All replies to one option: 2,000 exports with names and descriptions of full length.
     private static final int ANSWER_BYTES_MAX = 16 << 20;
 
-    /// Whether the server tells of its only export at once and is asked nothing.
+    /// Whether the server is oldstyle: it announces its only export and accepts no options.
     private final boolean oldstyle;
 
-    /// What else it can do: `NbdProtocol.FLAG_*`.
+    /// The server's handshake flags: `NbdProtocol.FLAG_*`.
     private final int greeting;
 
-    /// Whether requests follow from now on, and no options.
+    /// Whether the transmission phase has begun.
     private boolean ended;
     private Link link;
     private ReplyInput input;
 
     /// Reads the greeting and answers it.
     ///
-    /// @throws ProtocolException if the other side does not speak the protocol
+    /// @throws ProtocolException if the peer is not an NBD server
     Dialogue(Link link) throws IOException {
         this.link = link;
         this.input = new ReplyInput(link);
@@ -66,10 +66,9 @@ final class Dialogue {
         return second;
     }
 
-    /// Puts everything that follows through TLS if the options want that. What was agreed on before
-    /// does not count any more.
+    /// Starts TLS if the options request it. This resets everything that was negotiated before.
     ///
-    /// @throws BlockException if the server does not offer TLS and it must be
+    /// @throws BlockException if TLS is required and the server does not offer it
     void startTls(RemoteOptions options) throws IOException {
         ClientTls tls = options.tls();
         if (tls == null) {
@@ -109,12 +108,12 @@ final class Dialogue {
         return link;
     }
 
-    /// What the server has sent and nobody has consumed yet, and all that follows.
+    /// Returns the input, including bytes that were received but not consumed.
     ReplyInput input() {
         return input;
     }
 
-    /// Agrees on the newest style of headers that both sides know, no newer than `newest`.
+    /// Negotiates the newest header style that both sides support, no newer than `newest`.
     HeaderStyle agreeOnHeaders(HeaderStyle newest) throws IOException {
         if (newest == HeaderStyle.EXTENDED && isAccepted(new Option.ExtendedHeaders())) {
             return HeaderStyle.EXTENDED;
@@ -128,11 +127,10 @@ final class Dialogue {
         return isFixed() && ask(option, REPLIES_MAX).getLast() instanceof OptionReply.Ack;
     }
 
-    /// Sends an option to a server that answers them, and returns all that the server says to it;
-    /// the last is an [OptionReply.Ack] or an [OptionReply.Refusal].
+    /// Sends an option and returns all its replies. The last is an [OptionReply.Ack] or an [OptionReply.Refusal].
     ///
-    /// @throws BlockException if the server is too old for that
-    /// @throws ProtocolException if there are more than `repliesMax`
+    /// @throws BlockException if the server does not support fixed newstyle
+    /// @throws ProtocolException if there are more than `repliesMax` replies
     List<OptionReply> ask(Option option, int repliesMax) throws IOException {
         if (!isFixed()) {
             throw new BlockException(Kind.UNSUPPORTED, "the server is too old to list or describe its exports");
@@ -184,8 +182,7 @@ final class Dialogue {
         ended = true;
     }
 
-    /// Tells the server that nothing follows, if that is not understood as a request. It is not
-    /// waited for the answer, which some servers do not give.
+    /// Sends ABORT if the handshake is still in progress. Does not wait for the reply, which some servers omit.
     void sayGoodbye() {
         if (ended || !isFixed()) {
             return;
@@ -194,13 +191,13 @@ final class Dialogue {
             send(OptionCodec.encode(new Option.Abort()));
             link.sayClosed();
         } catch (IOException _) {
-            // Whoever has hung up needs no goodbye.
+            // The server has already disconnected.
         }
     }
 
-    /// Puts a refusal into words.
+    /// Converts an error reply into an exception.
     ///
-    /// @param export what the option was about
+    /// @param export the export that the option named
     static BlockException refused(OptionReply.Refusal refusal, String export) {
         String words = Incoming.printable(refusal.message());
         String why = words.isEmpty() ? "" : " (the server says: %s)".formatted(words);

@@ -14,11 +14,11 @@ import java.util.List;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/// Asks a server about one export, in order to use it or only to know.
+/// Negotiates one export, either to open it or only to query it.
 ///
-/// To use it, it asks for what makes the session better and goes on without whatever is refused:
-/// headers, metadata contexts, then the export by GO, or by EXPORT_NAME from a server that is too
-/// old for GO. An oldstyle server is asked nothing.
+/// To open an export, it requests newer headers and metadata contexts, and continues without those that the server
+/// rejects. It then sends GO, or EXPORT_NAME if the server does not support GO. An oldstyle server receives no
+/// options.
 final class Handshake {
     /// The largest block size that the protocol allows a server to demand.
     private static final int MINIMUM_BLOCK_MAX = 64 << 10;
@@ -33,7 +33,7 @@ final class Handshake {
     private final HeaderStyle headers;
     private final String export;
 
-    /// What the server has said so far.
+    /// The information that the server has sent so far.
     private String name;
 
     private String description = "";
@@ -42,7 +42,7 @@ final class Handshake {
     private int flags;
     private OptionReply.@Nullable InfoBlockSize blockSizes;
 
-    /// @param headers what was agreed on
+    /// @param headers the negotiated header style
     private Handshake(Dialogue dialogue, HeaderStyle headers, String export) {
         this.dialogue = dialogue;
         this.headers = headers;
@@ -52,8 +52,8 @@ final class Handshake {
 
     /// Negotiates and enters transmission.
     ///
-    /// @throws BlockException if the server refuses, with its reason
-    /// @throws ProtocolException if it does not speak the protocol
+    /// @throws BlockException if the server rejects the export
+    /// @throws ProtocolException if the server violates the protocol
     static RemoteExport enter(Dialogue dialogue, RemoteOptions options) throws IOException {
         HeaderStyle headers = dialogue.agreeOnHeaders(options.headers());
         Handshake handshake = new Handshake(dialogue, headers, options.export());
@@ -63,9 +63,9 @@ final class Handshake {
         return handshake.entered();
     }
 
-    /// Asks and stays in the handshake. The contexts are all that the export has, without numbers.
+    /// Queries an export and stays in the handshake. The result lists all contexts of the export, without IDs.
     ///
-    /// @throws BlockException if the server refuses, with its reason
+    /// @throws BlockException if the server rejects the query
     static RemoteExport ask(Dialogue dialogue, HeaderStyle headers, String export) throws IOException {
         Handshake handshake = new Handshake(dialogue, headers, export);
         if (!handshake.isTold(new Option.ExportInfo(export, ITEMS))) {
@@ -75,9 +75,9 @@ final class Handshake {
         return handshake.checked();
     }
 
-    /// Enters transmission after questions, without metadata contexts.
+    /// Enters transmission after queries, without metadata contexts.
     ///
-    /// @throws BlockException if the server refuses, with its reason
+    /// @throws BlockException if the server rejects the export
     static RemoteExport use(Dialogue dialogue, HeaderStyle headers, String export) throws IOException {
         return new Handshake(dialogue, headers, export).entered();
     }
@@ -90,8 +90,8 @@ final class Handshake {
         return checked();
     }
 
-    /// Returns the contexts that match the queries, all without queries; none from a server that
-    /// has none or does not tell.
+    /// Returns the contexts that match the queries, or all contexts without queries. Returns none if the server
+    /// does not support listing them.
     static List<OptionReply.MetaContext> listContexts(Dialogue dialogue, String export, List<String> queries)
             throws IOException {
         return contexts(dialogue.ask(new Option.ListMetaContext(export, queries), CONTEXTS_MAX).stream());
@@ -106,8 +106,8 @@ final class Handshake {
                 .toList();
     }
 
-    /// Asks for `base:allocation` and what the user wants; only exact names, so that what comes
-    /// back was asked for.
+    /// Selects `base:allocation` and the requested contexts. Only exact names are sent, so every context in the
+    /// reply must have been requested.
     private void chooseContexts(List<String> wanted) throws IOException {
         List<String> queries = new ArrayList<>(wanted);
         if (!queries.contains(NbdProtocol.META_BASE_ALLOCATION)) {
@@ -121,9 +121,9 @@ final class Handshake {
         }
     }
 
-    /// Sends GO or INFO and keeps what is told.
+    /// Sends GO or INFO and stores the information received.
     ///
-    /// @return false if the server does not know the option
+    /// @return false if the server does not support the option
     private boolean isTold(Option option) throws IOException {
         for (OptionReply reply : dialogue.ask(option, Dialogue.REPLIES_MAX)) {
             switch (reply) {
@@ -159,7 +159,7 @@ final class Handshake {
         return sizes;
     }
 
-    /// Asks for the export by a name alone; an oldstyle server has told of its only one unasked.
+    /// Opens the export with EXPORT_NAME, or reads the announcement of an oldstyle server.
     private void exportName() throws IOException {
         if (headers == HeaderStyle.EXTENDED) {
             throw new ProtocolException("it supports extended headers but not GO");

@@ -7,10 +7,10 @@ import java.util.function.Consumer;
 import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 
-/// The requests of one connection that have no reply yet, found by cookie.
+/// The requests of one connection that have no reply yet, indexed by cookie.
 ///
-/// A cookie is a running number and, in its low bits, the slot; so a stale or invented one is told
-/// apart from the request that now has its slot.
+/// A cookie is a sequence number with the slot index in its low bits. A stale or invented cookie therefore does not
+/// match the request that now has the slot.
 final class InFlight {
     private static final int SLOT_BITS = 16;
     private static final int SLOT_MASK = (1 << SLOT_BITS) - 1;
@@ -30,7 +30,7 @@ final class InFlight {
         place(request);
     }
 
-    /// The same if there is a slot.
+    /// Gives the request a slot and its cookie if a slot is free.
     boolean tryAdd(ClientRequest request) {
         boolean added = free.tryAcquire();
         if (added) {
@@ -69,7 +69,7 @@ final class InFlight {
         return slots.length() - free.availablePermits();
     }
 
-    /// Whether a test is true of one of them; the others are not tested then.
+    /// Returns whether any request matches, stopping at the first match.
     boolean any(Predicate<ClientRequest> test) {
         for (int slot = 0; slot < slots.length(); slot++) {
             ClientRequest request = slots.get(slot);

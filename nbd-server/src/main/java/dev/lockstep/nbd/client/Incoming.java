@@ -10,13 +10,12 @@ import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// Reads replies until the connection ends. Nothing the server says is believed before it was
-/// compared with the request.
+/// Parses the replies of one connection. Every field is validated against the request before it is used.
 final class Incoming {
     /// An error chunk: number, length of the message, message, and the offset if it has one.
     private static final int ERROR_BYTES_MAX = 4 + 2 + NbdProtocol.STRING_BYTES_MAX + 8;
 
-    /// As many extents as are kept of one context from one reply: 64 Ki of them take 2.5 MiB.
+    /// The maximum number of extents that are kept for one context from one reply. They take 2.5 MiB.
     private static final int EXTENTS_KEPT_MAX = 64 << 10;
 
     private final InFlight inFlight;
@@ -29,9 +28,9 @@ final class Incoming {
         this.export = export;
     }
 
-    /// Waits a moment for the next reply to begin.
+    /// Waits briefly for the next reply to begin.
     ///
-    /// @return whether it has
+    /// @return whether it has begun
     boolean beginsWithin(long nanos) throws IOException {
         return input.hasWithin(nanos, NbdProtocol.SIMPLE_REPLY_BYTES);
     }
@@ -268,8 +267,7 @@ final class Incoming {
         request.succeed();
     }
 
-    /// @throws ServerShutdown if the error says so, which ends the connection and with it the
-    ///     request
+    /// @throws ServerShutdown if the error is ESHUTDOWN, which ends the connection and fails the request
     private static void refuse(ClientRequest request, int errno, @Nullable String message) throws ServerShutdown {
         if (errno == NbdProtocol.ESHUTDOWN) {
             throw new ServerShutdown();
@@ -284,7 +282,7 @@ final class Incoming {
                 : "the server says %s (%s)".formatted(name, message);
     }
 
-    /// A server's words without what could disturb a terminal or a log.
+    /// Removes control characters from a server's message.
     static String printable(String words) {
         return words.replaceAll("\\p{Cntrl}+", " ").strip();
     }

@@ -22,16 +22,16 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.locks.LockSupport;
 
-/// A server that was started for one client, with a listening socket handed to it as systemd would:
-/// descriptor 3, `LISTEN_FDS` and `LISTEN_PID`. `nbdkit`, `qemu-nbd` and `lockstep nbd` understand
-/// that. It is ended when this is closed, and when this process ends in good order.
+/// A server process that is started for one client with systemd's socket activation protocol: descriptor 3,
+/// `LISTEN_FDS` and `LISTEN_PID`. `nbdkit`, `qemu-nbd` and `lockstep nbd` support it. The server is stopped by
+/// [#close], and when this process exits normally.
 ///
-/// The JDK's own processes inherit no descriptor beyond standard error, hence `posix_spawn`. A
-/// shell tells the server its own number, which nobody knows before it runs.
+/// It uses `posix_spawn` because the JDK's processes inherit no descriptor beyond standard error. A shell sets
+/// `LISTEN_PID`, which is unknown before the process starts.
 public final class LaunchedServer implements AutoCloseable {
     private static final String WITH_ITS_PID = "export LISTEN_PID=$$; exec \"$@\"";
 
-    /// The first descriptor that systemd hands in.
+    /// The first descriptor that socket activation passes.
     private static final int HANDED_IN = 3;
 
     private static final int AF_UNIX = 1;
@@ -41,8 +41,7 @@ public final class LaunchedServer implements AutoCloseable {
     private static final int WNOHANG = 1;
     private static final int BACKLOG = 64;
 
-    /// Room for the C library's `posix_spawn_file_actions_t`, which takes 80 bytes in those we
-    /// know.
+    /// Space for `posix_spawn_file_actions_t`, which takes 80 bytes in known C libraries.
     private static final int FILE_ACTIONS_BYTES = 256;
 
     private static final Duration POLL = Duration.ofMillis(5);
@@ -61,8 +60,8 @@ public final class LaunchedServer implements AutoCloseable {
 
     /// Starts a server.
     ///
-    /// @param command a program, found as a shell finds it, and its arguments
-    /// @throws IOException with one sentence if it cannot be started
+    /// @param command a program, looked up on the `PATH`, and its arguments
+    /// @throws IOException if it cannot be started
     public static LaunchedServer start(List<String> command) throws IOException {
         requireProgram(command.getFirst());
         Path folder = Files.createTempDirectory("lockstep");
@@ -76,12 +75,12 @@ public final class LaunchedServer implements AutoCloseable {
         }
     }
 
-    /// Where its default export is.
+    /// Returns the URI of the server's default export.
     public NbdUri uri() {
         return new NbdUri(new Address.Unix(socket(folder)), "", null);
     }
 
-    /// What went wrong: if the server has ended, rather that than what its client noticed.
+    /// Returns the error to report: the server's exit if it has exited, otherwise the client's error.
     public IOException explained(IOException noticed) {
         return hasEndedWithin(Duration.ofMillis(500))
                 ? new IOException(
@@ -91,7 +90,7 @@ public final class LaunchedServer implements AutoCloseable {
                 : noticed;
     }
 
-    /// Ends the server, and waits for its end: it may have much to write to its disk.
+    /// Stops the server and waits for it to exit, which may take long if it has much to flush.
     @Override
     public void close() {
         terminate();
@@ -101,12 +100,12 @@ public final class LaunchedServer implements AutoCloseable {
         try {
             Runtime.getRuntime().removeShutdownHook(atExit);
         } catch (IllegalStateException _) {
-            // This process is ending.
+            // This process is exiting.
         }
         remove(folder);
     }
 
-    /// What a signal that ends this process leaves time for.
+    /// The cleanup that runs when a signal ends this process.
     private void leave() {
         terminate();
         remove(folder);
@@ -212,7 +211,7 @@ public final class LaunchedServer implements AutoCloseable {
             Files.deleteIfExists(socket(folder));
             Files.deleteIfExists(folder);
         } catch (IOException _) {
-            // The server has put something there; temporary folders are emptied by the system.
+            // The server has left a file in the directory; the system cleans temporary directories.
         }
     }
 }

@@ -12,10 +12,10 @@ import java.nio.channels.GatheringByteChannel;
 import java.nio.channels.SocketChannel;
 import javax.net.ssl.SSLEngine;
 
-/// The two directions of a connection, plain or encrypted.
+/// A bidirectional connection, plain or encrypted.
 ///
-/// It blocks: a read returns at least one byte or the end, a write takes at least one. At most one
-/// thread reads and at most one writes at a time. Closing it, from any thread, ends both.
+/// It is blocking: a read returns at least one byte or end of file, and a write transfers at least one byte. One
+/// thread may read while another writes. Closing it from any thread ends both.
 interface Link extends ByteChannel, GatheringByteChannel {
     /// Whether what passes is encrypted.
     boolean isEncrypted();
@@ -25,17 +25,17 @@ interface Link extends ByteChannel, GatheringByteChannel {
         return write(sources, 0, sources.length);
     }
 
-    /// Reads what comes within a moment.
+    /// Reads with a short timeout.
     ///
-    /// @return how many bytes; 0 if none came, or if this link cannot wait for a moment
+    /// @return the number of bytes; 0 if none arrived, or if this link does not support timeouts
     default int readWithin(long nanos, ByteBuffer target) throws IOException {
         return 0;
     }
 
-    /// Whether the host of the other side does not even acknowledge what was sent to it.
+    /// Returns whether the peer's host has stopped acknowledging data.
     boolean isHostGone();
 
-    /// Tells the other side of an encrypted connection that nothing follows.
+    /// Sends close_notify if the connection is encrypted.
     default void sayClosed() {}
 
     /// A connected socket as it is.
@@ -43,12 +43,12 @@ interface Link extends ByteChannel, GatheringByteChannel {
         return new Plain(socket);
     }
 
-    /// Does a TLS handshake over a link that belongs to the new one from then on.
+    /// Performs a TLS handshake and returns the encrypted link, which takes ownership of `below`.
     static Link encrypted(Link below, SSLEngine engine) throws IOException {
         return new Encrypted(TlsChannel.handshake(below, engine), below);
     }
 
-    /// TLS between us and the socket.
+    /// A link with TLS.
     record Encrypted(TlsChannel tls, Link below) implements Link {
         @Override
         public boolean isEncrypted() {
@@ -91,9 +91,9 @@ interface Link extends ByteChannel, GatheringByteChannel {
         }
     }
 
-    /// Nothing between us and the socket.
+    /// A link without TLS.
     record Plain(SocketChannel socket) implements Link {
-        /// As much as [#readWithin] takes: some replies to writes.
+        /// The most that [#readWithin] reads: a few replies to writes.
         private static final int MOMENT_BYTES = 256;
 
         @Override

@@ -18,10 +18,10 @@ import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
-/// One connection to an export, in transmission: requests go out, replies come in, in any order.
+/// One connection to an export in the transmission phase. Replies may arrive in any order.
 ///
-/// A strict connection refuses to send what the server did not offer. One that is not strict sends
-/// anything, which is how servers are tested. It knows no time; [RemoteDevice] watches deadlines.
+/// A strict connection rejects requests that the server did not advertise. A lenient one sends anything, for
+/// testing servers. This class has no clock; [RemoteDevice] enforces deadlines.
 public final class NbdConnection implements AutoCloseable {
     private final RemoteOptions options;
     private final boolean strict;
@@ -51,29 +51,28 @@ public final class NbdConnection implements AutoCloseable {
         this.replies = new ReplyReader(this, incoming, inFlight, options.waitersRead());
     }
 
-    /// What the system says of a connection whose other host is silent, and the JDK hands on as
-    /// words.
+    /// The system's error messages for an unreachable host, which the JDK reports only as text.
     private static final String UNANSWERED = ".*(timed out|[Nn]o route|unreachable|is down).*";
 
-    /// How long a server may leave a goodbye unread.
+    /// The time limit for sending DISC.
     static final Duration FAREWELL = Duration.ofSeconds(5);
 
-    /// Connects and negotiates; `options.connections()` and `requestDeadline()` are not used.
+    /// Connects and negotiates. `options.connections()` and `requestDeadline()` are not used.
     ///
-    /// @param onLoss hears once, on any thread, why the connection ended, unless it was closed or
-    ///     aborted; it must not block
-    /// @throws BlockException if that fails or takes longer than the deadline
+    /// @param onLoss called once, on any thread, when the connection ends other than by close or abort; it must not
+    ///     block
+    /// @throws BlockException if connecting fails or exceeds the deadline
     public static NbdConnection connect(RemoteOptions options, Consumer<BlockException> onLoss) throws BlockException {
         return connect(options, options.patience().handshakeDeadline(), onLoss);
     }
 
-    /// The same with another deadline, see [Connecting#within].
+    /// Connects and negotiates within the given deadline; see [Connecting#within].
     static NbdConnection connect(RemoteOptions options, Duration deadline, Consumer<BlockException> onLoss)
             throws BlockException {
         return connect(options, deadline, true, onLoss);
     }
 
-    /// The same without validation: [#start] sends whatever it is given.
+    /// Connects without request validation: [#start] sends whatever it is given.
     public static NbdConnection connectLenient(RemoteOptions options, Consumer<BlockException> onLoss)
             throws BlockException {
         return connect(options, options.patience().handshakeDeadline(), false, onLoss);
@@ -97,7 +96,7 @@ public final class NbdConnection implements AutoCloseable {
         return connection;
     }
 
-    /// What the server said about the export.
+    /// Returns the export as the server described it.
     public RemoteExport export() {
         return export;
     }
@@ -123,8 +122,8 @@ public final class NbdConnection implements AutoCloseable {
         return failure.get();
     }
 
-    /// Whether it was the server that ended the connection. Where nobody answers any more, we or
-    /// our kernel did, and the server may be there again.
+    /// Returns whether the server ended the connection. This is false after a timeout, where the client or its
+    /// kernel ended it and the server may still be running.
     boolean wasEndedByServer() {
         BlockException loss = failure.get();
         return loss != null
@@ -140,20 +139,20 @@ public final class NbdConnection implements AutoCloseable {
         return options.uri().format();
     }
 
-    /// Sends a request; waits while [RemoteOptions#maxInFlight] are unanswered. Calling it again
-    /// before the first is answered sends both.
+    /// Sends a request without waiting for its reply. Blocks while [RemoteOptions#maxInFlight] requests are in
+    /// flight.
     ///
     /// @param command one of `NbdProtocol.CMD_*`
     /// @param flags `NbdProtocol.CMD_FLAG_*`
-    /// @param length in bytes; for READ and WRITE what remains in `payload`
-    /// @param payload the bytes to write or the room to read into, else null. Its position is not
-    ///     moved, and it is the request's until the request has settled.
+    /// @param length in bytes; for READ and WRITE, the remaining bytes of `payload`
+    /// @param payload the bytes to write or the buffer to read into, otherwise null. Its position is not moved, and
+    ///     the request owns it until the request has settled.
     public Pending start(int command, int flags, long offset, long length, @Nullable ByteBuffer payload) {
         return startRequest(command, flags, offset, length, payload);
     }
 
-    /// Sends bytes that are no request, between requests; settled when they are written. Only a
-    /// lenient connection does that.
+    /// Sends arbitrary bytes between requests, on a lenient connection only. The result settles when they are
+    /// written.
     public Pending sendRaw(ByteBuffer bytes) {
         return startRequest(ClientRequest.RAW, 0, 0, bytes.remaining(), bytes);
     }
@@ -163,9 +162,9 @@ public final class NbdConnection implements AutoCloseable {
         return startRequest(ClientRequest.RAW, 0, 0, 0, ByteBuffer.allocate(0));
     }
 
-    /// Asks what a metadata context says about a range; the answer may stop short of the end.
+    /// Queries a metadata context for a range. The result may end before the range does.
     ///
-    /// @param context the name of one that was agreed on
+    /// @param context the name of a negotiated context
     public List<StatusExtent> status(String context, long offset, long length) throws BlockException {
         checkContext(context);
         ClientRequest request = startStatus(context, offset, length);
@@ -180,7 +179,7 @@ public final class NbdConnection implements AutoCloseable {
         }
     }
 
-    /// Begins a [#status] of a context that was agreed on.
+    /// Starts a [#status] query of a negotiated context.
     ClientRequest startStatus(String context, long offset, long length) {
         Integer id = export.contextId(context);
         if (id == null || export.contexts().size() == 1 || !export.has(NbdProtocol.FLAG_BLOCK_STATUS_PAYLOAD)) {
@@ -206,7 +205,7 @@ public final class NbdConnection implements AutoCloseable {
         return request;
     }
 
-    /// Sends what has a slot, by which it is also failed if the connection ends.
+    /// Sends a request that has a slot, through which it is failed if the connection ends.
     private void send(ClientRequest request) {
         BlockException lost = failure.get();
         if (lost == null) {
@@ -241,7 +240,7 @@ public final class NbdConnection implements AutoCloseable {
         return replies;
     }
 
-    /// Called by whoever notices that the connection has ended.
+    /// Called by the thread that detects the end of the connection.
     void lose(Exception cause) {
         String why = cause instanceof ProtocolException || cause instanceof EOFException
                 ? Connecting.words(cause)
@@ -255,7 +254,7 @@ public final class NbdConnection implements AutoCloseable {
         }
     }
 
-    /// Fails everything in flight and everything that follows, without telling the listener.
+    /// Fails all requests in flight and all later ones, without notifying the listener.
     public void abort(BlockException cause) {
         end(cause);
     }
@@ -277,15 +276,15 @@ public final class NbdConnection implements AutoCloseable {
         request.lose(Kind.GONE, why.startsWith(prefix) ? why.substring(prefix.length()) : why, cause);
     }
 
-    /// Gives the connection up if a request waits for a host that is gone.
+    /// Aborts the connection if a request is waiting for a dead host.
     void checkHost() {
         if (inFlight.count() > 0 && link.isHostGone()) {
             lose(new SocketTimeoutException("its host does not answer"));
         }
     }
 
-    /// Lets one unit of the watchdog's time pass, and gives the connection up if a request is older
-    /// than `ticksMax`: that request fails with TIMEOUT, the others with GONE.
+    /// Advances the watchdog by one tick, and aborts the connection if a request is older than `ticksMax`. That
+    /// request fails with TIMEOUT, and the others with GONE.
     void tick(int ticksMax) {
         int now = tick + 1;
         tick = now;
@@ -305,7 +304,7 @@ public final class NbdConnection implements AutoCloseable {
         return options.requestDeadline().toMillis() + " ms";
     }
 
-    /// Tells the server, unless it leaves so much unanswered that there is no slot for it.
+    /// Sends DISC, unless no slot is free.
     private void sayGoodbye() {
         ClientRequest goodbye = newRequest(NbdProtocol.CMD_DISC, 0, 0, 0, null);
         if (!inFlight.tryAdd(goodbye)) {
@@ -316,11 +315,11 @@ public final class NbdConnection implements AutoCloseable {
             goodbye.await();
             link.sayClosed();
         } catch (BlockException _) {
-            // It was lost meanwhile, which is as good.
+            // The connection was lost meanwhile, so DISC is unnecessary.
         }
     }
 
-    /// Says goodbye and closes the socket. Nothing is in flight.
+    /// Sends DISC and closes the socket. No request may be in flight.
     @Override
     public void close() {
         if (failure.get() == null) {
@@ -333,7 +332,7 @@ public final class NbdConnection implements AutoCloseable {
         try {
             channel.close();
         } catch (IOException _) {
-            // It is given up either way.
+            // The socket is abandoned either way.
         }
     }
 }

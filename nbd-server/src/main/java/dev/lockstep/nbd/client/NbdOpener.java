@@ -17,34 +17,35 @@ import java.util.function.Function;
 import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
 
-/// The driver `nbd`: an export of a server, with the options of QEMU's.
+/// The driver `nbd`, which opens a server's export with QEMU's options.
 ///
-///     server.type             inet or unix; may be left out
-///     server.host, .port      where an inet server listens (port 10809 unless given)
-///     server.ipv4, .ipv6      on or off: which addresses of the host are tried; both unless given
-///     server.numeric          on: the host is an address, and no name is looked up
-///     server.keep-alive       off: not to notice that the server's host is gone
-///     server.to               the last port of a range to listen on; nothing to who connects
-///     server.path             where a unix server listens
-///     export                  its name; empty unless given
-///     tls-creds               the name of credentials that the program knows: TLS or nothing
-///     tls-hostname            what the server's certificate is made out to
-///     x-dirty-bitmap          the metadata context that extents are taken from, as
-///                             qemu:dirty-bitmap:NAME, instead of base:allocation
-///     open-timeout            seconds to go on trying to connect at first
-///     reconnect-delay         seconds for which requests wait for a lost connection
-///     connections             how many to open to a server that allows several: ours alone
-///     uri                     in place of server, export and tls-: ours alone
+/// | option | meaning |
+/// |---|---|
+/// | `server.type` | `inet` or `unix`; optional |
+/// | `server.host`, `server.port` | the address of an inet server; the default port is 10809 |
+/// | `server.ipv4`, `server.ipv6` | on or off: the address families to try; both by default |
+/// | `server.numeric` | on: the host is an IP address and is not resolved |
+/// | `server.keep-alive` | off: disables the detection of a dead host |
+/// | `server.to` | the last port of a listening range; ignored by a client |
+/// | `server.path` | the socket of a unix server |
+/// | `export` | the export name; empty by default |
+/// | `tls-creds` | the ID of a credentials object; makes TLS mandatory |
+/// | `tls-hostname` | the name to expect in the server's certificate |
+/// | `x-dirty-bitmap` | the context that supplies extents instead of `base:allocation` |
+/// | `open-timeout` | seconds for which the first connection is retried |
+/// | `reconnect-delay` | seconds for which requests wait for a reconnect |
+/// | `connections` | the number of connections to a multi-conn server (not in QEMU) |
+/// | `uri` | replaces `server`, `export` and `tls-*` (not in QEMU) |
 ///
-/// `host`, `port` and `path` without `server.` are understood too.
+/// `host`, `port` and `path` are also accepted without `server.`.
 ///
-/// @param credentials finds TLS credentials by name, or null
-/// @param preset what the program wants of every connection unless the options say otherwise
+/// @param credentials looks up TLS credentials by ID, or returns null
+/// @param preset applies the program's defaults, which the options override
 public record NbdOpener(Function<String, @Nullable TlsCredentials> credentials, UnaryOperator<RemoteOptions> preset)
         implements Opener {
     private static final int PORT_MAX = 65535;
 
-    /// A day is as good as forever.
+    /// The longest timeout: one day.
     private static final long SECONDS_MAX = 86_400;
 
     private enum Type {
@@ -126,7 +127,7 @@ public record NbdOpener(Function<String, @Nullable TlsCredentials> credentials, 
         }
     }
 
-    /// As in QEMU, to want one family is not to want the other, unless that is wanted too.
+    /// As in QEMU, enabling one address family disables the other unless that is also enabled.
     private static Dialer dialer(OptionReader server) throws BlockException {
         boolean ipv4 = server.truth("ipv4", false);
         boolean ipv6 = server.truth("ipv6", false);

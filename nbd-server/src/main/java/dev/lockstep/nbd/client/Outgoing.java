@@ -9,18 +9,17 @@ import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.jspecify.annotations.Nullable;
 
-/// The way to the server. Any thread sends; whoever finds nobody writing writes what everybody has
-/// queued, until the queue is empty.
+/// The sending side of a connection, as a combining writer. Any thread may send. A thread that finds no active
+/// writer becomes the writer, and writes the requests of all threads until the queue is empty.
 final class Outgoing {
     /// 32 requests of 4 KiB with their headers leave in one system call.
     private static final int STAGING_BYTES = 256 << 10;
 
-    /// Up to here, copying a payload next to its header is cheaper than an entry of a gathering
-    /// write. A longer one in direct memory is written from where it lies.
+    /// Up to this size, copying a payload next to its header is cheaper than a gathering write. A longer payload in
+    /// direct memory is written without a copy.
     private static final int COPY_BYTES_MAX = 16 << 10;
 
-    /// After so many batches a caller has written for the others long enough, and a thread of its
-    /// own goes on.
+    /// After this many batches the caller hands the writing over to a new thread.
     private static final int BATCHES_MAX = 16;
 
     private final NbdConnection connection;
@@ -28,9 +27,9 @@ final class Outgoing {
     private final boolean extended;
     private final ConcurrentLinkedQueue<ClientRequest> queue = new ConcurrentLinkedQueue<>();
 
-    /// Requests that were queued and not yet counted as taken. Who raises it from 0 is the writer,
-    /// and stays so until it has brought it back to 0 or below: below, because a request is queued
-    /// before it is counted. Only the writer touches the fields that follow.
+    /// The number of requests that are queued and not yet counted as taken. The thread that raises it from 0 is the
+    /// writer until it has lowered it to 0 or below. It can go below 0 because a request is queued before it is
+    /// counted. Only the writer accesses the following fields.
     private final AtomicInteger backlog = new AtomicInteger();
 
     private final ByteBuffer staging = ByteBuffer.allocateDirect(STAGING_BYTES);
@@ -41,8 +40,8 @@ final class Outgoing {
         this.extended = headers == HeaderStyle.EXTENDED;
     }
 
-    /// Queues a request, and writes if nobody else does. `alone` says that no other request is
-    /// likely to follow within a moment.
+    /// Queues a request, and writes the queue if there is no active writer. `alone` indicates that no other request
+    /// is likely to follow soon.
     @SuppressWarnings("ThreadPriorityCheck") // The yield is worth a batch; nothing relies on it.
     void send(ClientRequest request, boolean alone) {
         queue.add(request);

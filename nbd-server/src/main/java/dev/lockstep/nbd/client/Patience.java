@@ -2,20 +2,18 @@ package dev.lockstep.nbd.client;
 
 import java.time.Duration;
 
-/// How long to wait for a server.
+/// The timeouts of a client.
 ///
-/// @param connectDeadline how long connecting may take, each time; where requests have a deadline,
-///     the handshake has this time too
-/// @param requestDeadline how long a request may be unanswered before the server counts as dead;
-///     a zero, discard or status request of more than a GiB has this time for each GiB. Zero waits
-///     for as long as the server's host is there
-/// @param openTimeout how long opening goes on trying while it fails; zero to try once
-/// @param reconnectDelay how long requests wait for a lost connection to come back; zero never to
-///     connect again
+/// @param connectDeadline the limit for each connection attempt; if requests have a deadline, it also limits the
+///     handshake
+/// @param requestDeadline how long a request may be unanswered before the server is considered dead; a zero,
+///     discard or status request gets this time for each GiB. Zero means no limit while the server's host is alive
+/// @param openTimeout how long opening retries after a failure; zero for a single attempt
+/// @param reconnectDelay how long requests wait for a reconnect; zero disables reconnects
 public record Patience(
         Duration connectDeadline, Duration requestDeadline, Duration openTimeout, Duration reconnectDelay) {
 
-    /// 10 s to connect, all the time that it needs for a server that is there, no second attempt.
+    /// 10 s to connect, no request deadline, no retries and no reconnects.
     public static final Patience DEFAULT =
             new Patience(Duration.ofSeconds(10), Duration.ZERO, Duration.ZERO, Duration.ZERO);
 
@@ -29,7 +27,7 @@ public record Patience(
         }
     }
 
-    /// How long the handshake may take; zero for as long as the server needs.
+    /// Returns the time limit for the handshake, or zero for none.
     Duration handshakeDeadline() {
         return requestDeadline.isZero() ? Duration.ZERO : connectDeadline;
     }

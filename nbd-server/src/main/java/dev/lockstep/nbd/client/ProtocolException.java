@@ -2,7 +2,7 @@ package dev.lockstep.nbd.client;
 
 import java.io.IOException;
 
-/// The server broke the protocol; the connection cannot go on.
+/// The server violated the protocol, and the connection cannot continue.
 final class ProtocolException extends IOException {
     private static final long serialVersionUID = 1L;
 

@@ -22,18 +22,16 @@ import org.jspecify.annotations.Nullable;
 
 /// The export of an NBD server as a block device.
 ///
-/// Besides the blocking calls there is [#startWrite] and its kin, for a caller that has something
-/// else to do while the server works. An interrupt neither ends a call nor is lost; if it comes in
-/// the middle of a write to the socket it costs the connection, so do not interrupt threads that
-/// are in one.
+/// In addition to the blocking calls, [#startWrite] and similar methods let the caller do other work while a
+/// request is in flight. An interrupt does not end a call and stays pending. An interrupt during a socket write
+/// closes the connection, so do not interrupt threads that are sending.
 ///
-/// **Losing the server.** Without [Patience#reconnectDelay] the first connection that is lost fails
-/// the device for good. With it, a lost connection is replaced as soon as the server can be reached
-/// again, however late. Meanwhile requests use the other connections, or wait; once none has worked
-/// for the delay, requests fail at once until one does. A request that was in flight is sent again
-/// by whoever awaits it, where that is safe: `Replay` says what is and why. An export that comes
-/// back shorter, or can do less, fails the device for good, and so does a server that breaks the
-/// protocol. Of one that comes back longer the device keeps the length that it knew.
+/// **Connection loss.** Without [Patience#reconnectDelay], the first lost connection fails the device permanently.
+/// With it, a lost connection is replaced whenever the server becomes reachable again. Meanwhile requests use the
+/// other connections or wait. When no connection has worked for the delay, requests fail immediately until one
+/// does. A request that was in flight is sent again by the thread that awaits it, if that is safe; see `Replay`.
+/// The device fails permanently if the export returns smaller or with fewer capabilities, or if the server violates
+/// the protocol. If the export returns larger, the device keeps its old size.
 public final class RemoteDevice implements Startable, Abortable {
     /// The longest zero, discard or status request with a compact header, whose length ends before
     /// 4 GiB.
@@ -43,11 +41,11 @@ public final class RemoteDevice implements Startable, Abortable {
     private final Connections connections;
     private final RemoteExport export;
 
-    /// Every server takes a zero, discard or status request of this length.
+    /// Every server accepts a zero, discard or status request of this length.
     private static final long RANGE_BYTES_MIN = 1 << 20;
 
-    /// The longest zero, discard or status request. Some servers take no more than a length that
-    /// they do not tell: it becomes shorter once they have refused what is longer.
+    /// The longest zero, discard or status request. Some servers have a limit that they do not advertise, so this
+    /// shrinks when a longer request is rejected.
     private volatile long rangeMax;
 
     private RemoteDevice(RemoteOptions options, Connections connections) {
@@ -60,14 +58,14 @@ public final class RemoteDevice implements Startable, Abortable {
 
     /// Connects.
     ///
-    /// @param onLoss hears once, on any thread and at once, that the server was lost for good and
-    ///     why; not of [#abort] and [#close]. It must not block.
-    /// @throws BlockException if the server cannot be reached in time, or refuses
+    /// @param onLoss called once, on any thread, when the device fails permanently, but not for [#abort] or
+    ///     [#close]. It must not block.
+    /// @throws BlockException if the server cannot be reached in time, or rejects the export
     public static RemoteDevice open(RemoteOptions options, Consumer<BlockException> onLoss) throws BlockException {
         return new RemoteDevice(options, new Connections(options, onLoss));
     }
 
-    /// Connects, for a caller to whom failing requests are notice enough.
+    /// Connects without a failure listener.
     public static RemoteDevice open(RemoteOptions options) throws BlockException {
         return open(options, _ -> {});
     }
@@ -82,8 +80,8 @@ public final class RemoteDevice implements Startable, Abortable {
         return export.size();
     }
 
-    /// A flush is shared by everybody who uses this device: there is either one connection, or the
-    /// server has said that a flush covers them all.
+    /// A flush covers all users of this device, because there is one connection or the server advertises
+    /// multi-conn.
     @Override
     public Capabilities capabilities() {
         return new Capabilities(
@@ -101,7 +99,7 @@ public final class RemoteDevice implements Startable, Abortable {
         return export.has(flag) ? Support.NATIVE : Support.NONE;
     }
 
-    /// What the server said about the export.
+    /// Returns the export as the server described it.
     public RemoteExport export() {
         return export;
     }
@@ -138,7 +136,7 @@ public final class RemoteDevice implements Startable, Abortable {
             int stepFlags = commandFlags;
             long at = offset + done;
             done += asFarAsTaken(length - done, step -> start(NbdProtocol.CMD_WRITE_ZEROES, stepFlags, at, step, null));
-            // A refusal must leave everything as it was, so only the first step may be refused.
+            // A rejected fast zero must change nothing, so only the first step may be rejected.
             commandFlags &= ~NbdProtocol.CMD_FLAG_FAST_ZERO;
         }
     }
@@ -151,14 +149,14 @@ public final class RemoteDevice implements Startable, Abortable {
         }
     }
 
-    /// A request about a range whose length is still to be said.
+    /// A request for a range whose length is chosen later.
     private interface Ranged {
         Pending start(long length);
     }
 
-    /// Sends a request about as much of a range as the server takes at once.
+    /// Sends a request for as much of a range as the server accepts at once.
     ///
-    /// @return the length that it took
+    /// @return the length that was accepted
     private long asFarAsTaken(long length, Ranged request) throws BlockException {
         long most = Math.min(rangeMax, length);
         long step = most;
@@ -183,8 +181,8 @@ public final class RemoteDevice implements Startable, Abortable {
         startFlush().await();
     }
 
-    /// With another context than `base:allocation`, what has its lowest bit is data that no layer
-    /// has: so QEMU shows what is dirty in a bitmap.
+    /// With a context other than `base:allocation`, an extent with the lowest flag bit is reported as unallocated
+    /// data. QEMU reports the dirty ranges of a bitmap in this way.
     @Override
     public List<Extent> extents(long offset, long length) throws BlockException {
         String context = options.allocation();
@@ -209,7 +207,7 @@ public final class RemoteDevice implements Startable, Abortable {
         return extents;
     }
 
-    /// Only what reads as zeroes is a hole: of one that does not, the contents are not known.
+    /// Only a range that reads as zeroes is a hole; the contents of any other are unknown.
     private static Extent.Kind kind(long flags) {
         if ((flags & NbdProtocol.STATE_ZERO) == 0) {
             return Extent.Kind.DATA;
@@ -217,11 +215,10 @@ public final class RemoteDevice implements Startable, Abortable {
         return (flags & NbdProtocol.STATE_HOLE) != 0 ? Extent.Kind.HOLE : Extent.Kind.ZERO;
     }
 
-    /// Tells what a metadata context says about a range; the answer begins at `offset` and may stop
-    /// short of the end.
+    /// Queries a metadata context for a range. The result begins at `offset` and may end before the range does.
     ///
     /// @param context `base:allocation` or one of [RemoteOptions#contexts]
-    /// @throws BlockException if the server does not tell it, or fails
+    /// @throws BlockException if the context was not negotiated, or the request fails
     public List<StatusExtent> status(String context, long offset, long length) throws BlockException {
         connections.pick().checkContext(context);
         AtomicReference<Replay> answered = new AtomicReference<>();
@@ -257,7 +254,7 @@ public final class RemoteDevice implements Startable, Abortable {
         return length <= RANGE_BYTES_MIN ? whole : () -> awaitZero(whole, offset, length, flags);
     }
 
-    /// Awaits a zero; one that is refused may have been too long.
+    /// Awaits a zero request. If it is rejected, it may have been too long.
     private void awaitZero(Pending whole, long offset, long length, Set<WriteFlag> flags) throws BlockException {
         try {
             whole.await();
@@ -269,8 +266,8 @@ public final class RemoteDevice implements Startable, Abortable {
         }
     }
 
-    /// Sends a [#flush]. A server that has no flush keeps nothing back, so that nothing is sent; a
-    /// device that has failed fails it all the same.
+    /// Sends a [#flush]. If the server does not support flush it has no cache, and nothing is sent. A failed device
+    /// still fails the flush.
     @Override
     public Pending startFlush() {
         return export.has(NbdProtocol.FLAG_SEND_FLUSH)
@@ -318,7 +315,7 @@ public final class RemoteDevice implements Startable, Abortable {
         return new Replay(connections, connection -> connection.startRequest(command, flags, offset, length, bytes));
     }
 
-    /// Why the device failed for good, or null while it works or may work again.
+    /// Returns the cause of the device's permanent failure, or null while it works or may reconnect.
     public @Nullable BlockException failure() {
         return connections.failure();
     }

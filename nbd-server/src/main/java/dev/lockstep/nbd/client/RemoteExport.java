@@ -6,15 +6,15 @@ import dev.lockstep.nbd.OptionReply;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// What a server said about its export during the handshake.
+/// An export as the server described it in the handshake.
 ///
-/// @param name what the server calls it
-/// @param description the server's words about it; empty without any
+/// @param name the server's name for it
+/// @param description empty if there is none
 /// @param size in bytes
 /// @param flags `NbdProtocol.FLAG_*`
-/// @param blockSizes what the server said about the sizes of requests, or null if nothing
-/// @param headers the style that was agreed on
-/// @param contexts the metadata contexts that were agreed on
+/// @param blockSizes the block size constraints, or null if the server sent none
+/// @param headers the negotiated header style
+/// @param contexts the negotiated metadata contexts
 public record RemoteExport(
         String name,
         String description,
@@ -26,7 +26,7 @@ public record RemoteExport(
 
     private static final int PREFERRED_BLOCK_DEFAULT = 4096;
 
-    /// The flags whose absence would be missed.
+    /// The flags that an export must still have after a reconnect.
     private static final int CAPABILITIES = NbdProtocol.FLAG_SEND_FLUSH
             | NbdProtocol.FLAG_SEND_FUA
             | NbdProtocol.FLAG_SEND_TRIM
@@ -37,10 +37,10 @@ public record RemoteExport(
             | NbdProtocol.FLAG_SEND_FAST_ZERO
             | NbdProtocol.FLAG_BLOCK_STATUS_PAYLOAD;
 
-    /// The longest range that the compact header of a request has room for.
+    /// The largest length in a compact request header.
     private static final long COMPACT_LENGTH_MAX = 0xffff_ffffL;
 
-    /// The same with another size.
+    /// Returns a copy with the given size in bytes.
     public RemoteExport withSize(long bytes) {
         return new RemoteExport(name, description, bytes, flags, blockSizes, headers, contexts);
     }
@@ -69,7 +69,7 @@ public record RemoteExport(
         return (int) (usable - usable % blockSizes.minimum());
     }
 
-    /// The number by which replies name a metadata context, or null if it was not agreed on.
+    /// Returns the ID of a metadata context, or null if it was not negotiated.
     @Nullable
     Integer contextId(String context) {
         for (OptionReply.MetaContext agreed : contexts) {
@@ -89,7 +89,7 @@ public record RemoteExport(
         return false;
     }
 
-    /// Says what this export, met again, no longer is or has, or null if nothing.
+    /// Describes what this export has lost compared with `before`, or returns null if nothing.
     @Nullable
     String lack(RemoteExport before) {
         if (size < before.size) {
@@ -115,7 +115,7 @@ public record RemoteExport(
         return null;
     }
 
-    /// Says why a request must not be sent to this export, or null if it may.
+    /// Returns why a request is invalid for this export, or null if it is valid.
     @Nullable
     String refusal(int command, int requestFlags, long offset, long length) {
         if (command == ClientRequest.RAW) {

@@ -10,20 +10,20 @@ import java.time.Duration;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// How to reach an export, what to agree on with its server, and how long to be patient with it.
+/// The connection options of a client.
 ///
-/// @param uri where the server listens and the export's name: also what errors call it
-/// @param connections how many connections to open if the server says that a flush on one covers
-///     all; otherwise one is opened
-/// @param maxInFlight how many requests may be unanswered on one connection; more wait
-/// @param headers the newest style of headers to ask for
-/// @param contexts the names of the metadata contexts to ask for besides `base:allocation`
-/// @param allocation the one of them that extents are taken from, or `base:allocation`
-/// @param patience how long to wait for what
-/// @param waitersRead whether a platform thread that awaits a reply reads it from the socket, which
-///     spares waking it. Nobody interrupts such a thread: that would close the socket
-/// @param tls how TLS is spoken, or null where it is not
-/// @param dialer how the server is connected to
+/// @param uri the server's address and the export name; also identifies the device in errors
+/// @param connections the number of connections to open if the server advertises multi-conn; otherwise one is
+///     opened
+/// @param maxInFlight the maximum number of unanswered requests on one connection; further requests wait
+/// @param headers the newest header style to request
+/// @param contexts the metadata contexts to request in addition to `base:allocation`
+/// @param allocation the context that supplies extents: one of `contexts`, or `base:allocation`
+/// @param patience the timeouts
+/// @param waitersRead whether a platform thread that awaits a reply reads it from the socket itself, which avoids a
+///     wake-up. Such a thread must not be interrupted, because that closes the socket
+/// @param tls the TLS settings, or null without TLS
+/// @param dialer opens the connections
 public record RemoteOptions(
         NbdUri uri,
         int connections,
@@ -36,13 +36,13 @@ public record RemoteOptions(
         @Nullable ClientTls tls,
         Dialer dialer) {
 
-    /// More than 16 help no server that we know.
+    /// No known server benefits from more than 16 connections.
     static final int CONNECTIONS_MAX = 16;
 
     /// A slot's number fits into the low 16 bits of a cookie, with room to spare.
     static final int IN_FLIGHT_MAX = 4096;
 
-    /// What every server must expect to be asked for at once, with `base:allocation`.
+    /// With `base:allocation` this makes 64 contexts in one option.
     static final int CONTEXTS_MAX = 63;
 
     private static final int IN_FLIGHT_DEFAULT = 256;
@@ -55,7 +55,7 @@ public record RemoteOptions(
         contexts = List.copyOf(contexts);
     }
 
-    /// The defaults for an export: one connection, and the patience of [Patience#DEFAULT].
+    /// Returns the defaults for an export: one connection and the timeouts of [Patience#DEFAULT].
     public static RemoteOptions of(NbdUri uri) {
         return new RemoteOptions(
                 uri,
@@ -70,71 +70,71 @@ public record RemoteOptions(
                 Dialer.DEFAULT);
     }
 
-    /// The same with another number of connections.
+    /// Returns a copy with the given number of connections.
     public RemoteOptions withConnections(int count) {
         return new RemoteOptions(
                 uri, count, maxInFlight, headers, contexts, allocation, patience, waitersRead, tls, dialer);
     }
 
-    /// The same with another number of requests in flight.
+    /// Returns a copy with the given limit on requests in flight.
     public RemoteOptions withMaxInFlight(int count) {
         return new RemoteOptions(
                 uri, connections, count, headers, contexts, allocation, patience, waitersRead, tls, dialer);
     }
 
-    /// The same with headers no newer than `newest`.
+    /// Returns a copy that requests headers no newer than `newest`.
     public RemoteOptions withHeaders(HeaderStyle newest) {
         return new RemoteOptions(
                 uri, connections, maxInFlight, newest, contexts, allocation, patience, waitersRead, tls, dialer);
     }
 
-    /// The same with other metadata contexts.
+    /// Returns a copy that requests the given metadata contexts.
     public RemoteOptions withContexts(List<String> names) {
         return new RemoteOptions(
                 uri, connections, maxInFlight, headers, names, allocation, patience, waitersRead, tls, dialer);
     }
 
-    /// The same with extents that tell what another context says: [RemoteDevice#extents].
+    /// Returns a copy that takes [RemoteDevice#extents] from the given context.
     public RemoteOptions withAllocation(String name) {
         return new RemoteOptions(
                 uri, connections, maxInFlight, headers, List.of(name), name, patience, waitersRead, tls, dialer);
     }
 
-    /// The same with other waiting times.
+    /// Returns a copy with the given timeouts.
     public RemoteOptions withPatience(Patience times) {
         return new RemoteOptions(
                 uri, connections, maxInFlight, headers, contexts, allocation, times, waitersRead, tls, dialer);
     }
 
-    /// The same with TLS, or with null without, whatever the URI says of it.
+    /// Returns a copy with the given TLS settings, or without TLS for null. This overrides the URI.
     public RemoteOptions withTls(@Nullable ClientTls how) {
         return new RemoteOptions(
                 uri, connections, maxInFlight, headers, contexts, allocation, patience, waitersRead, how, dialer);
     }
 
-    /// The same with another way to connect.
+    /// Returns a copy with the given dialer.
     public RemoteOptions withDialer(Dialer how) {
         return new RemoteOptions(
                 uri, connections, maxInFlight, headers, contexts, allocation, patience, waitersRead, tls, how);
     }
 
-    /// The same for an owner whose platform threads nobody interrupts, see [#waitersRead].
+    /// Returns a copy with [#waitersRead] enabled. The caller's platform threads must not be interrupted.
     public RemoteOptions withWaitersRead() {
         return new RemoteOptions(
                 uri, connections, maxInFlight, headers, contexts, allocation, patience, true, tls, dialer);
     }
 
-    /// The same with other deadlines.
+    /// Returns a copy with the given connect and request deadlines.
     public RemoteOptions withDeadlines(Duration connect, Duration request) {
         return withPatience(new Patience(connect, request, patience.openTimeout(), patience.reconnectDelay()));
     }
 
-    /// The same with another [Patience#openTimeout].
+    /// Returns a copy with the given [Patience#openTimeout].
     public RemoteOptions withOpenTimeout(Duration timeout) {
         return withPatience(new Patience(connectDeadline(), requestDeadline(), timeout, patience.reconnectDelay()));
     }
 
-    /// The same with another [Patience#reconnectDelay].
+    /// Returns a copy with the given [Patience#reconnectDelay].
     public RemoteOptions withReconnectDelay(Duration delay) {
         return withPatience(new Patience(connectDeadline(), requestDeadline(), patience.openTimeout(), delay));
     }

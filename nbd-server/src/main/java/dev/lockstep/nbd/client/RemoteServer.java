@@ -11,13 +11,13 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// A server that is asked what it has, on a connection that stays in the handshake until [#read].
-/// Used by one thread at a time.
+/// Lists and describes a server's exports, on a connection that stays in the handshake until [#read]. Not
+/// thread-safe.
 ///
-/// A server that is too old to be asked tells only who uses an export. So the one that the options
-/// name is used from the beginning, and is the only one that can be described and read.
+/// A server without fixed newstyle describes an export only to a client that opens it. In that case the export in
+/// the options is opened immediately, and is the only one that can be described and read.
 ///
-/// Where requests have a deadline, every call takes at most [RemoteOptions#connectDeadline].
+/// If requests have a deadline, each call is limited by [RemoteOptions#connectDeadline].
 public final class RemoteServer implements AutoCloseable {
     /// The most exports that a listing may have.
     private static final int EXPORTS_MAX = 10_000;
@@ -52,7 +52,7 @@ public final class RemoteServer implements AutoCloseable {
         return NbdConnection.over(options, dialogue, entered);
     }
 
-    /// How the server shakes hands, in libnbd's words: `oldstyle`, `newstyle` or `newstyle-fixed`.
+    /// Returns the handshake style in libnbd's terms: `oldstyle`, `newstyle` or `newstyle-fixed`.
     public String protocol() {
         if (dialogue.isOldstyle()) {
             return "oldstyle";
@@ -70,9 +70,9 @@ public final class RemoteServer implements AutoCloseable {
         return dialogue.link().isEncrypted();
     }
 
-    /// The names and descriptions of the exports that the server lists; it may have others.
+    /// Returns the names and descriptions of the listed exports. The server may have unlisted ones.
     ///
-    /// @throws BlockException if it lists none to us, with its reason
+    /// @throws BlockException if the server rejects the listing
     public List<OptionReply.Server> exports() throws BlockException {
         if (dialogue.isOldstyle()) {
             return List.of(new OptionReply.Server("", ""));
@@ -92,18 +92,17 @@ public final class RemoteServer implements AutoCloseable {
                 .toList();
     }
 
-    /// What the server says about an export. The contexts are all that the export has; they have no
-    /// numbers.
+    /// Describes an export. The result lists all contexts of the export, without IDs.
     ///
-    /// @throws BlockException if there is no such export, or the server tells only who uses it
+    /// @throws BlockException if there is no such export, or the server does not support queries
     public RemoteExport describe(String export) throws BlockException {
         return used != null ? used.export() : inTime(() -> Handshake.ask(dialogue, headers, export));
     }
 
-    /// The size of an export as who uses it is told, which ends the questions. `nbd-server` says 0
-    /// to all others.
+    /// Opens an export and returns its size; no query is possible afterwards. `nbd-server` reports a size of 0 to a
+    /// client that only queries.
     ///
-    /// @throws BlockException if the server does not let us use it
+    /// @throws BlockException if the server rejects the export
     public long measure(String export) throws BlockException {
         return use(export).export().size();
     }
@@ -122,9 +121,9 @@ public final class RemoteServer implements AutoCloseable {
                 .toList();
     }
 
-    /// Reads from an export, which ends the questions.
+    /// Opens an export and reads from it; no query is possible afterwards.
     ///
-    /// @throws BlockException if there is no such export, or the server does not let us use it
+    /// @throws BlockException if there is no such export, or the server rejects it
     public void read(String export, long offset, ByteBuffer target) throws BlockException {
         NbdConnection connection = use(export);
         inTime(() -> {
@@ -139,7 +138,7 @@ public final class RemoteServer implements AutoCloseable {
         return Connecting.inTime(options, options.patience().handshakeDeadline(), dialogue.link(), question);
     }
 
-    /// Says goodbye.
+    /// Ends the session and closes the connection.
     @Override
     public void close() {
         if (used != null) {
@@ -153,13 +152,13 @@ public final class RemoteServer implements AutoCloseable {
                     dialogue.link(),
                     () -> dialogue.ask(new Option.Abort(), Dialogue.REPLIES_MAX));
         } catch (BlockException _) {
-            // Some servers hang up without a word, which the protocol has come to allow.
+            // Some servers disconnect without a reply, which the protocol allows.
         }
         dialogue.link().sayClosed();
         NbdConnection.closeQuietly(dialogue.link());
     }
 
-    /// The server's address, for people.
+    /// Returns the server's address.
     @Override
     public String toString() {
         return options.address().toString();

@@ -3,32 +3,29 @@ package dev.lockstep.nbd.client;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Pending;
 
-/// A request that outlives its connection: if that is lost before the answer came, who awaits the
-/// request waits for a connection and sends it again.
+/// A request that survives a reconnect. If its connection is lost before the reply, the thread that awaits it waits
+/// for a new connection and sends it again.
 ///
-/// **What is sent again.** The server may have done a lost request in whole, in part, or not at
-/// all. Nobody was told that it succeeded, and requests that overlap have no order while both are
-/// in flight; so doing it once more changes nothing that anybody may rely on:
+/// **Why a retry is safe.** The server may have executed a lost request fully, partly or not at all. The caller has
+/// not seen it complete, and overlapping requests in flight are unordered, so executing it again breaks no
+/// guarantee:
 ///
-/// - reads, status and cache requests change nothing;
-/// - writes, zeroes and discards put the same bytes to the same place, with the same FUA;
-/// - a flush covers what was answered before it was first sent, and all of that had reached the
-///   server.
+/// - Read, status and cache requests change nothing.
+/// - Writes, zeroes and discards put the same bytes in the same place, with the same FUA.
+/// - A flush covers the requests that completed before it was first sent, and all of those reached the server.
 ///
-/// The danger is a *late* first execution: after the repetition was answered and the same place was
-/// written anew. Hence a request that changes data is sent again only if it never left, or if the
-/// other side ended the connection (end of file, reset), as happens when its process ends: the
-/// requests of a process do not outlive it. If it was we who gave up a server that stood still, it
-/// may wake up and go on with what it has received, and the request fails.
+/// The risk is a *late* first execution, after the retry has completed and the range has been overwritten. A
+/// request that changes data is therefore retried only if it was never sent, or if the server ended the connection
+/// (end of file or reset), as it does when its process exits. If the client timed out, the server may still execute
+/// the request, so the request fails.
 ///
-/// **What this cannot promise.** A network that forgot a connection looks like a server that died.
-/// And a server that comes back without what it had acknowledged but not flushed, because its host
-/// lost power, will answer a later flush with success: the protocol has no name for one run of a
-/// server by which a client could tell. QEMU repeats every request, after any loss, under the same
-/// assumption. Whoever cannot make it leaves [Patience#reconnectDelay] at zero, as the replicated
-/// pair does, and treats the loss as the failure of a disk.
+/// **Limits.** A network that drops a connection's state is indistinguishable from a server that exited. A server
+/// that lost acknowledged but unflushed writes in a power failure will complete a later flush successfully, because
+/// NBD gives a client no way to detect a server restart. QEMU retries every request after any loss, under the same
+/// assumption. A caller that cannot accept this, such as the replicated pair, leaves [Patience#reconnectDelay] at
+/// zero and treats the loss as a disk failure.
 final class Replay implements Pending {
-    /// A request during which the connection was lost so often is more likely to be the cause.
+    /// A request during which the connection was lost this often is probably the cause.
     private static final int ATTEMPTS_MAX = 16;
 
     private final Connections connections;

@@ -9,17 +9,16 @@ final class ReplyInput {
     /// Holds the replies of 62 reads of 4 KiB, so that a full queue of them is one system call.
     private static final int BUFFER_BYTES = 256 << 10;
 
-    /// From here on, a payload is read into its direct buffer without passing through ours.
+    /// From this size on, a payload is read directly into the caller's direct buffer.
     private static final int STRAIGHT_BYTES_MIN = 32 << 10;
 
-    /// What is received with a header when payloads are long: what follows it in the same call
-    /// would have to be copied to its place.
+    /// The read size for headers while payloads are long. Payload bytes that are received with a header have to be
+    /// copied.
     private static final int HEADERS_BYTES = 4 << 10;
 
     private final Link link;
 
-    /// Whether the last payload was long enough to be read straight. The next is taken to be like
-    /// it.
+    /// Whether the last payload was read directly. The next one is assumed to be similar.
     private boolean straight;
 
     /// Always ready to be read from: what lies between position and limit has not been consumed.
@@ -45,7 +44,7 @@ final class ReplyInput {
         return buffer;
     }
 
-    /// Waits a moment for `bytes` to be there.
+    /// Waits briefly until `bytes` bytes are buffered.
     ///
     /// @return whether they are
     boolean hasWithin(long nanos, int bytes) throws IOException {
@@ -83,7 +82,7 @@ final class ReplyInput {
         }
     }
 
-    /// Consumes and forgets bytes.
+    /// Discards bytes.
     void skip(long bytes) throws IOException {
         for (long left = bytes; left > 0; ) {
             need(1);

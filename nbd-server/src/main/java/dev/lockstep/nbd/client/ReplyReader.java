@@ -6,21 +6,18 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.LockSupport;
 import org.jspecify.annotations.Nullable;
 
-/// Who reads the replies of a connection: one thread at a time.
+/// Decides which thread reads the replies of a connection; only one reads at a time.
 ///
-/// A thread of its own does, the reader, which wakes those whose requests are settled. Where
-/// [RemoteOptions#waitersRead], a platform thread that awaits a reply reads for itself and, until
-/// its own reply has come, for all others: nobody has to be woken for what the one thread finds
-/// that wants it. The reader steps aside for such threads, and looks again after a moment. So
-/// replies are read while nobody awaits them, which a server may need before it takes more
-/// requests, and the end of an idle connection is noticed at once.
+/// By default a dedicated reader thread does, and wakes the callers whose requests have settled. With
+/// [RemoteOptions#waitersRead], a platform thread that awaits a reply reads for all callers until its own reply has
+/// arrived, which avoids a wake-up. The reader thread yields to such threads and checks again after a short time.
+/// Replies that no thread awaits are therefore still read, which a server may need before it accepts more requests,
+/// and the end of an idle connection is detected.
 ///
-/// Whoever stops reading wakes another who waits to. A waiter is known by its request before it
-/// looks whether anybody reads, and he who stops looks for waiters after it has stopped: one of the
-/// two sees the other.
+/// A thread that stops reading wakes another waiter. A waiter registers on its request before it checks for an
+/// active reader, and a reader looks for waiters after it has stopped, so at least one of the two sees the other.
 final class ReplyReader {
-    /// How long the reader leaves the replies to those who await them: long for them, and short for
-    /// a server that nobody listens to.
+    /// How long the reader thread leaves the replies to the waiters before it checks again.
     private static final Duration ASIDE = Duration.ofMillis(20);
 
     /// No limit to how long a waiter reads.
@@ -33,7 +30,7 @@ final class ReplyReader {
     private final AtomicBoolean taken = new AtomicBoolean();
     private final Thread reader;
 
-    /// Asks the reader to step aside.
+    /// Asks the reader thread to yield.
     private volatile boolean wanted;
 
     ReplyReader(NbdConnection connection, Incoming incoming, InFlight inFlight, boolean waitersRead) {
@@ -66,10 +63,10 @@ final class ReplyReader {
         }
     }
 
-    /// Reads until the request is settled, if nobody else does.
+    /// Reads until the request is settled, unless another thread is reading.
     ///
-    /// @param nanos how long, or [#FOREVER]
-    /// @return false if the caller is to wait until it is woken
+    /// @param nanos the time limit, or [#FOREVER]
+    /// @return false if the caller must park until it is woken
     boolean readFor(ClientRequest request, long nanos) {
         if (!waitersRead || connection.isLost()) {
             return false;
@@ -94,7 +91,7 @@ final class ReplyReader {
         return true;
     }
 
-    /// Reads for one who waits, or for all until somebody wants to read.
+    /// Reads until the given request is settled, or without a request until a waiter wants to read.
     private void readUntil(@Nullable ClientRequest request, long nanos) {
         try {
             while (!connection.isLost() && !(request == null ? wanted : request.isSettled())) {

@@ -2,7 +2,7 @@ package dev.lockstep.nbd.client;
 
 import java.io.EOFException;
 
-/// The server has said that it is going away (ESHUTDOWN). What it answered so was not done.
+/// The server replied with ESHUTDOWN. The request that received this reply was not executed.
 final class ServerShutdown extends EOFException {
     private static final long serialVersionUID = 1L;
 

@@ -1,42 +1,34 @@
-/// A block device whose bytes are remote, reached over NBD.
+/// The NBD client: a remote export as a block device.
 ///
-/// [dev.lockstep.nbd.client.RemoteDevice] is what the block graph sees. Below it, one
-/// [dev.lockstep.nbd.client.NbdConnection] is one socket after its handshake, and can be used by
-/// itself, with validation switched off, to send a server what a well-behaved client never would.
+/// The block graph uses [dev.lockstep.nbd.client.RemoteDevice]. Below it, a [dev.lockstep.nbd.client.NbdConnection]
+/// is one socket after its handshake. A connection can also be used alone, without validation, to send invalid
+/// requests to a server under test. [dev.lockstep.nbd.client.RemoteServer] lists and describes exports without
+/// opening them.
 ///
-/// **The life of a request.** The caller's thread takes a slot (its number is part of the cookie),
-/// appends the request to the connection's queue, and parks. Whoever finds nobody writing writes:
-/// one system call carries everything that was queued meanwhile. One platform thread per connection
-/// reads; it handles every reply of a socket read in one pass and wakes the callers. No event loop,
-/// no callback, no lock on the way of a request.
+/// **Request path.** The calling thread takes a slot, whose index is part of the cookie, queues the request, and
+/// parks. A thread that finds no active writer writes everything that is queued in one system call. One platform
+/// thread for each connection reads the replies and wakes the callers. The path has no event loop, callback or
+/// lock.
 ///
-/// **Who reads.** Waking a caller for each reply costs two switches of threads. Where the owner
-/// says that nobody interrupts its platform threads, one of those that await a reply reads instead,
-/// for itself and for the others, and the reader steps aside (`ReplyReader`). A copy does so: each of
-/// its workers has a connection, reads ahead and writes behind.
+/// **Reading.** Waking a caller costs two thread switches for each reply. If the owner guarantees that its platform
+/// threads are not interrupted, a thread that awaits a reply reads instead of the reader thread (`ReplyReader`).
+/// Copies use this mode, with one connection for each worker.
 ///
-/// **Whose buffer is it.** A payload belongs to the request until it has settled *and* neither the
-/// writer nor the reader is at work on its bytes. So a request that was given up (a deadline, an
-/// abort) returns only once nothing can touch its buffer any more; closing the socket first is what
-/// keeps that prompt.
+/// **Buffer ownership.** A payload belongs to its request until the request has settled *and* neither the writer
+/// nor the reader is accessing it. A request that timed out or was aborted therefore returns only when its buffer
+/// is free. The socket is closed first so that this happens promptly.
 ///
-/// **Time.** A server that is there has all the time that it needs; one whose host is gone is
-/// noticed within a minute ([dev.lockstep.nbd.KeepAlive]). Whoever has to be quick, as a pair has,
-/// sets deadlines ([dev.lockstep.nbd.client.Patience]). They are counted in ticks of the device's
-/// own watchdog rather than read off a clock: a pause of this process is not held against the
-/// server.
+/// **Timeouts.** By default requests have no deadline, and a dead host is detected within a minute
+/// ([dev.lockstep.nbd.KeepAlive]). Callers such as the replicated pair set deadlines
+/// ([dev.lockstep.nbd.client.Patience]). Deadlines are counted in watchdog ticks, so a pause of this process does
+/// not count against the server.
 ///
-/// **Losing the server.** `Connections` is the one place that hears of a lost connection. Unless
-/// the device is to come back, the first loss fails it for good: everything in flight and
-/// everything after it, at once, with the cause; the owner is told. If it is to come back, each
-/// connection has a keeper that replaces it, and whoever awaits a request that was lost sends it
-/// again where that is safe (`Replay`).
+/// **Connection loss.** `Connections` handles every lost connection. Without reconnects, the first loss fails all
+/// current and later requests, and the owner is notified. With reconnects, a keeper thread replaces each lost
+/// connection, and lost requests are sent again where that is safe (`Replay`).
 ///
-/// **Other uses.** [dev.lockstep.nbd.client.RemoteServer] asks a server what it has, without using
-/// any of it. A `Link` is the socket, or TLS around it.
-///
-/// **A hostile server** is cut off at its first breach with a sentence that names it, and cannot
-/// make the client hold more than the callers' own buffers and a few hundred kilobytes.
+/// **A hostile server** is disconnected at its first protocol violation. It cannot make the client hold more than
+/// the callers' own buffers and a few hundred kilobytes.
 @NullMarked
 package dev.lockstep.nbd.client;
 

@@ -18,7 +18,7 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// One client from its acceptance until its socket is closed and its last request is done.
+/// One client connection, from accept until its socket is closed and its last request has completed.
 final class Connection implements Client {
     private static final Logger LOG = LoggerFactory.getLogger(Connection.class);
 
@@ -40,7 +40,7 @@ final class Connection implements Client {
         return receiver;
     }
 
-    /// What takes the handshake's place.
+    /// Creates the handler that replaces the handshake handler.
     TransmissionHandler transmission(Negotiation.Transmission agreed) {
         return new TransmissionHandler(this, channel, agreed, server.heldBytes(), server.faults());
     }
@@ -50,14 +50,14 @@ final class Connection implements Client {
         return export;
     }
 
-    /// The handshake has ended in the use of an export. On the event loop.
+    /// Records the export that the client opened. Called on the event loop.
     void uses(Export chosen) {
         export = chosen;
         server.negotiated(this);
     }
 
-    /// A write that failed has closed the socket before anybody is told: then there is nothing to
-    /// read, and Netty would complain.
+    /// A failed write closes the socket before any handler is notified, and Netty rejects a read of a closed
+    /// socket.
     @Override
     public void read(boolean on) {
         if (channel.isOpen()) {
@@ -72,13 +72,13 @@ final class Connection implements Client {
         channel.close();
     }
 
-    /// Hangs up because the peer may not come in.
+    /// Disconnects a client that is not authorized.
     void refuse(String reason) {
         refused(reason);
         channel.close();
     }
 
-    /// Says that the peer may not come in, which whoever set that up should hear of.
+    /// Logs that a client was rejected, so that the operator sees it.
     void refused(String reason) {
         LOG.info("{}: {}", this, reason);
     }
@@ -95,7 +95,7 @@ final class Connection implements Client {
         channel.close();
     }
 
-    /// Lets what is in flight finish and be answered, then closes. From any thread.
+    /// Completes and answers the requests in flight, then closes. Thread-safe.
     void finish() {
         channel.eventLoop().execute(() -> channel.pipeline().fireUserEventTriggered(Finish.INSTANCE));
     }
@@ -116,15 +116,15 @@ final class Connection implements Client {
         }
     }
 
-    /// Closes now; requests in flight go unanswered. From any thread.
+    /// Closes immediately; requests in flight get no reply. Thread-safe.
     ChannelFuture close() {
         return channel.close();
     }
 
-    /// Closes now if it uses `unwanted`. From any thread but the loop's. Since the question is put
-    /// on the event loop, a handshake that is just being granted that export is caught too.
+    /// Closes immediately if the connection uses `unwanted`. Must not be called on the event loop. The check runs
+    /// on the loop, so it also catches a handshake that is just opening that export.
     ///
-    /// @return whether it did
+    /// @return whether the connection was closed
     boolean closeIfUsing(Export unwanted) throws InterruptedException {
         Future<Boolean> answer = channel.eventLoop().submit(() -> {
             boolean using = unwanted.equals(export);

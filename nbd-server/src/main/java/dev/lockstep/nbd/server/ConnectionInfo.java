@@ -1,7 +1,7 @@
 package dev.lockstep.nbd.server;
 
-/// A client as a listing shows it.
+/// One entry in the list of a server's clients.
 ///
-/// @param peer its address, or where it connected to if it has none
-/// @param export the name of the export it uses; empty during the handshake
+/// @param peer the client's address, or the listening address if the client has none
+/// @param export the name of its export; empty during the handshake
 public record ConnectionInfo(String peer, String export) {}

@@ -14,9 +14,9 @@ import java.util.Set;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
-/// How a [ServerFault] is written.
+/// The text syntax of a [ServerFault].
 public final class FaultSyntax {
-    /// What there is to say about it.
+    /// The syntax description for command-line help.
     public static final String HELP = """
         OPERATIONS[@OFFSET[+LENGTH]],SETTING,...
         OPERATIONS: any, or some of read, write, zero, trim, flush, status, joined by '/'.

@@ -33,16 +33,16 @@ import java.util.concurrent.TimeUnit;
 import javax.net.ssl.SSLEngine;
 import org.jspecify.annotations.Nullable;
 
-/// The handshake of one connection: bytes to messages, [Negotiation] for the decisions, replies to
-/// bytes. When an export is chosen a [TransmissionHandler] takes its place, and the bytes that are
-/// already there.
+/// The handshake of one connection. Decodes messages, passes them to [Negotiation], and encodes the replies. When
+/// the client opens an export, a [TransmissionHandler] replaces this handler and takes over the bytes already
+/// received.
 final class HandshakeHandler extends ByteToMessageDecoder {
-    /// Replies that wait for the client to read them; who asks for more behind this is hung up on.
-    /// The reply to one option may be longer: a list of thousands of exports.
+    /// A client that sends another option while this many reply bytes are unread is disconnected. The reply to a
+    /// single option, such as a list of thousands of exports, may be longer.
     private static final int UNREAD_BYTES_MAX = 256 << 10;
 
-    /// A server that closes waits so long for an option, in order to say that it does: the time of
-    /// a few round trips, since a client that is silent now holds up whoever closes the server.
+    /// How long a closing server waits for an option that it can answer with ERR_SHUTDOWN. This is only a few round
+    /// trips, because a silent client delays the shutdown.
     private static final int LEAVE_MILLIS = 500;
 
     private final Connection connection;
@@ -51,7 +51,7 @@ final class HandshakeHandler extends ByteToMessageDecoder {
     private final @Nullable ServerTls tls;
     private State state;
 
-    /// Data still to be thrown away of an option that is too long.
+    /// The number of bytes still to be discarded of an option that is too long.
     private long skip;
 
     HandshakeHandler(Connection connection, Exports exports, ServerOptions options) {
@@ -196,7 +196,7 @@ final class HandshakeHandler extends ByteToMessageDecoder {
         context.flush();
     }
 
-    /// Makes an engine where files may be read, and only then answers.
+    /// Creates the TLS engine off the event loop, because that may read files, and then replies.
     private void startTls(ChannelHandlerContext context, ServerTls using, List<Reply> replies) {
         connection.read(false);
         Thread.startVirtualThread(() -> {
@@ -226,7 +226,7 @@ final class HandshakeHandler extends ByteToMessageDecoder {
         SslHandler handler = context.pipeline().get(SslHandler.class);
         ServerTls using = tls;
         if (!completion.isSuccess() || handler == null || using == null) {
-            // The handler hangs up by itself, once its alert has been sent.
+            // The TLS handler closes the connection itself after it has sent its alert.
             connection.refused("the TLS handshake failed: " + TlsFailure.words(completion.cause()));
             return;
         }

@@ -6,20 +6,19 @@ import io.netty.channel.epoll.EpollTcpInfo;
 import io.netty.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 
-/// Notices that a client's host is gone while replies are on their way to it, which [KeepAlive]
-/// does not: the kernel asks only where nothing waits for an acknowledgement, and otherwise repeats
-/// the replies for a quarter of an hour. A client that lives and reads nothing is left alone, since
-/// its host goes on answering.
+/// Detects that a client's host has died while replies to it are unacknowledged. [KeepAlive] does not cover this
+/// case: the kernel retransmits for about 15 minutes instead of probing. A live client that is not reading is
+/// unaffected, because its host still responds.
 final class HostWatch {
     private static final int INTERVAL_SECONDS = 10;
 
-    /// As long as [KeepAlive] takes.
+    /// Matches the detection time of [KeepAlive].
     private static final long SILENT_MILLIS =
             1000L * (KeepAlive.IDLE_SECONDS + KeepAlive.PROBES * KeepAlive.INTERVAL_SECONDS);
 
     private HostWatch() {}
 
-    /// Has `lost` run on the channel's loop once the other host is gone.
+    /// Runs `lost` on the channel's event loop when the peer's host is found dead.
     static void over(EpollSocketChannel channel, Runnable lost) {
         Future<?> watch = channel.eventLoop()
                 .scheduleWithFixedDelay(
@@ -34,7 +33,7 @@ final class HostWatch {
         channel.closeFuture().addListener(_ -> watch.cancel(false));
     }
 
-    /// An answer sets both counts back to 0, so more than one means that the last was not answered.
+    /// A response resets both counts to 0, so more than one means that the last probe was unanswered.
     private static boolean isLost(EpollTcpInfo info) {
         return info.retransmits() + info.probes() > 1
                 && Math.min(info.lastAckRecv(), info.lastDataRecv()) >= SILENT_MILLIS;

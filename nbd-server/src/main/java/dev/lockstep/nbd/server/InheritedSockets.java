@@ -15,13 +15,13 @@ import java.util.List;
 import java.util.Map;
 import java.util.stream.IntStream;
 
-/// Sockets that this process was started with, by the numbers of their descriptors: what systemd
-/// hands in (`LISTEN_FDS`), and what a client that starts its server makes its standard input.
+/// Sockets that this process inherited as file descriptors: from socket activation (`LISTEN_FDS`), or as standard
+/// input from a client that started the server.
 public final class InheritedSockets {
-    /// The first of the descriptors that systemd hands in.
+    /// The first descriptor that socket activation passes.
     private static final int ACTIVATED_FIRST = 3;
 
-    /// More than anybody listens on; a process may have 1024 descriptors.
+    /// The maximum number of activated sockets.
     private static final int ACTIVATED_MAX = 64;
 
     private static final int F_GETFL = 3;
@@ -36,8 +36,7 @@ public final class InheritedSockets {
 
     private InheritedSockets() {}
 
-    /// The listening sockets that were handed to this very process, by the environment it was
-    /// started with; usually none.
+    /// Returns the listening sockets that the environment assigns to this process; usually none.
     public static List<Integer> activated(Map<String, String> environment) {
         String process = Long.toString(ProcessHandle.current().pid());
         String count = environment.getOrDefault("LISTEN_FDS", "");
@@ -59,9 +58,9 @@ public final class InheritedSockets {
                         Files.readSymbolicLink(descriptors.resolve("" + second)).toString());
     }
 
-    /// Whether a socket is a Unix one; otherwise it speaks TCP.
+    /// Returns true for a Unix socket and false for a TCP socket.
     ///
-    /// @throws IOException if it is no socket, or of another kind, such as vsock
+    /// @throws IOException if the descriptor is not a socket, or is of another family, such as vsock
     static boolean isUnix(int fd) throws IOException {
         return switch (option(fd, SO_DOMAIN)) {
             case AF_UNIX -> true;
@@ -70,7 +69,7 @@ public final class InheritedSockets {
         };
     }
 
-    /// Refuses a socket that nobody can connect to.
+    /// Rejects a socket that is not listening.
     static void requireListening(int fd) throws IOException {
         if (option(fd, SO_ACCEPTCONN) == 0) {
             throw new IOException("descriptor %d is not a listening socket".formatted(fd));
@@ -88,8 +87,7 @@ public final class InheritedSockets {
         }
     }
 
-    /// Where a listening socket listens. A name in the abstract namespace has an `@` in front, as
-    /// systemd writes it.
+    /// Returns the address of a listening socket. An abstract name begins with `@`, as in systemd.
     static Address address(int fd, boolean unix) throws IOException {
         Socket socket = new Socket(fd);
         if (unix) {
@@ -103,7 +101,7 @@ public final class InheritedSockets {
         return new Address.Tcp(local.getAddress().getHostAddress(), local.getPort());
     }
 
-    /// Makes a socket fit for an event loop: whoever made it may have meant to wait on it.
+    /// Makes an inherited socket non-blocking, for use in an event loop.
     static void makeNonBlocking(int fd) {
         int flags = Libc.call("fcntl", fd, F_GETFL);
         int _ = Libc.call("fcntl", fd, F_SETFL, flags | O_NONBLOCK);

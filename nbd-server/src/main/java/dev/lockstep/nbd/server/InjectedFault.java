@@ -1,10 +1,10 @@
 package dev.lockstep.nbd.server;
 
-/// A fault in force on a server.
+/// A fault that is active on a server.
 public interface InjectedFault {
-    /// How many requests it has picked, those that it delays now included.
+    /// Returns the number of requests that matched, including those that are being delayed.
     long hits();
 
-    /// Ends it. The requests that it delays go on at once.
+    /// Removes the fault. Requests that it is delaying continue immediately.
     void remove();
 }

@@ -8,12 +8,12 @@ import io.netty.channel.IoOps;
 import io.netty.channel.IoRegistration;
 import io.netty.channel.epoll.EpollIoOps;
 
-/// Netty's epoll, but for a fault that cuts replies off and drops requests. A socket of which
-/// nothing is awaited for the moment is taken out of the epoll set, and that is forgotten: whatever
-/// is awaited next is refused, which ends the connection (4.2.17). It happens to every client that
-/// has ended its stream while replies are due, or while requests of it are still to be read.
+/// Netty's epoll handler, with a workaround for a bug in 4.2.17 that truncates replies and drops requests. Netty
+/// removes a socket with no interest operations from the epoll set without recording that, so the next change of
+/// interest fails and ends the connection. This affects every client that shuts down its output while replies are
+/// due or requests are unread.
 ///
-/// Here such a socket stays in the set for its errors, each of which is told once.
+/// This handler keeps such a socket in the set for error events, each of which is reported once.
 final class LastingEpoll implements IoHandler {
     private final IoHandler epoll;
 

@@ -33,7 +33,7 @@ import org.slf4j.LoggerFactory;
 /// An NBD server: serves [Exports] on any number of addresses. All methods may be called from any
 /// thread but an event loop's.
 ///
-/// The shortest one, ready for any client of this host in a few milliseconds:
+/// A minimal server on the loopback interface:
 ///
 /// ```java
 /// Export disk = new Export("disk", new MemoryDevice(1 << 20));
@@ -43,10 +43,10 @@ import org.slf4j.LoggerFactory;
 /// }
 /// ```
 ///
-/// One on several addresses, whose clients find less than today's protocol and the odd error:
+/// A server on several addresses, without structured replies and with an injected fault:
 ///
 /// ```java
-/// Export disk = new Export("disk", "words for people", Gate.readOnly(new MemoryDevice(1 << 20)));
+/// Export disk = new Export("disk", "a description", Gate.readOnly(new MemoryDevice(1 << 20)));
 /// ServerOptions options = ServerOptions.DEFAULT.without(Set.of(Degradation.NO_STRUCTURED));
 /// try (NbdServer server = NbdServer.start(Exports.of(disk), options)) {
 ///     server.listen(Address.loopback());
@@ -58,7 +58,7 @@ import org.slf4j.LoggerFactory;
 public final class NbdServer implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger(NbdServer.class);
 
-    /// Enough to tell what is wrong with a client; a hostile one does not make them grow.
+    /// Enough to diagnose a client, and a bound on memory.
     private static final int COMPLAINTS_MAX = 100;
 
     private final Exports exports;
@@ -69,8 +69,8 @@ public final class NbdServer implements AutoCloseable {
     private final Queue<String> complaints = new ConcurrentLinkedQueue<>();
     private final Set<Connection> connections = ConcurrentHashMap.newKeySet();
 
-    /// Guards: listeners, sockets, users, wasUsed, closing. Condition: `changed` wakes those who
-    /// wait for users to be none.
+    /// Guards: listeners, sockets, users, wasUsed, closing. Condition: `changed` is signalled for threads that wait
+    /// until there are no users.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final Condition changed = lock.newCondition();
@@ -80,8 +80,8 @@ public final class NbdServer implements AutoCloseable {
     private boolean wasUsed;
     private boolean closing;
 
-    /// @param address as it is bound, with the port that was chosen
-    /// @param file of a Unix socket that was made here, and is removed here
+    /// @param address the bound address, with the chosen port
+    /// @param file the file of a Unix socket that this server created and will remove
     private record Listener(
             Address address, Channel channel, @Nullable SocketFile file) {}
 
@@ -91,19 +91,19 @@ public final class NbdServer implements AutoCloseable {
         this.transport = new Transport(options);
     }
 
-    /// Starts a server that listens nowhere yet.
+    /// Starts a server with the default options and no listener.
     public static NbdServer start(Exports exports) {
         return start(exports, ServerOptions.DEFAULT);
     }
 
-    /// Starts a server that listens nowhere yet.
+    /// Starts a server with no listener.
     public static NbdServer start(Exports exports, ServerOptions options) {
         return new NbdServer(exports, options);
     }
 
-    /// Starts a server that listens on a free TCP port, for this host only.
+    /// Starts a server on a free loopback TCP port.
     ///
-    /// @throws IOException if none is free
+    /// @throws IOException if no port is free
     public static NbdServer serve(Export... exports) throws IOException {
         NbdServer server = start(Exports.of(exports));
         try {
@@ -115,15 +115,15 @@ public final class NbdServer implements AutoCloseable {
         }
     }
 
-    /// Where clients find an export: on the first address that this server listens on.
+    /// Returns the URI of an export on the server's first address.
     public NbdUri uri(Export export) {
         return new NbdUri(addresses().getFirst(), export.name());
     }
 
-    /// Listens on one more address. A socket file that no process listens on any more is replaced.
+    /// Adds a listener. A stale socket file is replaced.
     ///
-    /// @return the address with the port that was chosen, where 0 was asked for
-    /// @throws IOException if the address cannot be listened on, with a sentence that says why
+    /// @return the bound address, with the chosen port if 0 was requested
+    /// @throws IOException if the address cannot be bound
     public Address listen(Address address) throws IOException {
         try {
             SocketFile.makeWay(address);
@@ -137,11 +137,10 @@ public final class NbdServer implements AutoCloseable {
         }
     }
 
-    /// Listens on a socket that listens already, which was handed to this process as a descriptor
-    /// and is closed with the server. Its file, if it has one, belongs to whoever made it.
+    /// Accepts clients on an inherited listening socket, which is closed with the server. Its file is not removed.
     ///
-    /// @return where it listens
-    /// @throws IOException if the descriptor is no socket that listens
+    /// @return the socket's address
+    /// @throws IOException if the descriptor is not a listening socket
     public Address adopt(int fd) throws IOException {
         boolean unix = InheritedSockets.isUnix(fd);
         InheritedSockets.requireListening(fd);
@@ -155,10 +154,9 @@ public final class NbdServer implements AutoCloseable {
         return add(InheritedSockets.address(fd, unix), adopted.channel(), null);
     }
 
-    /// Serves one client on a socket that is connected already, which was handed to this process as
-    /// a descriptor, and returns when it has gone.
+    /// Serves one client on an inherited connected socket, and returns when the client has disconnected.
     ///
-    /// @throws IOException if the descriptor is no socket
+    /// @throws IOException if the descriptor is not a socket
     public void serve(int fd) throws IOException, InterruptedException {
         boolean unix = InheritedSockets.isUnix(fd);
         InheritedSockets.makeNonBlocking(fd);
@@ -170,7 +168,7 @@ public final class NbdServer implements AutoCloseable {
         channel.closeFuture().await();
     }
 
-    /// What the system says, without the call that it says it of.
+    /// Returns the system's error message without the name of the system call.
     private static String reason(Throwable cause) {
         return cause instanceof UnresolvedAddressException
                 ? "the host is not known"
@@ -193,7 +191,7 @@ public final class NbdServer implements AutoCloseable {
         return address;
     }
 
-    /// Where this server listens.
+    /// Returns the addresses that this server listens on.
     public List<Address> addresses() {
         lock.lock();
         try {
@@ -203,12 +201,12 @@ public final class NbdServer implements AutoCloseable {
         }
     }
 
-    /// The clients of this moment, those in their handshake included.
+    /// Returns the current clients, including those in the handshake.
     public List<ConnectionInfo> connections() {
         return connections.stream().map(Connection::info).toList();
     }
 
-    /// What clients did so wrong that they were hung up on, a sentence each; the first hundred.
+    /// Returns the first hundred protocol violations for which clients were disconnected.
     public List<String> complaints() {
         return List.copyOf(complaints);
     }
@@ -219,24 +217,22 @@ public final class NbdServer implements AutoCloseable {
         }
     }
 
-    /// Makes something go wrong from now on.
+    /// Injects a fault into future requests.
     public InjectedFault inject(ServerFault fault) {
         return faults.add(fault);
     }
 
-    /// Closes every connection that uses `export` and returns when their requests are done: after
-    /// that nothing of them reaches its device. If the [Exports] refuse the export by then, nobody
-    /// uses it any more.
+    /// Closes every connection that uses `export`, and returns when their requests have completed. None of them
+    /// reaches the device afterwards. To prevent new connections, make the [Exports] reject the export first.
     ///
-    /// Requests that the device does not finish hold this up; fail its gate first.
+    /// This blocks while the device does not complete a request; fail its gate first in that case.
     public void closeConnections(Export export) throws InterruptedException {
         for (Connection connection : hangUpOn(export)) {
             connection.awaitEnd();
         }
     }
 
-    /// Closes every connection that uses `export`, and does not wait for their requests, which go
-    /// unanswered.
+    /// Closes every connection that uses `export`, without waiting for their requests, which get no reply.
     public void hangUp(Export export) throws InterruptedException {
         List<Connection> _ = hangUpOn(export);
     }
@@ -251,7 +247,7 @@ public final class NbdServer implements AutoCloseable {
         return closed;
     }
 
-    /// Returns once at least one client has used an export and none does any more.
+    /// Returns when at least one client has opened an export and all such clients have disconnected.
     public void awaitLastClient() throws InterruptedException {
         lock.lock();
         try {
@@ -263,9 +259,8 @@ public final class NbdServer implements AutoCloseable {
         }
     }
 
-    /// Takes no more requests, answers those in flight, and hangs up, so that a client that
-    /// reconnects can send the others again. One that does not read its last replies is given ten
-    /// seconds.
+    /// Shuts down gracefully: accepts no more requests, answers those in flight, and disconnects. A client that
+    /// reconnects can send the others again. A client has ten seconds to read its last replies.
     @Override
     public void close() {
         stopListening();
@@ -273,16 +268,16 @@ public final class NbdServer implements AutoCloseable {
         awaitEnd();
     }
 
-    /// Listens no more and hangs up on everyone. Requests in flight go on, but nobody hears how
-    /// they end: from now on the owner of a disk may let them fail. [#closeNow] waits for them.
+    /// Stops listening and disconnects all clients. Requests in flight continue but get no reply, so the disk's
+    /// owner may now fail them. [#closeNow] waits for them.
     public void hangUp() {
         stopListening();
         List<ChannelFuture> closed = connections.stream().map(Connection::close).toList();
         closed.forEach(ChannelFuture::awaitUninterruptibly);
     }
 
-    /// Closes every connection at once and returns when the requests in flight are done, which go
-    /// unanswered.
+    /// Closes every connection immediately, and returns when the requests in flight have completed. They get no
+    /// reply.
     public void closeNow() {
         hangUp();
         awaitEnd();
@@ -321,8 +316,7 @@ public final class NbdServer implements AutoCloseable {
         }
     }
 
-    /// Leaves the files of its sockets where they are when it ends: some programs remove them
-    /// themselves, and complain of one that is gone.
+    /// Keeps the socket files when the server closes, for callers that remove them and fail if they are missing.
     public void leaveSocketFiles() {
         lock.lock();
         try {

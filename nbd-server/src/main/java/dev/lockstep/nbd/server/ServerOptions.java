@@ -7,16 +7,15 @@ import java.time.Duration;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
-/// How a server behaves towards all of its clients.
+/// The settings of a server, which apply to all its clients.
 ///
-/// @param maxConnections further clients wait in the listen queue; with 1, clients are told that an
-///     export takes one connection
-/// @param eventLoops threads that serve sockets
-/// @param handshakeDeadline a client that has not finished its handshake by then is dropped
-/// @param spin how long an event loop keeps polling after it had work before it sleeps: it buys
-///     the shorter wake-up of a client that has few requests in flight with processor time
-/// @param degradations what this server does without, to test clients
-/// @param tls how TLS is spoken, or null where it is not
+/// @param maxConnections further clients wait in the listen queue; with 1, multi-conn is not advertised
+/// @param eventLoops the number of threads that serve sockets
+/// @param handshakeDeadline a client that has not completed its handshake by then is disconnected
+/// @param spin how long an event loop polls after its last work before it sleeps; this trades CPU time for lower
+///     latency at low queue depths
+/// @param degradations the protocol features to omit, for testing clients
+/// @param tls the TLS settings, or null without TLS
 public record ServerOptions(
         int maxConnections,
         int eventLoops,
@@ -24,16 +23,16 @@ public record ServerOptions(
         Duration spin,
         Set<Degradation> degradations,
         @Nullable ServerTls tls) {
-    /// So many that a thousand which send nothing keep nobody out; each costs a file descriptor and
-    /// a few KiB while idle.
+    /// High enough that a thousand idle connections do not lock clients out. Each costs a file descriptor and a few
+    /// KiB.
     public static final int CONNECTIONS_DEFAULT = 10_000;
 
-    /// For a process that does nothing but serve. A client with one request in flight thinks for
-    /// some 25 us between two: twice that finds the next one without sleeping. The loops of a pair
-    /// share their cores and do not poll.
+    /// The polling time for a dedicated server process. A client with one request in flight takes about 25 us
+    /// between requests, so twice that finds the next one without sleeping. A pair's loops share their cores and do
+    /// not poll.
     public static final Duration SPIN_ALONE = Duration.ofNanos(50_000);
 
-    /// One loop, since a loop outruns what one client can ask.
+    /// One event loop, which is faster than a single client.
     public static final ServerOptions DEFAULT =
             new ServerOptions(CONNECTIONS_DEFAULT, 1, NbdProtocol.HANDSHAKE_DEADLINE, Duration.ZERO, Set.of(), null);
 
@@ -45,32 +44,32 @@ public record ServerOptions(
         }
     }
 
-    /// The same with another limit of connections.
+    /// Returns a copy with the given connection limit.
     public ServerOptions withMaxConnections(int limit) {
         return new ServerOptions(limit, eventLoops, handshakeDeadline, spin, degradations, tls);
     }
 
-    /// The same with another number of event loops.
+    /// Returns a copy with the given number of event loops.
     public ServerOptions withEventLoops(int loops) {
         return new ServerOptions(maxConnections, loops, handshakeDeadline, spin, degradations, tls);
     }
 
-    /// The same with another deadline for handshakes.
+    /// Returns a copy with the given handshake deadline.
     public ServerOptions withHandshakeDeadline(Duration deadline) {
         return new ServerOptions(maxConnections, eventLoops, deadline, spin, degradations, tls);
     }
 
-    /// The same with another time to spin.
+    /// Returns a copy with the given polling time.
     public ServerOptions withSpin(Duration time) {
         return new ServerOptions(maxConnections, eventLoops, handshakeDeadline, time, degradations, tls);
     }
 
-    /// The same without some of the protocol.
+    /// Returns a copy without the given protocol features.
     public ServerOptions without(Set<Degradation> these) {
         return new ServerOptions(maxConnections, eventLoops, handshakeDeadline, spin, these, tls);
     }
 
-    /// The same with TLS, or with null without.
+    /// Returns a copy with the given TLS settings, or without TLS for null.
     public ServerOptions withTls(@Nullable ServerTls how) {
         return new ServerOptions(maxConnections, eventLoops, handshakeDeadline, spin, degradations, how);
     }

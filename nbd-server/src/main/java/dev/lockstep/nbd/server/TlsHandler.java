@@ -5,17 +5,16 @@ import io.netty.channel.ChannelOutboundBuffer;
 import io.netty.handler.ssl.SslHandler;
 import javax.net.ssl.SSLEngine;
 
-/// Netty's TLS, with a bound on what TLS itself has to say.
+/// Netty's TLS handler, with a bound on the records that TLS itself generates.
 ///
-/// Replies to requests are bounded by [Allowance]. But in TLS 1.3 a peer may ask for new keys as
-/// often as it likes, and each answer waits, in a buffer of a whole record, until that peer reads
-/// it.
+/// Replies to requests are bounded by [Allowance]. In TLS 1.3, however, a peer may request any number of key
+/// updates, and each response occupies a record buffer until the peer reads it.
 final class TlsHandler extends SslHandler {
-    /// How long a client may take to read the end of its TLS.
+    /// How long a client may take to read close_notify.
     private static final int FAREWELL_MILLIS = 1000;
 
-    /// Records that wait for the kernel, if they are small: 4 MiB of buffers. Replies come in few
-    /// small ones or in large ones.
+    /// The maximum number of small records that wait for the kernel, which take 4 MiB of buffers. Replies use few
+    /// small records, or large ones.
     private static final int SMALL_RECORDS_MAX = 256;
 
     private static final int SMALL_BYTES = 1 << 10;
@@ -25,7 +24,7 @@ final class TlsHandler extends SslHandler {
     TlsHandler(Connection connection, SSLEngine engine) {
         super(engine, Thread::startVirtualThread);
         this.connection = connection;
-        setHandshakeTimeoutMillis(0); // that of the whole handshake covers it
+        setHandshakeTimeoutMillis(0); // the deadline of the whole NBD handshake covers it
         setCloseNotifyFlushTimeoutMillis(FAREWELL_MILLIS);
     }
 

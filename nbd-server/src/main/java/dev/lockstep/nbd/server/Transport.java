@@ -31,7 +31,7 @@ import java.io.IOException;
 import java.nio.file.Path;
 import java.util.function.UnaryOperator;
 
-/// What differs between epoll, which Linux has, and NIO, which every platform has.
+/// Hides the differences between the epoll transport on Linux and the portable NIO transport.
 final class Transport {
     /// Buffers up to this size are kept by the loop that used them. Otherwise the memory of a large
     /// payload goes back to the system after almost every request, and faulting its pages in again
@@ -41,9 +41,8 @@ final class Transport {
     /// How many of each size are kept: as many as a client that streams has in flight.
     private static final int KEPT_BUFFERS = 8;
 
-    /// What the memory of payloads is aligned to, so that a disk past the page cache can take it as
-    /// it is. Netty can do that where the JVM lets it have `sun.misc.Unsafe`; otherwise such a disk
-    /// is given copies.
+    /// The alignment of payload buffers, so that direct I/O can use them. Netty aligns them only if it can use
+    /// `sun.misc.Unsafe`; otherwise direct I/O copies the payload.
     static final int PAGE_BYTES = 4096;
 
     /// A whole large reply, so that the loop is not woken for every piece of it.
@@ -80,10 +79,10 @@ final class Transport {
         return loops;
     }
 
-    /// Begins to listen. A Unix socket is bound here, since a channel that has bound one removes
-    /// whatever is at its path in the end.
+    /// Starts listening. A Unix socket is bound here, because a Netty channel that bound one removes whatever file
+    /// is at its path when it closes.
     ///
-    /// @param accepting adds what is done with those who connect
+    /// @param accepting adds the handlers for accepted connections
     ChannelFuture listen(Address address, UnaryOperator<ServerBootstrap> accepting) throws IOException {
         if (!epoll || !(address instanceof Address.Unix(Path path))) {
             return accepting.apply(bootstrap(address)).bind(address.socketAddress());
@@ -127,8 +126,7 @@ final class Transport {
         return unix ? bootstrap : bootstrap.option(ChannelOption.SO_REUSEADDR, true);
     }
 
-    /// TCP sizes its buffer by itself; a Unix socket keeps the system's default, of which this
-    /// makes the most it allows.
+    /// TCP sizes its send buffer automatically. For a Unix socket this requests the most that the system allows.
     private void connectedOptions(boolean unix, OptionSink sink) {
         sink.set(ChannelOption.ALLOCATOR, ALLOCATOR);
         sink.set(ChannelOption.ALLOW_HALF_CLOSURE, true);

@@ -1,7 +1,7 @@
-/// The NBD server and its connections: listening, accepting, TLS and the handshake. Once a client has
-/// chosen an export, [dev.lockstep.nbd.server.transmission] takes its requests.
+/// The NBD server: listening, accepting, TLS and the handshake. When a client has opened an export,
+/// [dev.lockstep.nbd.server.transmission] handles its requests.
 ///
-/// [NbdServer] is for any thread. A connection belongs to its event loop.
+/// [NbdServer] is thread-safe. A connection is confined to its event loop.
 @NullMarked
 package dev.lockstep.nbd.server;
 

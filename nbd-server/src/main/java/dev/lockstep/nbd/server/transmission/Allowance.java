@@ -2,10 +2,10 @@ package dev.lockstep.nbd.server.transmission;
 
 import java.util.concurrent.atomic.AtomicLong;
 
-/// What one connection may hold at a time: every request from its admission until the kernel took
-/// its reply. Confined to the connection's event loop, but for the server's total.
+/// The memory quota of one connection. A request counts from its admission until the kernel has accepted its reply.
+/// Confined to the connection's event loop, except for the server's total.
 ///
-/// The worst case of a server: its total, and one request beyond it for each connection.
+/// In the worst case a server holds its total plus one request for each connection.
 public final class Allowance {
     /// Two requests of the largest size, so that one is read while the other is written.
     public static final long CONNECTION_BYTES_MAX = 64L << 20;
@@ -23,12 +23,12 @@ public final class Allowance {
     private long bytes;
     private int requests;
 
-    /// @param serverBytes what all connections of the server hold together
+    /// @param serverBytes the bytes held by all connections of the server
     Allowance(AtomicLong serverBytes) {
         this.serverBytes = serverBytes;
     }
 
-    /// Takes `cost` bytes for one more request, if that fits; it always does when nothing is held.
+    /// Reserves `cost` bytes for one more request if they fit. A request is always admitted when nothing is held.
     boolean admit(long cost) {
         boolean fits = requests < CONNECTION_REQUESTS_MAX
                 && bytes + cost <= CONNECTION_BYTES_MAX
@@ -40,14 +40,14 @@ public final class Allowance {
         return false;
     }
 
-    /// Takes `cost` bytes, whether that fits or not.
+    /// Reserves `cost` bytes unconditionally.
     void hold(long cost) {
         requests++;
         bytes += cost;
         serverBytes.addAndGet(cost);
     }
 
-    /// Gives back what one request took.
+    /// Releases the reservation of one request.
     void release(long cost) {
         requests--;
         bytes -= cost;

@@ -8,17 +8,16 @@ public interface Client {
         INSTANCE
     }
 
-    /// Has the socket read again, or not for now.
+    /// Enables or suspends reading from the socket.
     void read(boolean on);
 
-    /// Hangs up because of what the peer did.
+    /// Disconnects because the peer violated the protocol.
     void drop(String reason);
 
-    /// Hangs up because of a failure; a peer that just went away is not worth a word.
+    /// Disconnects because of a failure. An ordinary disconnect by the peer is not logged.
     void drop(Throwable cause);
 
-    /// Tells the peer that nothing more comes, and leaves it to the peer to hang up. What it still
-    /// sends arrives as it is, encrypted or not.
+    /// Shuts down the output and waits for the peer to disconnect. Further input arrives undecrypted.
     void endOutput();
 
     /// The socket is closed and no request is in flight.

@@ -12,7 +12,7 @@ import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
-/// The faults in force on a server. Without any, a request costs one look at an empty list.
+/// The active faults of a server. Without any, a request costs one check of an empty list.
 public final class Faults {
     private final List<Injected> injected = new CopyOnWriteArrayList<>();
 
@@ -22,7 +22,7 @@ public final class Faults {
     private final Condition changed = lock.newCondition();
     private boolean over;
 
-    /// A fault in force.
+    /// An active fault.
     private final class Injected implements InjectedFault {
         private final ServerFault fault;
         private final Trigger.Counter counter;
@@ -72,7 +72,7 @@ public final class Faults {
                     };
         }
 
-        /// Waits out the delay, on the request's own thread.
+        /// Waits for the delay, on the request's own thread.
         void await() {
             long left = TimeUnit.NANOSECONDS.convert(rule.fault.delay());
             if (left == 0) {
@@ -97,7 +97,7 @@ public final class Faults {
         return added;
     }
 
-    /// Ends every delay, now and to come.
+    /// Cancels all current and future delays.
     public void end() {
         lock.lock();
         try {
@@ -108,7 +108,7 @@ public final class Faults {
         }
     }
 
-    /// Decides about a request. On the event loop.
+    /// Decides which fault applies to a request. Called on the event loop.
     @Nullable
     Verdict judge(RequestHeader header) {
         return injected.isEmpty() ? null : judge(operation(header.type), header);

@@ -3,14 +3,14 @@ package dev.lockstep.nbd.server.transmission;
 import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 
-/// Requests that are done and wait for the event loop: a stack that any thread pushes onto and the
-/// loop takes whole. The requests themselves are its links.
+/// The completed requests that wait for the event loop: an intrusive lock-free stack that any thread pushes onto
+/// and the loop takes as a whole.
 final class Finished {
     private final AtomicReference<@Nullable Request> top = new AtomicReference<>();
 
     /// Adds a request.
     ///
-    /// @return whether it is the first one, so that the loop must be told
+    /// @return whether the stack was empty, so that the loop must be woken
     boolean push(Request request) {
         while (true) {
             Request below = top.get();

@@ -7,14 +7,13 @@ import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.server.transmission.LoopBuffers.Shared;
 import io.netty.buffer.ByteBuf;
 
-/// The reads and writes of one connection that its event loop carries out itself, because the
-/// device need not wait for them. Confined to that loop.
+/// The fast path: reads and writes of one connection that the event loop executes itself because the device can
+/// complete them without blocking. Confined to that loop.
 ///
-/// A large one is done in pieces, each in the loop's own buffer, which stays in the core's cache
-/// from the device to the socket or back: that costs half of what a buffer as large as the request
-/// does. What the device does not do at once is left, and the header then says what remains. So of
-/// a write that is cut off its first pages may have reached the device, as of any write that was
-/// not acknowledged.
+/// A large request is executed in pieces through the loop's own buffer, which stays in the CPU cache; that costs
+/// half as much as a buffer of the request's size. If the device declines a piece, the header describes the
+/// remainder. As with any unacknowledged write, the first pages of an interrupted write may have reached the
+/// device.
 final class InlineIo {
     /// The most that is done in one piece, about 25 us of copying: whole pages that fill a buffer
     /// of the loop but for the page with the headers.
@@ -27,8 +26,8 @@ final class InlineIo {
     /// A piece of a write that is not the last ends with a page, since a device takes whole pages.
     private static final int PAGE_MASK = 4096 - 1;
 
-    /// A large write that is declined has been copied once too often; so these many that follow it
-    /// are not tried.
+    /// A large write that the device declines has cost an extra copy, so this many following ones skip the fast
+    /// path.
     private static final int LARGE_WRITES_SPARED = 16;
 
     /// In place of the length of a piece that was written: see [Outcome].
@@ -36,13 +35,13 @@ final class InlineIo {
 
     static final int DECLINED = -1;
 
-    /// What became of a piece.
+    /// The result of one piece.
     enum Outcome {
-        /// It is done, and the header says what remains.
+        /// The piece is complete, and the header describes the remainder.
         DONE,
         /// A write needs more bytes from the socket.
         LACKS_BYTES,
-        /// The device would have to wait, or cannot tell.
+        /// The device would block, or cannot determine whether it would.
         DECLINED
     }
 
@@ -68,7 +67,7 @@ final class InlineIo {
         this.lending = new Lending(gate, replies, outbox, loop, player);
     }
 
-    /// @param idle whether all that was asked for is done
+    /// @param idle whether all requests have completed
     void turnEnds(boolean idle) {
         bytesOfTurn = 0;
         outbox.tally.tickEnds();
@@ -135,15 +134,14 @@ final class InlineIo {
         return length == header.length ? NbdProtocol.REPLY_FLAG_DONE : 0;
     }
 
-    /// What was taken of the payload of the write at hand goes to the buffer of the request that
-    /// takes over.
+    /// Moves the payload bytes already received for the current write to the buffer of its slow-path request.
     void movePayloadTo(ByteBuf buffer) {
         payload.moveTo(buffer);
     }
 
-    /// The write at hand is given up.
+    /// Abandons the current write.
     ///
-    /// @return how much of its payload is not in the socket any more
+    /// @return the number of payload bytes that were already taken from the socket
     int dropPayload() {
         return payload.end();
     }
@@ -209,8 +207,7 @@ final class InlineIo {
         return length;
     }
 
-    /// How much of a write is done next, with so many bytes of its payload at hand, if that is
-    /// enough.
+    /// Returns the length of the next piece of a write, given the available payload bytes, if they are enough.
     static int pieceOf(RequestHeader header, int available) {
         if (available >= header.length) {
             return (int) header.length;

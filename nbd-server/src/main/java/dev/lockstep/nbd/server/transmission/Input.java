@@ -5,9 +5,8 @@ import io.netty.channel.Channel;
 import java.nio.ByteBuffer;
 import org.jspecify.annotations.Nullable;
 
-/// Where one connection's bytes are between the socket and the decoder: in a buffer of the loop
-/// during a tick, and what was not decoded in one of its own until the next. Confined to the event
-/// loop.
+/// Holds one connection's bytes between the socket and the decoder: in a buffer of the loop during a tick, and in a
+/// private buffer between ticks. Confined to the event loop.
 final class Input {
     private final Channel channel;
     private final LoopBuffers buffers;
@@ -97,7 +96,7 @@ final class Input {
         return (small ? buffers.headerInput : buffers.input).bytes.clear().retain();
     }
 
-    /// Buffers are equal when their contents are; here the question is which one it is.
+    /// Compares identity; `ByteBuf.equals` compares contents.
     @SuppressWarnings("ReferenceEquality")
     static boolean isSame(ByteBuf one, @Nullable ByteBuf other) {
         return one == other;

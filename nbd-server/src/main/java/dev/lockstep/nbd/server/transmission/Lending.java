@@ -8,24 +8,24 @@ import dev.lockstep.nbd.server.transmission.LoopBuffers.Shared;
 import io.netty.buffer.ByteBuf;
 import java.nio.ByteBuffer;
 
-/// Answers the large reads of one connection with pages of the page cache, which nobody copies on
-/// this side, as long as that is the faster way for the client. Confined to the event loop.
+/// Zero-copy reads: answers the large reads of one connection by splicing pages of the page cache, while that is
+/// faster for the client. Confined to the event loop.
 ///
-/// It is for virtual machines, whose buffers begin with a page. On some processors the kernel takes
-/// three times as long to copy whole pages to a buffer that begins 16 bytes after one, as a plain
-/// large allocation does ([dev.lockstep.block.CopyBuffers#allocate]); such a client is better off
-/// with copies. Nobody says what it has, so both ways are timed.
+/// It helps virtual machines, whose buffers are page-aligned. On some processors the kernel takes three times as
+/// long to copy whole pages to a buffer that begins 16 bytes into a page, as a large `malloc` does
+/// ([dev.lockstep.block.CopyBuffers#allocate]), and such a client is faster with copied replies. The server cannot
+/// know the client's alignment, so it times both methods.
 final class Lending {
     /// For less, copying is cheaper.
     private static final int BYTES_MIN = 64 << 10;
 
-    /// What is timed at once: a millisecond or two.
+    /// The bytes of one timed lap, which takes a millisecond or two.
     private static final int LAP_BYTES = 4 << 20;
 
-    /// Laps in the faster way before the other is tried again.
+    /// The laps with the faster method before the other is tried again.
     private static final int LAPS = 64;
 
-    /// Laps in the slower way: the first does not count.
+    /// The laps of a trial of the slower method. The first is not timed.
     private static final int TRIAL_LAPS = 2;
 
     private final Gate gate;
@@ -36,13 +36,13 @@ final class Lending {
 
     private boolean isLending = true;
 
-    /// Since the last change, and the bytes of the one that is under way.
+    /// The laps since the last change of method.
     private int laps;
 
     private int lapBytes;
     private long lapBeganNanos = System.nanoTime();
 
-    /// The fastest laps of late; 0 before there was one.
+    /// The fastest recent lap of each method; 0 before the first.
     private long lentNanos;
 
     private long copiedNanos;
@@ -55,10 +55,10 @@ final class Lending {
         this.player = player;
     }
 
-    /// Answers a piece of the request. Its last page is read first, which tells whether the range
-    /// is cached, and whether it may be one of zeroes, which are better left out.
+    /// Answers a piece of the request. Its last page is read first, to check that the range is cached and whether
+    /// it may be zeroes, which are better sent as a hole.
     ///
-    /// @return how many bytes were read; 0 if that is for others to do
+    /// @return the number of bytes read; 0 if the caller must copy the piece instead
     int read(RequestHeader header) throws BlockException {
         if (!isLending || header.length < BYTES_MIN) {
             return 0;
@@ -84,7 +84,7 @@ final class Lending {
         if (pipe.put(page.view(0, out.readableBytes())) < out.readableBytes()
                 || !gate.lendNow(header.offset, length, pipe)) {
             loop.giveBack(pipe);
-            // What lends nothing now is better not read twice, least of all past the page cache.
+            // A device that cannot splice now should not be read twice, especially with direct I/O.
             isLending = false;
             laps = 0;
             return 0;
@@ -94,14 +94,14 @@ final class Lending {
         return length;
     }
 
-    /// Hears that a piece was copied.
+    /// Records that a piece was copied.
     void copied(int length) {
         if (!isLending && length >= BYTES_MIN) {
             count(length);
         }
     }
 
-    /// Counts what was answered in the way of this lap, and decides on that of the next.
+    /// Counts the bytes of the current lap, and chooses the method for the next.
     private void count(int length) {
         lapBytes += length;
         if (lapBytes < LAP_BYTES) {
@@ -109,7 +109,7 @@ final class Lending {
         }
         long now = System.nanoTime();
         if (++laps == 1) {
-            // The client still had to take what was answered in the other way.
+            // The client was still receiving replies of the other method.
         } else if (isLending) {
             lentNanos = fastest(lentNanos, now - lapBeganNanos);
         } else {
@@ -124,8 +124,7 @@ final class Lending {
         lapBeganNanos = now;
     }
 
-    /// The fastest lap tells most, since others waited for the client or for a core; in time it is
-    /// forgotten.
+    /// Tracks the fastest lap, because slower ones waited for the client or for a CPU. Old values decay.
     private static long fastest(long before, long lap) {
         return before == 0 ? lap : Math.min(before + before / 8, lap);
     }

@@ -6,14 +6,14 @@ import io.netty.util.AbstractReferenceCounted;
 import java.io.IOException;
 import java.nio.channels.WritableByteChannel;
 
-/// A reply that is mostly pages lent by the device, on its way through Netty to the kernel.
+/// A zero-copy reply of spliced pages, as a Netty file region.
 final class LentReply extends AbstractReferenceCounted implements FileRegion {
     private final PagePipe pipe;
     private final long length;
     private final int socket;
     private final LoopBuffers loop;
 
-    /// @param loop gets the pipe back in the end
+    /// @param loop receives the pipe when the reply is released
     LentReply(PagePipe pipe, int socket, LoopBuffers loop) {
         this.pipe = pipe;
         this.length = pipe.held();
@@ -21,9 +21,9 @@ final class LentReply extends AbstractReferenceCounted implements FileRegion {
         this.loop = loop;
     }
 
-    /// Hands over what the socket takes now, which is what Netty calls this for.
+    /// Transfers as much as the socket accepts now.
     ///
-    /// @param target the same socket, for those that copy
+    /// @param target the same socket as a channel; not needed for splicing
     @Override
     public long transferTo(WritableByteChannel target, long position) throws IOException {
         int sent = pipe.sendTo(socket);

@@ -1,22 +1,21 @@
 package dev.lockstep.nbd.server.transmission;
 
-/// Whether a client may still send when its connection ends. A socket that is closed before its
-/// input was read resets the connection, and replies that have not arrived are lost. Confined to
-/// the connection's loop.
+/// Decides whether to linger before closing, because the client may still send. Closing a socket with unread input
+/// resets the connection, which loses undelivered replies. Confined to the connection's loop.
 final class Linger {
     /// How long a client that was just answered may take to send its next request.
     static final int SECONDS = 1;
 
-    /// So long the replies to a client with several requests in flight may still lie in the socket.
+    /// How long the replies to a client with several requests in flight may stay in the socket.
     static final long BUSY_NANOS = 200_000_000;
 
-    /// Requests of the client were thrown away, so that it awaits replies that do not come.
+    /// Whether requests were discarded, so that the client awaits replies that will not come.
     boolean ignored;
 
     private boolean interrupted;
     private long busyUntilNanos = System.nanoTime();
 
-    /// A request is answered, and so many remain in flight.
+    /// Records a reply, with the number of requests that remain in flight.
     void answered(int inFlight) {
         if (inFlight == 1) {
             busyUntilNanos = System.nanoTime() + BUSY_NANOS;

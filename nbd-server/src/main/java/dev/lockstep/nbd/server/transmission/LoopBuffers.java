@@ -9,8 +9,8 @@ import java.nio.ByteBuffer;
 import java.util.ArrayDeque;
 import org.jspecify.annotations.Nullable;
 
-/// What all connections of one event loop share: the buffers, because only one of them is at work
-/// at a time, and the turns they take. Confined to the loop's thread.
+/// The buffers and the scheduler that all connections of one event loop share. Only one connection runs at a time.
+/// Confined to the loop's thread.
 public final class LoopBuffers {
     /// What one read takes from a socket: 32 writes of 4 KiB, or two of 64 KiB, with their headers.
     /// Half of it holds the most that is kept while a write lacks bytes: less than the smallest
@@ -63,7 +63,7 @@ public final class LoopBuffers {
 
     private final ArrayDeque<PagePipe> sparePipes = new ArrayDeque<>(PIPES_MAX);
 
-    /// Those lent and spare.
+    /// The number of pipes, in use and spare.
     private int pipes;
 
     /// Pieces done inline since the loop last asked.
@@ -71,7 +71,7 @@ public final class LoopBuffers {
 
     private LoopBuffers() {}
 
-    /// Those of the loop that runs the calling thread.
+    /// Returns the buffers of the calling thread's event loop.
     static LoopBuffers current() {
         return CURRENT.get();
     }
@@ -81,7 +81,7 @@ public final class LoopBuffers {
         requests++;
     }
 
-    /// Returns how many were counted, and counts from none again.
+    /// Returns the request count and resets it.
     int takeRequests() {
         int taken = requests;
         requests = 0;
@@ -93,7 +93,7 @@ public final class LoopBuffers {
         return spare != null ? spare : new Shared(REPLY_BYTES);
     }
 
-    /// Takes back a buffer that nobody else holds any more.
+    /// Takes back a buffer that is no longer referenced.
     void giveBack(Shared replies) {
         replies.bytes.clear();
         if (spares.size() < SPARES_MAX) {
@@ -108,13 +108,13 @@ public final class LoopBuffers {
     PagePipe takePipe() {
         PagePipe spare = sparePipes.poll();
         if (spare == null && pipes < PIPES_MAX) {
-            pipes++; // also if the system refuses, so that it is not asked at every request
+            pipes++; // counted even if creation fails, so that it is not retried for every request
             spare = PagePipe.open();
         }
         return spare;
     }
 
-    /// Takes back a pipe that nobody else uses any more.
+    /// Takes back a pipe that is no longer in use.
     void giveBack(PagePipe pipe) {
         if (pipe.held() == 0) {
             sparePipes.push(pipe);

@@ -10,25 +10,24 @@ import java.util.concurrent.locks.LockSupport;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// When a loop that found no more work looks again. Confined to the loop's thread.
+/// Decides how an idle event loop waits: by polling, napping or sleeping. Confined to the loop's thread.
 ///
-/// With few requests about, it polls for a while and only then sleeps until there is more: waking a
-/// thread costs tens of microseconds, which is most of the time of a lone small request. It does so
-/// only after requests that it did itself: those that it handed over need the core.
+/// At low queue depths the loop polls briefly before it sleeps, because a wake-up costs tens of microseconds, which
+/// is most of the latency of a small request. It polls only after fast-path requests; slow-path requests need the
+/// CPU.
 ///
-/// With many, polling does harm: it picks up every request by itself, so that each costs a read and
-/// a write of the socket, and a wake-up of the client too. So the loop then naps between its ticks,
-/// for as long as the clients need for their next few requests, and finds those together.
+/// At high queue depths polling is harmful: it picks up each request separately, which costs a socket read, a
+/// socket write and a client wake-up each. The loop then naps between ticks for as long as the clients need to send
+/// a batch.
 ///
-/// How many requests the clients would keep in flight, polling hides, and how fast they are depends
-/// on them and on the machine. So a longer nap in a while finds out both.
+/// Polling hides the clients' queue depth and speed, so an occasional longer nap measures both.
 public final class LoopPacing implements SelectStrategy {
-    /// So many requests are to be found together. By then most of what a tick costs is shared, and
-    /// a client with twice as many in flight never waits for us.
+    /// The target batch size. It amortises most of a tick's cost, and a client with twice as many requests in
+    /// flight never waits.
     private static final int BATCH = 8;
 
-    /// So many ticks in a row with less than half of that end the naps: the clients do not have as
-    /// many in flight any more, or each takes long. A single one is a client that lost its core.
+    /// This many consecutive ticks with less than half a batch end the napping. A single one may be a descheduled
+    /// client.
     private static final int POOR_TICKS_MAX = 8;
 
     /// Requests between two trials. One takes as long as sixteen requests: a hundredth of the time
@@ -56,7 +55,7 @@ public final class LoopPacing implements SelectStrategy {
     private final long spinNanos;
     private Mode mode = Mode.POLLING;
 
-    /// What the clients need for a request, as far as is known.
+    /// The estimated time that the clients need for one request.
     private long clientNanos;
 
     /// Requests since polling began, and when that was.
@@ -100,7 +99,7 @@ public final class LoopPacing implements SelectStrategy {
         return SelectStrategy.SELECT;
     }
 
-    /// How long to nap after a tick of so many requests.
+    /// Returns how long to nap after a tick with the given number of requests.
     private long nanosAfter(int requests) {
         return switch (mode) {
             case POLLING -> afterPolling(requests);
@@ -157,7 +156,7 @@ public final class LoopPacing implements SelectStrategy {
         LockSupport.parkNanos(nanos - OVERSLEPT_NANOS);
     }
 
-    /// By default Linux lets a thread sleep 50 us too long, in order to wake several together.
+    /// Reduces the timer slack, which by default makes Linux sleep 50 us too long.
     private static void wakeOnTime() {
         try {
             Path thread = Path.of("/proc/thread-self").toRealPath().getFileName();

@@ -13,9 +13,8 @@ import io.netty.channel.unix.UnixChannel;
 import io.netty.handler.ssl.SslHandler;
 import org.jspecify.annotations.Nullable;
 
-/// The replies of one connection on their way to the kernel. Small ones are put one after the other
-/// into a shared buffer and leave together at the end of the tick; large ones leave from their own
-/// buffers. Confined to the event loop.
+/// The outgoing replies of one connection. Small replies are appended to a shared buffer and sent together at the
+/// end of the tick; large ones are sent from their own buffers. Confined to the event loop.
 final class Outbox {
     /// Up to here copying a reply is cheaper than one more buffer for the kernel to gather.
     private static final int COPY_BYTES_MAX = 8 << 10;
@@ -24,7 +23,7 @@ final class Outbox {
     /// One is being sent and the next is ready; more would not stay in the core's cache.
     private static final int BACKLOG_MAX = 2;
 
-    /// Who is told when the kernel took what was held for it.
+    /// Notified when the kernel has accepted a reply whose memory was reserved.
     interface Releases {
         void hold(long cost);
 
@@ -96,7 +95,7 @@ final class Outbox {
         }
     }
 
-    /// Says that a request whose reply was put whole holds nothing any more.
+    /// Releases the reservation of a request whose reply was copied to the shared buffer.
     void released(long cost) {
         releases.released(cost);
     }
@@ -129,8 +128,7 @@ final class Outbox {
         awaitKernel(cost);
     }
 
-    /// Whether what the socket carries are the bytes of the protocol, so that pages may go there
-    /// unseen, and come from there: it is the kernel's, and not encrypted.
+    /// Returns whether pages can be spliced to and from the socket: it is a native socket without TLS.
     boolean isPlain() {
         return channel instanceof UnixChannel && channel.pipeline().get(SslHandler.class) == null;
     }
@@ -160,19 +158,19 @@ final class Outbox {
         });
     }
 
-    /// Whether the kernel has everything. Behind TLS that does not follow from having our buffer
-    /// back, since what waits for the kernel is another.
+    /// Returns whether the kernel has accepted all replies. With TLS, the release of the plaintext buffer does not
+    /// imply that.
     private boolean isAllTaken() {
         ChannelOutboundBuffer waiting = channel.unsafe().outboundBuffer();
         return waiting == null || waiting.isEmpty();
     }
 
-    /// Whether the client does not read its replies as fast as it asks.
+    /// Returns whether the client reads replies more slowly than it sends requests.
     boolean isBackedUp() {
         return backlog >= BACKLOG_MAX;
     }
 
-    /// Does something once the kernel has everything, or the connection is lost.
+    /// Runs an action when the kernel has accepted all replies, or the connection is lost.
     void whenSent(Runnable action) {
         flush();
         channel.writeAndFlush(Unpooled.EMPTY_BUFFER).addListener(_ -> action.run());

@@ -6,11 +6,11 @@ import dev.lockstep.block.graph.Gate;
 import io.netty.buffer.ByteBuf;
 import org.jspecify.annotations.Nullable;
 
-/// Takes the payload of a large write from the socket to the device without having it in a buffer
-/// of ours, which spares one of two copies. Confined to the event loop.
+/// Splices the payload of a large write from the socket to the device, which saves one of two copies. Confined to
+/// the event loop.
 ///
-/// What the socket was read for when the request was found, and the first bytes that come after a
-/// wait, are in a buffer nevertheless, and go through the pipe as copies.
+/// The bytes that were read together with the header, and the first bytes after a wait, are already in a buffer and
+/// are copied into the pipe.
 final class PayloadPipe {
     /// The least that makes a piece wherever it begins, since it ends with a page.
     private static final int PIECE_BYTES_MIN = InlineIo.WRITE_PIECE_BYTES_MIN + LoopBuffers.PAGE_BYTES;
@@ -21,7 +21,7 @@ final class PayloadPipe {
     private final LoopBuffers loop;
     private final Turns.Player player;
 
-    /// Holds what the device lacks of the payload of the write at hand; null between large writes.
+    /// Holds the unwritten payload of the current write; null between large writes.
     private @Nullable PagePipe pipe;
 
     PayloadPipe(Gate gate, Input input, Outbox outbox, LoopBuffers loop, Turns.Player player) {
@@ -81,9 +81,9 @@ final class PayloadPipe {
         }
     }
 
-    /// The write at hand is over.
+    /// Ends the current write.
     ///
-    /// @return how much of the payload was taken from the socket and is dropped
+    /// @return the number of payload bytes that were taken from the socket and are discarded
     int end() {
         PagePipe held = pipe;
         if (held == null) {

@@ -1,6 +1,6 @@
 package dev.lockstep.nbd.server.transmission;
 
-/// How far a connection is on its way to the end.
+/// The shutdown state of a connection.
 enum Phase {
     /// Requests are taken.
     OPEN,
@@ -8,7 +8,7 @@ enum Phase {
     FINISHING,
     /// The last replies are on their way, then the socket is closed.
     FAREWELL,
-    /// The client has the last replies and is to hang up; what it still says is thrown away.
+    /// The last replies are sent and the client is expected to disconnect; further input is discarded.
     ENDED,
     /// The socket is closed; requests may still be in flight.
     CLOSED

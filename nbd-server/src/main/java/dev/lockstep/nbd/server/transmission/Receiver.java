@@ -7,10 +7,10 @@ import io.netty.channel.RecvByteBufAllocator;
 import io.netty.util.UncheckedBooleanSupplier;
 import org.jspecify.annotations.Nullable;
 
-/// Decides for one connection into which buffer its socket is read, and how often a tick.
+/// Chooses the buffer that one connection's socket is read into, and the number of reads in a tick.
 @SuppressWarnings("deprecation") // Netty deprecates Handle, but its own ExtendedHandle extends it
 public final class Receiver implements RecvByteBufAllocator, RecvByteBufAllocator.ExtendedHandle {
-    /// Who takes over from the handshake.
+    /// The supplier of buffers in the transmission phase.
     public interface Source {
         /// The buffer for the next read, retained for it.
         ByteBuf nextInput();

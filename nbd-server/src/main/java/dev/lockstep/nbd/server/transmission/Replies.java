@@ -19,17 +19,16 @@ import dev.lockstep.nbd.HeaderStyle;
 import io.netty.buffer.ByteBuf;
 import java.nio.charset.StandardCharsets;
 
-/// The bytes of replies in the transmission phase of one connection, whose style of headers never
-/// changes. One class with branches rather than one a style: a branch that always goes the same way
-/// costs nothing, and a call that has three targets is not inlined.
+/// Encodes the transmission replies of one connection, whose header style is fixed. It is one class with branches
+/// because a predictable branch costs nothing, while a call with three targets is not inlined.
 ///
-/// A reply is told by the cookie of its request and, in extended headers, by the offset that the
-/// request began at (`origin`), however far its execution has come.
+/// A reply is identified by its request's cookie and, with extended headers, by the request's original offset
+/// (`origin`).
 final class Replies {
     /// The longest error message sent: enough for one sentence.
     private static final int MESSAGE_BYTES_MAX = 512;
 
-    /// A position that an error is not at.
+    /// The position of an error that has no offset.
     static final long NOWHERE = -1;
 
     /// Whether replies are in chunks: reads may be answered in several, and holes left out.
@@ -64,8 +63,7 @@ final class Replies {
         return chunkBytes + OFFSET_HOLE_BYTES;
     }
 
-    /// Puts a reply that says only that all is well. Where simple replies are allowed it is one,
-    /// being shorter.
+    /// Writes a success reply without data. It is a simple reply where that is allowed, because that is shorter.
     void success(ByteBuf out, long cookie, long origin) {
         if (extended) {
             chunk(out, REPLY_FLAG_DONE, REPLY_TYPE_NONE, cookie, origin, 0);
@@ -103,9 +101,9 @@ final class Replies {
         out.writeInt(length);
     }
 
-    /// Puts a refusal, in words too where the client understands chunks.
+    /// Writes an error reply, with a message if the client supports chunks.
     ///
-    /// @param at where it failed, everything before being done, or [#NOWHERE]
+    /// @param at the offset of the failure, before which everything succeeded, or [#NOWHERE]
     void error(ByteBuf out, long cookie, long origin, int error, String message, long at) {
         if (!chunked) {
             simple(out, error, cookie);

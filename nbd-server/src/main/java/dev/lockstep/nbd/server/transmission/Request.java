@@ -30,8 +30,8 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// One request on the slow path: decoded on the event loop, carried out on a virtual thread of its
-/// own, answered on the event loop. Whoever has it at the moment is its only user.
+/// One slow-path request. It is decoded on the event loop, executed on its own virtual thread, and answered on the
+/// event loop. Only one thread accesses it at a time.
 final class Request implements Runnable {
     /// What CACHE reads at a time.
     private static final int CACHE_STEP_BYTES = 1 << 20;
@@ -43,24 +43,24 @@ final class Request implements Runnable {
     /// their header ends.
     static final int READ_AT = LoopBuffers.PAGE_BYTES;
 
-    /// What is zeroed or discarded at a time, however much one request asks for: between two steps
-    /// the gate can be shut, and a client that has gone is noticed.
+    /// The most that is zeroed or discarded in one step. Between steps the gate can be quiesced, and a disconnected
+    /// client is detected.
     private static final long ZERO_STEP_BYTES = 1 << 30;
 
     private static final Logger LOG = LoggerFactory.getLogger(Request.class);
 
     /// What the requests of one connection have in common.
     interface Owner {
-        /// Carries them out.
+        /// Returns the gate that executes the requests.
         Gate gate();
 
-        /// Knows how to answer them.
+        /// Returns the encoder of the replies.
         Replies replies();
 
-        /// What their offsets and lengths are multiples of.
+        /// Returns the required alignment of offsets and lengths.
         int blockBytes();
 
-        /// Whether nobody waits for answers any more. From any thread.
+        /// Returns whether the client has disconnected. Thread-safe.
         boolean isGone();
 
         /// Called on the request's own thread, as its last act.
@@ -71,7 +71,7 @@ final class Request implements Runnable {
     final long cookie;
     final long cost;
 
-    /// What goes wrong with it, or null.
+    /// The injected fault, or null.
     final Faults.@Nullable Verdict verdict;
 
     final long origin;
@@ -84,7 +84,7 @@ final class Request implements Runnable {
     private final Gate gate;
     private final Replies replies;
 
-    /// Where the execution has come to: everything before is done.
+    /// The offset up to which the request has been executed.
     private long at;
 
     /// The payload of a write; the bytes of a CACHE; the whole reply of a read or BLOCK_STATUS.
@@ -301,7 +301,7 @@ final class Request implements Runnable {
         return reply.make(contexts, (flags & CMD_FLAG_REQ_ONE) != 0);
     }
 
-    /// Gives up what nobody waits for any more.
+    /// Abandons the request if the client has disconnected.
     void requireOpen() throws BlockException {
         if (owner.isGone()) {
             throw new BlockException(Kind.GONE, "the client has disconnected");

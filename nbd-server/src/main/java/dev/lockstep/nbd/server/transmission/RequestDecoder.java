@@ -6,13 +6,12 @@ import io.netty.buffer.ByteBuf;
 import java.util.ArrayList;
 import java.util.List;
 
-/// Takes one request after the other from the bytes of a connection, and refuses those that break
-/// the rules. Confined to the event loop.
+/// Decodes the requests of one connection, and rejects invalid ones. Confined to the event loop.
 final class RequestDecoder {
     /// What precedes the context ids in the payload of BLOCK_STATUS: the length of the range.
     private static final int FILTER_LENGTH_BYTES = 8;
 
-    /// What became of a request.
+    /// The result of decoding one request.
     enum Outcome {
         /// It is in the header. The payload of a write is next in the bytes.
         TAKEN,
@@ -20,14 +19,14 @@ final class RequestDecoder {
         LACKS_BYTES,
         /// It was answered with an error; the next one may follow.
         REFUSED,
-        /// What follows makes no sense.
+        /// The stream is not valid NBD and cannot be resynchronised.
         GARBAGE
     }
 
-    /// The request at hand. Who executes it says in it what remains.
+    /// The current request. The code that executes it updates it to describe the remainder.
     final RequestHeader header = new RequestHeader();
 
-    /// What the BLOCK_STATUS at hand is about.
+    /// The contexts that the current BLOCK_STATUS queries.
     List<Selected> contexts;
 
     private final RequestRules rules;
@@ -50,7 +49,7 @@ final class RequestDecoder {
         this.contexts = rules.contexts;
     }
 
-    /// Says what is wrong, after [Outcome#GARBAGE].
+    /// Describes the violation, after [Outcome#GARBAGE].
     String garbage() {
         return garbage;
     }

@@ -5,8 +5,8 @@ import static dev.lockstep.nbd.NbdProtocol.CMD_FLAG_FUA;
 
 import io.netty.buffer.ByteBuf;
 
-/// The request that is being decoded: one per connection, filled again for each, so that decoding
-/// allocates nothing. While it is done in pieces, offset and length say what remains.
+/// The header of the current request. Each connection reuses one instance, so that decoding does not allocate.
+/// While a request is executed in pieces, the offset and the length describe the remainder.
 final class RequestHeader {
     int magic;
     int flags;

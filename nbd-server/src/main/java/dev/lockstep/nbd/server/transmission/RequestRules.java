@@ -32,8 +32,7 @@ import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Negotiation.Transmission;
 import java.util.List;
 
-/// Which requests one connection may make, whatever the device holds: what follows from what was
-/// agreed on in the handshake.
+/// Validates the requests of one connection against what was negotiated in the handshake.
 final class RequestRules {
     final boolean extended;
     final int headerBytes;
@@ -57,7 +56,7 @@ final class RequestRules {
         this.largest = size;
     }
 
-    /// The client has changed the size. Until then it keeps the size that it was told.
+    /// Records that this client has resized the export. Otherwise it keeps the size from its handshake.
     void resized(long bytes) {
         size = bytes;
         largest = Math.max(largest, bytes);
@@ -68,9 +67,9 @@ final class RequestRules {
         return extended ? NbdProtocol.EXTENDED_REQUEST_MAGIC : NbdProtocol.REQUEST_MAGIC;
     }
 
-    /// How many bytes follow the header; more than fits a signed long is negative. With extended
-    /// headers a flag tells, even for a command that takes no payload. A write has a payload
-    /// without the flag too: QEMU 10 leaves it out.
+    /// Returns the payload length; a length beyond a signed long is negative. With extended headers a flag
+    /// announces a payload, even for a command that takes none. A write has a payload without the flag too, because
+    /// QEMU 10 omits it.
     long payloadBytes(RequestHeader header) {
         boolean follows = header.type == CMD_WRITE || (extended && (header.flags & CMD_FLAG_PAYLOAD_LEN) != 0);
         return follows ? header.length : 0;
@@ -125,7 +124,7 @@ final class RequestRules {
         return type == CMD_BLOCK_STATUS && length == 0 ? NbdProtocol.EINVAL : 0;
     }
 
-    /// Says in words what the refusals say as numbers.
+    /// Returns the message for a rejection.
     String explain(RequestHeader header, int error) {
         return switch (error) {
             case NbdProtocol.EPERM -> "the export is read-only";

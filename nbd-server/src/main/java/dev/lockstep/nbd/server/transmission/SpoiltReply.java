@@ -7,7 +7,7 @@ import io.netty.channel.ChannelHandlerContext;
 import io.netty.channel.ChannelOutboundHandlerAdapter;
 import io.netty.channel.ChannelPromise;
 
-/// Cuts or corrupts the one reply that passes while it is in the pipeline.
+/// Truncates or corrupts the one reply that passes while this handler is in the pipeline.
 final class SpoiltReply extends ChannelOutboundHandlerAdapter {
     private final Effect effect;
     private int passed;
@@ -16,8 +16,7 @@ final class SpoiltReply extends ChannelOutboundHandlerAdapter {
         this.effect = effect;
     }
 
-    /// Puts a reply to the outbox and sees to it that it arrives as the effect has it. Replies
-    /// before it and after it arrive unharmed, but for those after a cut.
+    /// Sends a reply with the given effect. Other replies are unaffected, except that none follows a truncated one.
     static void send(ChannelHandlerContext context, Outbox outbox, Request request, Effect effect) {
         outbox.flush();
         SpoiltReply spoiler = new SpoiltReply(effect);

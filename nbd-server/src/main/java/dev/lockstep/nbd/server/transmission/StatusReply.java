@@ -9,15 +9,15 @@ import io.netty.buffer.ByteBuf;
 import io.netty.buffer.Unpooled;
 import java.util.List;
 
-/// The reply to one BLOCK_STATUS: a chunk for each context. Neighbours that look alike to the
-/// client are one extent, and extents are whole blocks of the advertised minimum.
+/// Builds the reply to one BLOCK_STATUS, with a chunk for each context. Adjacent extents with equal flags are
+/// merged, and extents are multiples of the advertised minimum block size.
 final class StatusReply {
     /// What all chunks of a reply hold together, far below what the protocol allows: 32768 extents
     /// are 512 KiB, and the client asks again from where they end.
     private static final int EXTENTS_MAX = 32 << 10;
 
-    /// A question to a context may be answered in part. So many are put for one chunk: a client
-    /// that wants more asks again, and others get their turn.
+    /// The maximum number of context queries for one chunk, each of which may return a partial result. The client
+    /// requests the rest again.
     private static final int QUESTIONS_MAX = 64;
 
     private static final int EXTENDED_EXTENT_BYTES = 8 + 8;

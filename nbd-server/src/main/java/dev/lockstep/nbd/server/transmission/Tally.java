@@ -5,10 +5,9 @@ import dev.lockstep.nbd.RequestStatistics;
 import dev.lockstep.nbd.RequestStatistics.Operation;
 import org.jspecify.annotations.Nullable;
 
-/// Counts the requests of one connection for its export. What begins and ends in one tick of the
-/// event loop took from the first request to the end of the tick, when the replies leave; so it is
-/// added up here, and costs a small request neither a look at the clock nor a shared counter.
-/// Confined to the event loop.
+/// Counts the requests of one connection for its export's statistics. Requests that complete within one tick are
+/// summed here and timed from the first request to the end of the tick, so a small request costs neither a clock
+/// read nor a shared counter. Confined to the event loop.
 final class Tally {
     private final RequestStatistics statistics;
 
@@ -52,9 +51,9 @@ final class Tally {
         }
     }
 
-    /// A request that others carried out is over.
+    /// Counts a completed slow-path request.
     ///
-    /// @param bytes of its range
+    /// @param bytes the length of its range
     void done(int type, boolean failed, long bytes, long beganNanos) {
         Operation operation = operation(type);
         if (operation == null) {
@@ -80,7 +79,7 @@ final class Tally {
         }
     }
 
-    /// A request was refused untried.
+    /// Counts a request that was rejected without being executed.
     void refused(int type) {
         Operation operation = operation(type);
         if (operation != null) {
@@ -88,7 +87,7 @@ final class Tally {
         }
     }
 
-    /// The replies leave.
+    /// Adds this tick's counts to the statistics, when the replies are sent.
     void tickEnds() {
         if (!ticking) {
             return;

@@ -17,10 +17,10 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
 import org.jspecify.annotations.Nullable;
 
-/// The transmission phase of one connection: decodes requests, answers at once what can be done
-/// without waiting, hands the rest to virtual threads, and keeps within the allowance.
+/// The transmission phase of one connection. Decodes requests, executes those that do not block, hands the others
+/// to virtual threads, and enforces the memory quota.
 ///
-/// Everything here runs on the connection's event loop, but for [#completed].
+/// All methods run on the connection's event loop, except [#completed].
 public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         implements Receiver.Source, Outbox.Releases, Request.Owner, Turns.Player {
     /// Reads of the socket in one tick, which matters only while a large payload arrives.
@@ -44,13 +44,12 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     private final RequestRules rules;
     private final RequestDecoder decoder;
 
-    /// The request at hand, as long as `decoding`: it was taken from the input and waits for its
-    /// turn, for its payload or for the allowance.
+    /// The current request, valid while `decoding`. It waits for its turn, its payload or the memory quota.
     private final RequestHeader header;
 
     private boolean decoding;
 
-    /// What goes wrong with the request at hand.
+    /// The fault that is injected into the current request.
     private Faults.@Nullable Verdict verdict;
 
     private final Finished finished = new Finished();
@@ -77,7 +76,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     private boolean expectLargePayload;
     private int reads;
 
-    /// @param serverBytes what the requests of all connections of the server hold together
+    /// @param serverBytes the bytes held by the requests of all connections of the server
     public TransmissionHandler(
             Client connection, Channel channel, Transmission agreed, AtomicLong serverBytes, Faults faults) {
         this.connection = connection;
@@ -244,7 +243,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
 
     /// Takes one step.
     ///
-    /// @return false if that needs more bytes, or leave to go on
+    /// @return false if the step needs more bytes, or must wait for its turn or the quota
     private boolean advance(ByteBuf bytes) {
         Request request = incoming;
         if (request != null) {
@@ -352,7 +351,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
             return channel.alloc().directBuffer(bytes, bytes);
         } catch (OutOfMemoryError e) {
             allowance.release(cost);
-            throw e; // costs this client its connection, and nobody else anything
+            throw e; // ends this connection only
         }
     }
 
@@ -474,8 +473,8 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         }
     }
 
-    /// A client that may go on asking hangs up first ([Linger]): it has requests in flight,
-    /// and finds that the stream has ended. One that stays silent is not waited for.
+    /// A client that may still send must disconnect first ([Linger]), which it does when it finds the end of the
+    /// stream. A silent client is not waited for.
     private void hangUp() {
         if (linger.isNeeded() && !inputEnded && channel.isOpen()) {
             phase = Phase.ENDED;

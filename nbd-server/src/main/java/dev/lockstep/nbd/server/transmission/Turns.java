@@ -22,18 +22,17 @@ final class Turns {
     /// What one connection may do in a turn, some 100 us: more would not stay in the core's cache.
     private static final int LONG_BYTES = 256 << 10;
 
-    /// The same beside a light connection, some 20 us: as long as it takes to look at the sockets ten
-    /// times.
+    /// The limit of a turn while another connection is light, about 20 us: as long as ten polls of the sockets.
     static final int SHORT_BYTES = 64 << 10;
 
     /// Long turns before the loop looks at its sockets.
     private static final int LONG_IN_A_ROW = 4;
 
-    /// For so many turns of any connection one counts as light: a few milliseconds, which covers a
-    /// client's pause between two requests.
+    /// The number of turns for which a connection counts as light: a few milliseconds, which covers a client's
+    /// pause between two requests.
     private static final int REMEMBERED_TURNS = 64;
 
-    /// One that waits for its next turn.
+    /// A connection that takes turns.
     interface Player {
         void play();
     }
@@ -62,7 +61,7 @@ final class Turns {
         return hasLightNeighbour(player) ? SHORT_BYTES : InlineIo.PIECE_BYTES;
     }
 
-    /// The same for pages that are lent, which takes less time.
+    /// Returns the most that `player` sends in one zero-copy piece, which takes less time than a copy.
     int lentBytes(Player player) {
         return hasLightNeighbour(player) ? SHORT_BYTES : PagePipe.LENT_BYTES_MAX;
     }

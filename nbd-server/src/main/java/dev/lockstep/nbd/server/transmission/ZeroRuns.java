@@ -7,11 +7,11 @@ import io.netty.buffer.CompositeByteBuf;
 import io.netty.buffer.Unpooled;
 import java.nio.ByteBuffer;
 
-/// Finds zeroes in what was read, and replies with holes in their place.
+/// Finds zeroes in the data of a read, and replies with holes in their place.
 ///
-/// Looking at the bytes is cheaper than asking the device for its extents beforehand: where there
-/// are data, the first few bytes of a piece tell, while a file system may walk through all of its
-/// map (tmpfs does). It finds zeroes that were written, too.
+/// Scanning the data is cheaper than querying the device's extents first: the first few bytes of a piece usually
+/// show that it is not zero, while a file system such as tmpfs may walk its whole map. Scanning also finds zeroes
+/// that were written as data.
 public final class ZeroRuns {
     /// A hole is a multiple of this in a read, but for the end: large enough that its header is
     /// nothing beside the bytes saved, and that a reply has few chunks.
