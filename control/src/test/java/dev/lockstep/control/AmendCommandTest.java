@@ -4,6 +4,7 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.Slow;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
@@ -26,6 +27,7 @@ class AmendCommandTest {
     private Path folder;
 
     @Test
+    @Slow
     void a_password_takes_the_place_of_another_while_the_disk_is_in_use() throws Exception {
         Path file = volume("old");
         try (Monitored daemon = new Monitored(folder)) {

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.Slow;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
@@ -195,6 +196,7 @@ class ChainCommandsTest {
     }
 
     @RepeatedTest(40)
+    @Slow
     void a_fill_and_a_merge_below_it_that_end_together_leave_one_chain() throws Exception {
         Path base = Files.write(folder.resolve("base"), new byte[1 << 20]);
         try (Monitored daemon = new Monitored(folder)) {

@@ -4,6 +4,7 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
@@ -32,6 +33,7 @@ import org.junit.jupiter.api.Test;
 /// A secondary with durable buffers loses power at any moment, disk, record and buffers together.
 /// Started again it holds exactly the last checkpoint, and of its own guest's writes those that
 /// were flushed; and so it does in the middle of a failover.
+@Slow
 class StackCrashTest implements SecondaryStack.Listener {
     private static final int SECTOR = RecordingDevice.SECTOR_BYTES;
 

@@ -3,6 +3,7 @@ package dev.lockstep.nbd.junit;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsPeers;
 import java.io.IOException;
 import java.io.StringWriter;
 import java.net.URI;
@@ -27,6 +28,7 @@ import org.junit.jupiter.api.io.TempDir;
 ///
 /// An example is what stands between ```` ```java ```` and its end. One that declares a class is a
 /// test class; any other is the body of a method that has a `folder` to itself.
+@NeedsPeers
 class ExamplesTest {
     private static final Pattern EXAMPLE =
             Pattern.compile("^ *///[ ]*```java\\R(.*?)^ *///[ ]*```$", Pattern.DOTALL | Pattern.MULTILINE);

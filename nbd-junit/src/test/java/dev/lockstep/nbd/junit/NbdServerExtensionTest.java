@@ -72,10 +72,12 @@ class NbdServerExtensionTest {
     }
 
     @Test
+    @NeedsPeers
     void a_unix_socket_will_do() {
         assertEquals(new InnerRun(1, List.of()), InnerRun.of(UnixCase.class));
     }
 
+    @NeedsPeers
     static class UnixCase {
         @RegisterExtension
         static final NbdServerExtension UNIX = NbdServerExtension.memory(4096).overUnixSocket();
@@ -88,6 +90,7 @@ class NbdServerExtensionTest {
     }
 
     @WithNbdServer(size = 8192, faults = "write,nth=2,error=ENOSPC")
+    @NeedsPeers
     static class AnnotatedCase {
         @Test
         void of_the_class(TestServer server) throws Exception {
@@ -103,6 +106,7 @@ class NbdServerExtensionTest {
     }
 
     @Test
+    @NeedsPeers
     void an_annotation_is_enough_for_a_disk_in_memory() {
         assertEquals(new InnerRun(2, List.of()), InnerRun.of(AnnotatedCase.class));
     }
