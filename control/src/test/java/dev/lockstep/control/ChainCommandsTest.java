@@ -5,10 +5,10 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.lockstep.block.Slow;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Slow;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;

@@ -187,7 +187,9 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
     /// Applies one message to a state.
     public Step step(State state, Message message) {
         if (message instanceof ServerCloses) {
-            return state instanceof Haggling ? new Step(new Leaving(), List.of()) : closed("the server is shutting down");
+            return state instanceof Haggling
+                    ? new Step(new Leaving(), List.of())
+                    : closed("the server is shutting down");
         }
         return switch (state) {
             case AwaitingFlags _ ->

@@ -150,7 +150,8 @@ public final class OptionCodec {
 
     private static ByteBuffer need(ByteBuffer data, int bytes) throws MalformedException {
         if (data.remaining() < bytes) {
-            throw new MalformedException(NbdProtocol.REP_ERR_INVALID, "the option data is shorter than its length fields specify");
+            throw new MalformedException(
+                    NbdProtocol.REP_ERR_INVALID, "the option data is shorter than its length fields specify");
         }
         return data;
     }

@@ -22,7 +22,7 @@ import java.time.Duration;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// Where bytes are copied from or to, as it is written on the command line.
+/// The source or the destination of a copy, parsed from the command line.
 sealed interface CopyPlace {
     /// An export of an NBD server.
     record Remote(NbdUri uri) implements CopyPlace {}
@@ -33,7 +33,7 @@ sealed interface CopyPlace {
     /// A regular file, which may not exist yet, or a block device.
     record Local(Path path) implements CopyPlace {}
 
-    /// Standard input or output, or a file without positions: a pipe, a terminal.
+    /// Standard input or output, or a file that is not seekable, such as a pipe or a terminal.
     ///
     /// @param path `-` for standard input or output
     record Stream(Path path) implements CopyPlace {
@@ -42,16 +42,16 @@ sealed interface CopyPlace {
         }
     }
 
-    /// Nowhere: what is written is forgotten.
+    /// `null:`, which discards the data.
     record Nowhere() implements CopyPlace {}
 
     /// The name of standard input and output.
     String STANDARD = "-";
 
-    /// A place that is open.
+    /// An open source or destination.
     ///
-    /// @param server that was started for it, or null
-    /// @param length in bytes, where the device's size is rounded up
+    /// @param server the server that was started for it, or null
+    /// @param length the exact length in bytes; the device's size is rounded up
     record Opened(
             BlockDevice device,
             Gate gate,
@@ -69,7 +69,7 @@ sealed interface CopyPlace {
         }
     }
 
-    /// Understands a place.
+    /// Parses a source or a destination.
     static CopyPlace parse(String text) throws IOException {
         if (text.isEmpty()) {
             throw new UsageError("the path is empty; give a URI, a file or -");
@@ -112,7 +112,7 @@ sealed interface CopyPlace {
         };
     }
 
-    /// Opens it for writing `length` bytes. A regular file is made, or made so long, first.
+    /// Opens the destination for `length` bytes. A regular file is first created or truncated.
     static Opened openTarget(CopyPlace place, int connections, long length) throws IOException {
         return switch (place) {
             case Remote(NbdUri uri) -> connect(uri, connections);
@@ -134,8 +134,7 @@ sealed interface CopyPlace {
         return place instanceof Local(Path path) && !isBlockDevice(path.toString());
     }
 
-    /// Empties a regular file, or makes it. Somebody who uses it as an image is found out by its
-    /// lock, before a byte is lost.
+    /// Truncates or creates a regular file. Takes the image lock first, so that a file in use is not truncated.
     static void makeEmpty(Path path, long length) throws IOException {
         if (Files.exists(path)) {
             FileDevice.open(FileOptions.of(path)).close();

@@ -11,8 +11,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.function.LongSupplier;
 import org.jspecify.annotations.Nullable;
 
-/// Tells how far a copy is: a bar for people on standard error, or a line `N/100` each time for
-/// programs on a file descriptor.
+/// Reports the progress of a copy: as a bar on standard error, or as `N/100` lines on a file descriptor.
 final class CopyProgress implements AutoCloseable {
     /// What stands for a bar instead of a descriptor's number.
     static final String BAR = "bar";
@@ -37,10 +36,10 @@ final class CopyProgress implements AutoCloseable {
         thread = Thread.ofVirtual().name("progress").start(this::tellUntilTheEnd);
     }
 
-    /// Begins to tell.
+    /// Starts reporting.
     ///
-    /// @param where [#BAR], the number of an open descriptor, or null to tell nothing
-    /// @param total how many bytes there are, 0 if nobody knows
+    /// @param where [#BAR], the number of an open descriptor, or null for no report
+    /// @param total the number of bytes, or 0 if it is unknown
     static @Nullable CopyProgress start(@Nullable String where, LongSupplier done, long total) throws IOException {
         if (where == null) {
             return null;
@@ -52,7 +51,7 @@ final class CopyProgress implements AutoCloseable {
         return new CopyProgress(stream, false, done, total);
     }
 
-    /// Refuses what is no place to tell anything, before the copy begins.
+    /// Validates the argument of `--progress` before the copy begins.
     static void check(@Nullable String where) {
         if (where != null && !where.equals(BAR) && !(where.matches("[0-9]{1,9}") && Files.exists(descriptor(where)))) {
             throw new UsageError("--progress=%s is not an open file descriptor".formatted(where));
@@ -87,7 +86,7 @@ final class CopyProgress implements AutoCloseable {
         output.flush();
     }
 
-    /// The copy is complete.
+    /// Reports 100 %.
     void complete() throws InterruptedException {
         stop();
         tell(WHOLE);
@@ -98,7 +97,7 @@ final class CopyProgress implements AutoCloseable {
         thread.join();
     }
 
-    /// Tells no more.
+    /// Stops reporting.
     @Override
     public void close() {
         try {

@@ -14,10 +14,10 @@ import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
 import org.jspecify.annotations.Nullable;
 
-/// Copies where one side is a pipe: in order, on this thread.
+/// Copies sequentially on the calling thread, when the source or the destination is a pipe.
 ///
-/// @param progress as [CopyProgress#start] takes it
-/// @param flush whether a destination with positions is flushed
+/// @param progress as for [CopyProgress#start]
+/// @param flush whether a seekable destination is flushed
 record CopyStreams(CopyOptions options, @Nullable String progress, boolean flush) {
     void run(CopyPlace from, CopyPlace to) throws IOException, InterruptedException {
         if (from instanceof CopyPlace.Stream stream) {
@@ -92,7 +92,7 @@ record CopyStreams(CopyOptions options, @Nullable String progress, boolean flush
         public void zero(long offset, long length) {}
     };
 
-    /// A pipe gets everything in turn, zeroes too.
+    /// Returns a sink that writes all bytes in order, including zeroes.
     private static Sink inOrder(FileChannel output) {
         return new Sink() {
             @Override
@@ -113,7 +113,7 @@ record CopyStreams(CopyOptions options, @Nullable String progress, boolean flush
         };
     }
 
-    /// An empty file grows, and zeroes are left out where that makes holes.
+    /// Returns a sink for an empty file, which skips zeroes and so leaves holes.
     private Sink inFile(FileChannel file) {
         return new Sink() {
             @Override

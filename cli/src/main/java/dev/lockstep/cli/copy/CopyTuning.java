@@ -7,7 +7,7 @@ import dev.lockstep.image.Drivers;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Option;
 
-/// How `lockstep copy` copies: nbdcopy's options for speed and for holes.
+/// nbdcopy's options for performance and sparseness.
 final class CopyTuning {
     /// Larger values of `--connections` and `--requests` are lowered to these, since scripts pass their
     /// number of cores.
@@ -29,7 +29,8 @@ final class CopyTuning {
     @Option(
             names = {"-C", "--connections"},
             paramLabel = "N",
-            description = "Number of connections to a server that supports multi-conn, up to 16. Default: the number of" + " cores, between 2 and 4.")
+            description = "Number of connections to a server that supports multi-conn, up to 16. Default: the number of"
+                    + " cores, between 2 and 4.")
     private int connections = Drivers.COPYING_CONNECTIONS;
 
     @Option(
@@ -44,10 +45,7 @@ final class CopyTuning {
             description = "Size of each request in bytes, a power of 2 from 4096 to 32M. Default: 1M.")
     private Bytes requestSize = new Bytes(CopyOptions.REQUEST_BYTES_DEFAULT);
 
-    @Option(
-            names = "--queue-size",
-            paramLabel = "N",
-            description = "Maximum number of bytes in flight. Default: 16M.")
+    @Option(names = "--queue-size", paramLabel = "N", description = "Maximum number of bytes in flight. Default: 16M.")
     private Bytes queueSize = new Bytes(16 << 20);
 
     @Option(
@@ -62,7 +60,8 @@ final class CopyTuning {
     @Option(
             names = {"-S", "--sparse"},
             paramLabel = "N",
-            description = "Skip zero blocks of N bytes, a power of 2 of at least 512; 0 disables zero detection. Default: 4096.")
+            description =
+                    "Skip zero blocks of N bytes, a power of 2 of at least 512; 0 disables zero detection. Default: 4096.")
     private @Nullable Bytes sparse;
 
     @Option(names = "--allocated", description = "Fully allocate the destination.")
@@ -112,7 +111,8 @@ final class CopyTuning {
 
     private static int powerOfTwo(String name, Bytes value, int min, int max) {
         if (Long.bitCount(value.count()) != 1 || value.count() < min || value.count() > max) {
-            throw new UsageError("%s must be a power of 2 from %d to %d, not %d".formatted(name, min, max, value.count()));
+            throw new UsageError(
+                    "%s must be a power of 2 from %d to %d, not %d".formatted(name, min, max, value.count()));
         }
         return (int) value.count();
     }

@@ -7,15 +7,15 @@ import java.lang.ProcessBuilder.Redirect;
 import java.nio.charset.StandardCharsets;
 import org.jspecify.annotations.Nullable;
 
-/// What a disk seems to hold: the words of the program `file`, as nbdinfo has them, or where that
-/// is missing the image formats that we know ourselves.
+/// Identifies the content of a disk with the program `file`, as nbdinfo does. Without that program it recognises
+/// only Lockstep's image formats.
 final class Content {
     /// How many bytes are looked at, as nbdinfo does.
     static final int PROBE_BYTES = 8192;
 
     private Content() {}
 
-    /// What a disk that begins with these bytes seems to hold, or null if nobody knows.
+    /// Describes a disk that begins with these bytes, or returns null if the content is unknown.
     static @Nullable String of(byte[] head) {
         try {
             return askFile(head);
@@ -32,7 +32,7 @@ final class Content {
         try (OutputStream input = file.getOutputStream()) {
             input.write(head);
         } catch (IOException _) {
-            // It knows enough before it has read all.
+            // `file` may exit before it has read all input.
         }
         String words = new String(file.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
         return words.isBlank() ? null : words.strip().replace('\n', ' ');

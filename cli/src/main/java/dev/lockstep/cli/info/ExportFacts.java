@@ -11,13 +11,13 @@ import java.util.Locale;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/// What `lockstep info` tells about one export.
+/// The information that `lockstep info` prints about one export.
 ///
-/// @param uri where it is
-/// @param name what the server lists it as
-/// @param description the server's words about it; empty without any
-/// @param export what the server said of it, or null if it tells us nothing
-/// @param content what its first bytes look like, or null if nobody looked or knows
+/// @param uri the export's URI
+/// @param name the name in the server's listing
+/// @param description empty if there is none
+/// @param export the server's description of the export, or null if it rejected the query
+/// @param content the identified content, or null if it was not probed or is unknown
 record ExportFacts(
         NbdUri uri,
         String name,
@@ -42,7 +42,7 @@ record ExportFacts(
         return names;
     }
 
-    /// Other spellings of what can be asked for, besides those of case and of what joins words.
+    /// Aliases of feature names, apart from differences in case and separators.
     private static final Map<String, String> SPELLINGS = Map.of(
             "sr", "structured-reply",
             "structured", "structured-reply",
@@ -53,13 +53,12 @@ record ExportFacts(
             "fastzero", "fast-zero",
             "multiconn", "multi-conn");
 
-    /// These facts and what the first bytes look like.
+    /// Returns a copy with the given content description.
     ExportFacts withContent(@Nullable String words) {
         return new ExportFacts(uri, name, description, export, words);
     }
 
-    /// Whether the server has what `--can NAME` and `--is NAME` ask for, or null if they cannot ask
-    /// for that.
+    /// Returns whether the export has the feature of `--can NAME` or `--is NAME`, or null if the name is unknown.
     static @Nullable Boolean answer(String asked, RemoteExport export, boolean encrypted) {
         String plain = asked.toLowerCase(Locale.ROOT).replaceAll("[ _]", "-");
         String question = SPELLINGS.getOrDefault(plain, plain);
@@ -78,7 +77,7 @@ record ExportFacts(
         };
     }
 
-    /// A flag counts only beside what it rests on.
+    /// A flag counts only if the feature that it depends on is present.
     private static boolean can(RemoteExport export, int flag) {
         return export.has(flag)
                 && switch (flag) {

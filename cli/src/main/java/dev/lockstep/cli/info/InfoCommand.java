@@ -28,7 +28,8 @@ import picocli.CommandLine.Parameters;
         description = {
             "Describe an NBD server and its exports. Accepts nbdinfo's options and prints its output format.",
             "",
-            "--can, --is and --has print nothing. They exit with status 0 for yes, 2 for no, and 1 on an " + "error. --cannot, --isnt and --hasnt swap 0 and 2."
+            "--can, --is and --has print nothing. They exit with status 0 for yes, 2 for no, and 1 on an "
+                    + "error. --cannot, --isnt and --hasnt swap 0 and 2."
         },
         footer = {
             "",
@@ -73,7 +74,7 @@ public final class InfoCommand implements Callable<Integer> {
 
     private @Nullable String question;
 
-    /// What is answered with yes.
+    /// The answer for which the exit status is 0.
     private boolean expected;
 
     @Option(
@@ -84,17 +85,18 @@ public final class InfoCommand implements Callable<Integer> {
 
     @Parameters(
             paramLabel = "URI",
-            description = "The export's NBD URI, or [ COMMAND ARGUMENT... ] to run a server for the duration of the command.")
+            description =
+                    "The export's NBD URI, or [ COMMAND ARGUMENT... ] to run a server for the duration of the command.")
     @SuppressWarnings("NullAway.Init")
     private ServerPlace place;
 
-    /// The output is plain; scripts may say so or not.
+    /// Accepts the colour options; the output is always plain.
     @Option(
             names = {"--color", "--colour", "--no-color", "--no-colour"},
             description = "Ignored; accepted for compatibility with nbdinfo.")
     void color(boolean accepted) {}
 
-    /// More spellings of the same.
+    /// Accepts aliases of the colour options.
     @Option(
             names = {"--colors", "--colours", "--no-colors", "--no-colours"},
             hidden = true,
@@ -105,7 +107,9 @@ public final class InfoCommand implements Callable<Integer> {
     @Option(
             names = {"--can", "--is", "--has", "--have"},
             paramLabel = "WHAT",
-            description = "Test for a feature: cache, connect, df, fast-zero, flush, fua, multi-conn, read, trim, " + "write, zero, structured-reply, extended-headers, block-status-payload, read-only, rotational" + " or tls.")
+            description = "Test for a feature: cache, connect, df, fast-zero, flush, fua, multi-conn, read, trim, "
+                    + "write, zero, structured-reply, extended-headers, block-status-payload, read-only, rotational"
+                    + " or tls.")
     void ask(String what) {
         askFor(what, true);
     }
@@ -119,7 +123,7 @@ public final class InfoCommand implements Callable<Integer> {
         askFor(what, false);
     }
 
-    /// More spellings of the same.
+    /// Accepts aliases of `--cannot`.
     @Option(
             names = {"--can-not", "--cant", "--is-not", "--isnot", "--has-not", "--hasnot", "--have-not", "--havenot"},
             hidden = true,
@@ -177,7 +181,8 @@ public final class InfoCommand implements Callable<Integer> {
         return Boolean.FALSE.equals(content) ? facts : withContent(facts, server);
     }
 
-    /// Of an export that seems empty its users may be told more, so it is used.
+    /// Describes an export. If its size is reported as 0 it is opened, because `nbd-server` reports the real size
+    /// only then.
     private static RemoteExport describe(RemoteServer server, String export) throws IOException {
         RemoteExport told = server.describe(export);
         return told.size() == 0 ? told.withSize(server.measure(export)) : told;
@@ -192,7 +197,7 @@ public final class InfoCommand implements Callable<Integer> {
         return exports;
     }
 
-    /// An export that only others may use is still listed.
+    /// Describes a listed export. One that the server refuses to describe is still listed.
     private static ExportFacts listed(RemoteServer server, NbdUri uri, OptionReply.Server listed) {
         NbdUri place = new NbdUri(uri.address(), listed.name(), uri.tls());
         try {
@@ -215,8 +220,8 @@ public final class InfoCommand implements Callable<Integer> {
         }
     }
 
-    /// Looks at the first bytes, which ends the questions to this server: it may be one that lets
-    /// only one connection in. If they cannot be read, all else is still told.
+    /// Identifies the content on the existing connection, because the server may accept only one. No query is
+    /// possible afterwards. If the read fails, the other information is still returned.
     private static ExportFacts withContent(ExportFacts facts, RemoteServer server) {
         RemoteExport export = facts.export();
         if (export == null) {
@@ -238,13 +243,14 @@ public final class InfoCommand implements Callable<Integer> {
             RemoteExport export = server.describe(uri.export());
             Boolean answer = ExportFacts.answer(asked, export, server.isEncrypted());
             if (answer == null) {
-                throw new UsageError("unknown feature '%s' for --can or --is; --help lists the features".formatted(asked));
+                throw new UsageError(
+                        "unknown feature '%s' for --can or --is; --help lists the features".formatted(asked));
             }
             return answer == expected ? YES : NO;
         }
     }
 
-    /// Extents are printed as they come: a server may tell of more than we could hold.
+    /// Prints extents as they arrive, because a map may not fit into memory.
     private void map(NbdUri uri, String context) throws IOException {
         MapPrinter printer = new MapPrinter(System.out, context, json, totals);
         try (RemoteDevice device = RemoteDevice.open(

@@ -16,11 +16,10 @@ import java.util.Locale;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/// Writes what `lockstep info` found, as nbdinfo does: the lines, their order and the keys are what
-/// scripts know.
+/// Prints the result of `lockstep info` in nbdinfo's format. Scripts depend on the lines, their order and the keys.
 ///
-/// @param json one JSON value instead of lines for people
-/// @param places whether URIs are told: those of a server that ends with us are of no use
+/// @param json whether to print one JSON value instead of text
+/// @param places whether to print URIs, which are useless for a server that exits with this command
 record InfoPrinter(boolean json, boolean places) {
     /// Everything about a server and some of its exports.
     String exports(RemoteServer server, List<ExportFacts> exports) throws IOException {

@@ -12,9 +12,8 @@ import java.util.Map;
 import java.util.TreeMap;
 import org.jspecify.annotations.Nullable;
 
-/// Prints the extents of a metadata context in nbdinfo's layouts, each as soon as it is known to be
-/// whole; or only how many bytes there are of each type. So a map takes no room, however long it
-/// is.
+/// Prints the extents of a metadata context, or the totals for each type, in nbdinfo's formats. It streams, so its
+/// memory use does not depend on the length of the map.
 final class MapPrinter {
     /// More types than any context has; the sums of so many take a few MiB.
     private static final int TYPES_MAX = 64 << 10;
@@ -77,9 +76,9 @@ final class MapPrinter {
         flush();
     }
 
-    /// Lets readers have what was printed.
+    /// Flushes the output.
     ///
-    /// @throws IOException if nobody reads it any more
+    /// @throws IOException if the reader has closed it
     void flush() throws IOException {
         if (out.checkError()) {
             throw new IOException("cannot write the map: standard output was closed");
@@ -122,7 +121,7 @@ final class MapPrinter {
         first = false;
     }
 
-    /// What a type means, for the contexts that are widely known; else nothing.
+    /// Describes an extent type of a well-known context, or returns an empty string.
     private String words(long flags) {
         if (context.equals("base:allocation")) {
             return switch ((int) flags) {

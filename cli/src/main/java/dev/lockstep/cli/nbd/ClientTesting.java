@@ -9,13 +9,14 @@ import java.util.List;
 import java.util.Set;
 import picocli.CommandLine.Option;
 
-/// What `lockstep nbd` leaves out or does wrong on purpose.
+/// The options of `lockstep nbd` for testing clients: degradations and faults.
 final class ClientTesting {
     @Option(
             names = "--degrade",
             paramLabel = "no-WHAT",
             split = ",",
-            description = "For testing clients: disable protocol features to imitate an older server. A comma-separated" + " list of: ${COMPLETION-CANDIDATES}.")
+            description = "For testing clients: disable protocol features to imitate an older server. A comma-separated"
+                    + " list of: ${COMPLETION-CANDIDATES}.")
     private List<Degradation> degradations = List.of();
 
     @Option(

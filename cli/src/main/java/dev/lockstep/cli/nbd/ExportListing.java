@@ -11,7 +11,7 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 
-/// `-L`: what a server exports, in the layout that scripts know from qemu-nbd.
+/// `-L`: prints a server's exports in qemu-nbd's format.
 final class ExportListing {
     private static final Map<Integer, String> FLAG_NAMES = flagNames();
 

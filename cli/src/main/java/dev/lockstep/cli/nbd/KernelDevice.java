@@ -9,12 +9,11 @@ import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.util.List;
 
-/// A device of the kernel's own NBD client, `/dev/nbdX`, that is attached to our server. The
-/// program `nbd-client` hands it a connection and takes it away again: it knows both of the
-/// kernel's interfaces.
+/// A kernel NBD device, `/dev/nbdX`, that is connected to this server. `nbd-client` connects and disconnects it,
+/// because it supports both the ioctl and the netlink interface.
 ///
-/// A device that was attached over the newer one outlives its server, and fails whatever is read
-/// from it then. So the server detaches it before it ends.
+/// A device that was connected through netlink outlives its server and then fails all reads, so the server
+/// disconnects it before exiting.
 final class KernelDevice implements Closeable {
     private static final String ATTACHER = "nbd-client";
 
@@ -35,8 +34,8 @@ final class KernelDevice implements Closeable {
     static void checkFree(Path device) throws IOException {
         check(device);
         if (!attacher(device).isEmpty()) {
-            throw new IOException(
-                    "%s is in use: choose another device, or disconnect it first (lockstep nbd -d %s)".formatted(device, device));
+            throw new IOException("%s is in use: choose another device, or disconnect it first (lockstep nbd -d %s)"
+                    .formatted(device, device));
         }
     }
 
@@ -48,13 +47,13 @@ final class KernelDevice implements Closeable {
         return new KernelDevice(device);
     }
 
-    /// Disconnects a device, whoever attached it.
+    /// Disconnects a device, regardless of which process connected it.
     static void detach(Path device) throws IOException {
         check(device);
         run(List.of(ATTACHER, "-d", device.toString()), "cannot detach " + device);
     }
 
-    /// Disconnects this one, unless somebody has: it may be another's by now.
+    /// Disconnects the device, unless it was already disconnected; another server may be using it by now.
     @Override
     public void close() throws IOException {
         if (!attacher.isEmpty() && attacher.equals(attacher(path))) {
@@ -70,8 +69,7 @@ final class KernelDevice implements Closeable {
         }
     }
 
-    /// The process that attached a device, which the kernel remembers until it is detached; empty
-    /// if it is free.
+    /// Returns the ID of the process that connected a device, or an empty string if the device is free.
     private static String attacher(Path device) throws IOException {
         Path name = device.toRealPath().getFileName();
         try {
@@ -93,7 +91,7 @@ final class KernelDevice implements Closeable {
         process.getOutputStream().close();
         String said = new String(process.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
         if (process.onExit().join().exitValue() != 0) {
-            // What went well until then comes first.
+            // Skip the progress messages before the error.
             String reason = said.substring(Math.max(0, said.indexOf("Error: ")));
             throw new IOException("%s: %s".formatted(failure, reason.strip().replaceAll("\n+", "; ")));
         }

@@ -13,19 +13,19 @@ import java.util.Map;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Option;
 
-/// The options of `lockstep nbd` that tie the server to somebody else, as nbdkit has them.
+/// nbdkit's options that tie the server's lifetime to another process: `--run` and `--exit-with-parent`.
 final class NbdCaptive implements ServerProcess.Ending, Closeable {
     private static final int PR_SET_PDEATHSIG = 1;
 
     @Option(
             names = "--run",
             paramLabel = "COMMAND",
-            description = "Run COMMAND in a shell, then exit with its status. $uri (or $nbd), $unixsocket, $port and " + "$exportname identify the server. Without an address option the server listens on a private " + "Unix socket.")
+            description = "Run COMMAND in a shell, then exit with its status. $uri (or $nbd), $unixsocket, $port and "
+                    + "$exportname identify the server. Without an address option the server listens on a private "
+                    + "Unix socket.")
     private @Nullable String command;
 
-    @Option(
-            names = "--exit-with-parent",
-            description = "Exit when the parent process exits or is killed.")
+    @Option(names = "--exit-with-parent", description = "Exit when the parent process exits or is killed.")
     private boolean withParent;
 
     private @Nullable PrivateSocket socket;
@@ -40,14 +40,13 @@ final class NbdCaptive implements ServerProcess.Ending, Closeable {
         return withParent;
     }
 
-    /// Where the server listens for the command alone.
+    /// Creates the private socket for `--run`.
     Path socket() throws IOException {
         socket = PrivateSocket.create();
         return socket.path();
     }
 
-    /// Has the kernel tell this process of the end of its parent. The thread that calls it stays as
-    /// long as the process.
+    /// Requests SIGTERM when the parent exits. The calling thread must live as long as the process.
     void followParent() {
         if (withParent) {
             int _ = Libc.call("prctl", PR_SET_PDEATHSIG, Signals.TERM);

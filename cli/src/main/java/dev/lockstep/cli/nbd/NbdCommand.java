@@ -40,11 +40,18 @@ import picocli.CommandLine.Spec;
         description = {
             "Serve a disk image or a block device over NBD, with qemu-nbd's options and defaults.",
             "",
-            "FILE is a path, a URI (nbd://HOST/EXPORT, nbd+unix:///EXPORT?socket=PATH, null-co://), " + "json:{...}, or a list of options with --image-opts. -L takes no FILE, and -d takes a device " + "instead.",
+            "FILE is a path, a URI (nbd://HOST/EXPORT, nbd+unix:///EXPORT?socket=PATH, null-co://), "
+                    + "json:{...}, or a list of options with --image-opts. -L takes no FILE, and -d takes a device "
+                    + "instead.",
             "",
-            "When it is listening, the server prints 'ready: URI' on standard output, with one URI for " + "each address. It prints nothing with --fork, --stdio or socket activation. It exits when the" + " last client disconnects, unless -t is given. On SIGTERM or SIGINT it completes the requests" + " in flight, flushes, and exits with status 0.",
+            "When it is listening, the server prints 'ready: URI' on standard output, with one URI for "
+                    + "each address. It prints nothing with --fork, --stdio or socket activation. It exits when the"
+                    + " last client disconnects, unless -t is given. On SIGTERM or SIGINT it completes the requests"
+                    + " in flight, flushes, and exits with status 0.",
             "",
-            "A write is durable when a later flush has completed. With --cache=writethrough or directsync" + " it is durable when it completes; with --cache=unsafe there is no guarantee. The image is " + "locked with QEMU's file locks, which keep out other writers that honour them."
+            "A write is durable when a later flush has completed. With --cache=writethrough or directsync"
+                    + " it is durable when it completes; with --cache=unsafe there is no guarantee. The image is "
+                    + "locked with QEMU's file locks, which keep out other writers that honour them."
         },
         footer = {
             "",
@@ -80,18 +87,22 @@ public final class NbdCommand implements Callable<Integer> {
 
     @Option(
             names = {"-A", "--allocation-depth"},
-            description = "Expose the qemu:allocation-depth context, which reports the layer of the backing chain that " + "holds each range.")
+            description = "Expose the qemu:allocation-depth context, which reports the layer of the backing chain that "
+                    + "holds each range.")
     private boolean allocationDepth;
 
     @Option(
             names = "--minimum-block",
             paramLabel = "BYTES",
-            description = "Advertise this minimum block size, a power of two up to 65536, and reject unaligned requests" + " from clients that negotiated block sizes. Default: 1, or 512 if the format was probed as " + "raw.")
+            description = "Advertise this minimum block size, a power of two up to 65536, and reject unaligned requests"
+                    + " from clients that negotiated block sizes. Default: 1, or 512 if the format was probed as "
+                    + "raw.")
     private int minimumBlock = 1;
 
     @Option(
             names = "--resize",
-            description = "Allow clients to resize the disk with the NBD resize extension. Use it only with a single client.")
+            description =
+                    "Allow clients to resize the disk with the NBD resize extension. Use it only with a single client.")
     private boolean resize;
 
     @Mixin
@@ -111,8 +122,8 @@ public final class NbdCommand implements Callable<Integer> {
 
     @Option(
             names = "--fork",
-            description =
-                    "Run the server in the background, and exit when it is ready. The server logs nothing unless " + "-v is given.")
+            description = "Run the server in the background, and exit when it is ready. The server logs nothing unless "
+                    + "-v is given.")
     private boolean fork;
 
     @Option(
@@ -129,7 +140,8 @@ public final class NbdCommand implements Callable<Integer> {
     @Option(
             names = {"-c", "--connect"},
             paramLabel = "DEV",
-            description = "Connect FILE to the kernel NBD device DEV, such as /dev/nbd0, and run in the background " + "until it is disconnected. Requires nbd-client.")
+            description = "Connect FILE to the kernel NBD device DEV, such as /dev/nbd0, and run in the background "
+                    + "until it is disconnected. Requires nbd-client.")
     private @Nullable Path device;
 
     @Option(
@@ -195,14 +207,18 @@ public final class NbdCommand implements Callable<Integer> {
 
     private void check() {
         if (partition != null) {
-            throw new UsageError("-P is not supported, as in current qemu-nbd: give the partition's offset and size, as in " + "--image-opts driver=raw,offset=1M,size=100M,file.driver=file,file.filename=FILE");
+            throw new UsageError(
+                    "-P is not supported, as in current qemu-nbd: give the partition's offset and size, as in "
+                            + "--image-opts driver=raw,offset=1M,size=100M,file.driver=file,file.filename=FILE");
         }
         security.check(list);
         if (list && file != null) {
             throw new UsageError("-L lists the exports of a running server: omit FILE");
         }
         if (list && (fork || listening.isStdio() || listening.isActivated())) {
-            throw new UsageError("-L lists the exports of a running server: it cannot be used with --fork, --stdio or socket " + "activation");
+            throw new UsageError(
+                    "-L lists the exports of a running server: it cannot be used with --fork, --stdio or socket "
+                            + "activation");
         }
         if (list && (isAboutExport() || image.isGiven() || device != null || detach)) {
             throw new UsageError("-L lists the exports of a running server: omit the disk and export options");
@@ -214,7 +230,9 @@ public final class NbdCommand implements Callable<Integer> {
             throw new UsageError("--run and --exit-with-parent need a server in the foreground: omit --fork and -c");
         }
         if (captive.hasCommand() && (listening.isStdio() || listening.isActivated())) {
-            throw new UsageError("--run cannot be used with --stdio or socket activation, because the command needs the " + "server's address");
+            throw new UsageError(
+                    "--run cannot be used with --stdio or socket activation, because the command needs the "
+                            + "server's address");
         }
         if (device != null && listening.isStdio()) {
             throw new UsageError("-c and --stdio cannot be used together");
@@ -299,7 +317,7 @@ public final class NbdCommand implements Callable<Integer> {
         }
     }
 
-    /// What the ready line says; nothing if there is none.
+    /// Returns the URIs of the ready line, or an empty string if none is printed.
     private String readyLine(List<NbdUri> uris, boolean background) {
         return background || (CalledAs.PROCESS.announces() && !captive.hasCommand())
                 ? uris.stream().map(NbdUri::format).collect(Collectors.joining(" "))

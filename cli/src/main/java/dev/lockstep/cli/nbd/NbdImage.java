@@ -27,12 +27,12 @@ import java.util.TreeSet;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Option;
 
-/// The options of `lockstep nbd` that say what the disk is, and opening it.
+/// The disk options of `lockstep nbd`. Also opens the disk.
 final class NbdImage {
     /// Where a snapshot's files go unless TMPDIR says otherwise: on a disk, since they may grow.
     private static final String SNAPSHOT_FOLDER = "/var/tmp";
 
-    /// What `--discard` can say, in both of qemu-nbd's wordings.
+    /// The values of `--discard`, in both of qemu-nbd's spellings.
     private enum Discard {
         IGNORE,
         OFF,
@@ -52,7 +52,9 @@ final class NbdImage {
 
     @Option(
             names = "--image-opts",
-            description = "Treat FILE as a list of options, such as " + "driver=raw,offset=1M,file.driver=file,file.filename=PATH. Double a comma to include it in a " + "value.")
+            description = "Treat FILE as a list of options, such as "
+                    + "driver=raw,offset=1M,file.driver=file,file.filename=PATH. Double a comma to include it in a "
+                    + "value.")
     private boolean imageOptions;
 
     @Option(
@@ -68,25 +70,29 @@ final class NbdImage {
 
     @Option(
             names = {"-s", "--snapshot"},
-            description = "Do not modify FILE. Writes go to a temporary file in TMPDIR or /var/tmp, and are discarded on exit.")
+            description =
+                    "Do not modify FILE. Writes go to a temporary file in TMPDIR or /var/tmp, and are discarded on exit.")
     private boolean snapshot;
 
     @Option(
             names = {"-l", "--load-snapshot"},
             paramLabel = "SNAPSHOT",
-            description = "Export an internal snapshot, read-only. Give its ID or name, or snapshot.id=ID,snapshot.name=NAME.")
+            description =
+                    "Export an internal snapshot, read-only. Give its ID or name, or snapshot.id=ID,snapshot.name=NAME.")
     private @Nullable String internalSnapshot;
 
     @Option(
             names = {"-B", "--bitmap"},
             paramLabel = "NAME",
-            description = "Expose the dirty bitmap NAME of the image, or of the nearest backing file that has it, as " + "qemu:dirty-bitmap:NAME. May be repeated.")
+            description = "Expose the dirty bitmap NAME of the image, or of the nearest backing file that has it, as "
+                    + "qemu:dirty-bitmap:NAME. May be repeated.")
     private List<String> bitmaps = new ArrayList<>();
 
     @Option(
             names = "--cache",
             paramLabel = "MODE",
-            description = "The cache mode: writeback (the default), none (O_DIRECT), writethrough, directsync or unsafe.")
+            description =
+                    "The cache mode: writeback (the default), none (O_DIRECT), writethrough, directsync or unsafe.")
     private CacheMode cache = CacheMode.WRITEBACK;
 
     @Option(
@@ -97,19 +103,23 @@ final class NbdImage {
     @Option(
             names = "--aio",
             paramLabel = "MODE",
-            description = "The I/O engine for direct I/O. 'threads' uses one thread for each request. 'auto' (the " + "default), 'native' and 'io_uring' all use Linux native AIO where it is available. 'native' " + "requires --cache=none or directsync.")
+            description = "The I/O engine for direct I/O. 'threads' uses one thread for each request. 'auto' (the "
+                    + "default), 'native' and 'io_uring' all use Linux native AIO where it is available. 'native' "
+                    + "requires --cache=none or directsync.")
     private @Nullable Aio aio;
 
     @Option(
             names = "--discard",
             paramLabel = "MODE",
-            description = "How to handle trim requests: unmap (or on) frees the space; ignore (or off, the default) " + "does nothing.")
+            description = "How to handle trim requests: unmap (or on) frees the space; ignore (or off, the default) "
+                    + "does nothing.")
     private Discard discard = Discard.IGNORE;
 
     @Option(
             names = "--detect-zeroes",
             paramLabel = "MODE",
-            description = "How to handle writes that contain only zeroes: off (the default) writes them as data, on " + "converts them to write-zeroes, and unmap (with --discard=unmap) also frees the space.")
+            description = "How to handle writes that contain only zeroes: off (the default) writes them as data, on "
+                    + "converts them to write-zeroes, and unmap (with --discard=unmap) also frees the space.")
     private DetectZeroes detectZeroes = DetectZeroes.OFF;
 
     /// Whether clients may not write.
@@ -117,7 +127,7 @@ final class NbdImage {
         return readOnly || internalSnapshot != null;
     }
 
-    /// What clients are to be told about the disk besides its bytes.
+    /// Returns the metadata contexts of the bitmaps that `-B` names.
     List<MetaContext> contexts(OpenImage image) throws BlockException {
         List<MetaContext> contexts = new ArrayList<>();
         for (String name : bitmaps) {
@@ -127,12 +137,12 @@ final class NbdImage {
         return contexts;
     }
 
-    /// Whether anything was said about the disk that qemu-nbd refuses with `-L`.
+    /// Whether a disk option was given that qemu-nbd rejects with `-L`.
     boolean isGiven() {
         return format != null || imageOptions || internalSnapshot != null || !bitmaps.isEmpty() || aio != null;
     }
 
-    /// Refuses what cannot be, before anything is opened.
+    /// Rejects invalid combinations of options before anything is opened.
     void check() {
         CacheMode mode = mode();
         boolean direct = mode == CacheMode.NONE || mode == CacheMode.DIRECTSYNC;
@@ -153,10 +163,10 @@ final class NbdImage {
         }
     }
 
-    /// Opens the disk, complete but for the edge that clients go through.
+    /// Opens the disk, except for the gate that clients use.
     ///
-    /// @param objects what it may name
-    /// @param graph gets its nodes
+    /// @param objects the objects that its options may refer to
+    /// @param graph receives its nodes
     OpenImage open(String file, UserObjects objects, Graph graph) throws IOException {
         OpenImage image = openFormat(file, objects, graph);
         boolean done = false;

@@ -23,7 +23,7 @@ import java.util.concurrent.CountDownLatch;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Option;
 
-/// The options of `lockstep nbd` that say where clients come from and how many, and listening.
+/// The address and connection options of `lockstep nbd`. Also starts the listeners.
 final class NbdListening {
     private static final int PORT_DEFAULT = 10809;
     private static final Duration FOREVER = Duration.ofDays(36_500);
@@ -49,18 +49,21 @@ final class NbdListening {
     @Option(
             names = "--listen",
             paramLabel = "ADDRESS",
-            description = "Also listen on unix:PATH, HOST:PORT or [IPV6]:PORT. May be repeated. Without -k, -b and -p " + "it replaces the default address.")
+            description = "Also listen on unix:PATH, HOST:PORT or [IPV6]:PORT. May be repeated. Without -k, -b and -p "
+                    + "it replaces the default address.")
     private List<Address> more = new ArrayList<>();
 
     @Option(
             names = "--stdio",
-            description = "Serve one client on standard input and output (a socket or pipes), and exit when it disconnects.")
+            description =
+                    "Serve one client on standard input and output (a socket or pipes), and exit when it disconnects.")
     private boolean stdio;
 
     @Option(
             names = {"-e", "--shared"},
             paramLabel = "NUM",
-            description = "The maximum number of simultaneous clients, or 0 for no limit. Further clients wait. " + "Default: 1, or no limit with --run.")
+            description = "The maximum number of simultaneous clients, or 0 for no limit. Further clients wait. "
+                    + "Default: 1, or no limit with --run.")
     private @Nullable Integer shared;
 
     @Option(
@@ -71,10 +74,11 @@ final class NbdListening {
     @Option(
             names = "--handshake-limit",
             paramLabel = "SECONDS",
-            description = "Disconnect a client that has not completed the handshake within this time; 0 disables the " + "limit. Default: 10.")
+            description = "Disconnect a client that has not completed the handshake within this time; 0 disables the "
+                    + "limit. Default: 10.")
     private int handshakeSeconds = (int) NbdProtocol.HANDSHAKE_DEADLINE.toSeconds();
 
-    /// Listening sockets that were handed to this process, by number.
+    /// The descriptors of sockets that were inherited through socket activation.
     private final List<Integer> activated = InheritedSockets.activated(System.getenv());
 
     /// What a client connects to, as QEMU's tools take `-k`, `-b` and `-p` with `-L`.
@@ -82,7 +86,7 @@ final class NbdListening {
         return socket != null ? new Address.Unix(socket) : tcp(anyHost);
     }
 
-    /// Refuses what cannot be, before anything is opened.
+    /// Rejects invalid combinations of options before anything is opened.
     void check() {
         if (shared != null && shared < 0) {
             throw new UsageError("-e must be 0 or more, not %d".formatted(shared));
@@ -95,7 +99,8 @@ final class NbdListening {
             throw new UsageError("--stdio cannot be used with an address or socket activation: omit the address");
         }
         if (isActivated() && named) {
-            throw new UsageError("socket activation (LISTEN_FDS) provides the listening sockets: omit every address option");
+            throw new UsageError(
+                    "socket activation (LISTEN_FDS) provides the listening sockets: omit every address option");
         }
         List<Address> _ = addresses();
     }
@@ -105,7 +110,7 @@ final class NbdListening {
         return socket != null || host != null || port != null || !more.isEmpty();
     }
 
-    /// Whether listening sockets were handed in.
+    /// Whether the process was started by socket activation.
     boolean isActivated() {
         return !activated.isEmpty();
     }
@@ -129,8 +134,8 @@ final class NbdListening {
         return Optional.ofNullable(socket).orElseThrow(IllegalStateException::new);
     }
 
-    /// Puts the socket that `-k` has named aside, if SIGQUIT ends the server, and back when this is
-    /// closed, after the server: qemu-nbd leaves it behind then, and who ends it so removes it.
+    /// On SIGQUIT, moves the `-k` socket aside and restores it when the result is closed, after the server.
+    /// qemu-nbd leaves the socket behind in that case, and callers expect to remove it themselves.
     @Nullable
     Closeable keepSocketFile() {
         Path file = socket;
@@ -142,14 +147,14 @@ final class NbdListening {
             Files.move(file, second);
             return () -> Files.move(second, file);
         } catch (IOException _) {
-            // Somebody has removed it already.
+            // The socket was already removed.
             return null;
         }
     }
 
-    /// The server's options, as far as they are about clients.
+    /// Returns the server options that concern connections.
     ///
-    /// @param clients how many are let in if nobody has said it; 0 for any number
+    /// @param clients the connection limit if `-e` was not given; 0 for no limit
     ServerOptions options(int clients) {
         int limit = shared == null ? clients : shared;
         return ServerOptions.DEFAULT
@@ -158,8 +163,7 @@ final class NbdListening {
                 .withHandshakeDeadline(handshakeSeconds == 0 ? FOREVER : Duration.ofSeconds(handshakeSeconds));
     }
 
-    /// Listens, and returns the URIs of an export; none if whoever started this process has the
-    /// sockets already.
+    /// Starts listening, and returns the export's URIs. There are none for inherited sockets.
     List<NbdUri> listen(NbdServer server, String export, boolean tls) throws IOException {
         for (int fd : activated) {
             Address _ = server.adopt(fd);

@@ -18,7 +18,7 @@ import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
 
-/// The monitor of a plain server: that of `lockstep daemon`, whose graph then has the disk.
+/// The `--monitor` option of `lockstep nbd`: a storage daemon monitor whose graph contains the disk.
 final class NbdMonitor implements Closeable {
     /// What the monitor's commands call the export.
     private static final String EXPORT = "disk";
@@ -26,7 +26,8 @@ final class NbdMonitor implements Closeable {
     @Option(
             names = "--monitor",
             paramLabel = "ADDRESS",
-            description = "Open a QMP monitor on unix:PATH or a loopback address such as 127.0.0.1:PORT. It has the " + "commands of 'lockstep daemon', and the disk is the device 'disk'. See 'lockstep ctl'.")
+            description = "Open a QMP monitor on unix:PATH or a loopback address such as 127.0.0.1:PORT. It has the "
+                    + "commands of 'lockstep daemon', and the disk is the device 'disk'. See 'lockstep ctl'.")
     private @Nullable Address address;
 
     @Mixin
@@ -34,10 +35,10 @@ final class NbdMonitor implements Closeable {
 
     private @Nullable Running running;
 
-    /// @param server ends last, so that its clients hear how all ended
+    /// @param server closed last, so that its clients receive the final events
     private record Running(QmpServer server, Daemon daemon) {}
 
-    /// Refuses what cannot be, before anything is opened.
+    /// Rejects invalid combinations of options before anything is opened.
     void check() {
         if (address != null && !address.isLoopback()) {
             throw new UsageError(
@@ -57,7 +58,7 @@ final class NbdMonitor implements Closeable {
         return started.daemon().graph();
     }
 
-    /// Takes the disk over: commands may put others above it.
+    /// Transfers ownership of the disk to the graph, because commands may add nodes above it.
     void adopt(OpenImage image) {
         if (running != null) {
             image.options().forEach(running.daemon()::describe);
@@ -65,7 +66,7 @@ final class NbdMonitor implements Closeable {
         }
     }
 
-    /// Listens, once there is an export to talk about.
+    /// Opens the monitor, once the export exists.
     void listen(Gate root, Export export) throws IOException {
         if (running != null) {
             running.daemon().list(EXPORT, root, export);
@@ -76,7 +77,7 @@ final class NbdMonitor implements Closeable {
         }
     }
 
-    /// Waits until a server has nothing more to do, or somebody says `quit`.
+    /// Waits until the server is done or the monitor receives `quit`.
     void awaitEnd(ServerProcess.Ending ending) throws IOException, InterruptedException {
         Running monitored = running;
         if (monitored == null) {

@@ -17,13 +17,12 @@ final class NbdSecurity {
     @Option(
             names = "--object",
             paramLabel = "TYPE,id=ID,...",
-            description = "Define an object for other options to refer to: tls-creds-x509 (dir, endpoint=server|client," + " verify-peer), tls-creds-psk (dir, endpoint, username), authz-simple (identity), authz-list " + "(policy, rules.0.match, ...), authz-list-file (filename, refresh) or secret.")
+            description = "Define an object for other options to refer to: tls-creds-x509 (dir, endpoint=server|client,"
+                    + " verify-peer), tls-creds-psk (dir, endpoint, username), authz-simple (identity), authz-list "
+                    + "(policy, rules.0.match, ...), authz-list-file (filename, refresh) or secret.")
     private List<String> definitions = new ArrayList<>();
 
-    @Option(
-            names = "--tls-creds",
-            paramLabel = "ID",
-            description = "Require TLS, using the credentials object ID.")
+    @Option(names = "--tls-creds", paramLabel = "ID", description = "Require TLS, using the credentials object ID.")
     private @Nullable String credentialsId;
 
     @Option(
@@ -38,9 +37,9 @@ final class NbdSecurity {
             description = "With -L: the host name to expect in the server's certificate.")
     private @Nullable String hostname;
 
-    /// Refuses what cannot be.
+    /// Rejects invalid combinations of options.
     ///
-    /// @param listing whether another server is asked, and none is started
+    /// @param listing whether `-L` was given
     void check(boolean listing) {
         if (credentialsId == null && authorizationId != null) {
             throw new UsageError("--tls-authz needs --tls-creds as well");
@@ -61,7 +60,7 @@ final class NbdSecurity {
         return checked(() -> UserObjects.parse(definitions));
     }
 
-    /// What a server does about TLS, or null if it speaks none. The files are read.
+    /// Reads the credentials and returns the server's TLS settings, or null without TLS.
     @Nullable
     ServerTls server(UserObjects objects) throws IOException {
         String id = credentialsId;
@@ -75,7 +74,7 @@ final class NbdSecurity {
         return authorization == null ? tls : tls.withAuthorization(checked(() -> objects.authorization(authorization)));
     }
 
-    /// What a client does about TLS, or null if it speaks none. The files are read.
+    /// Reads the credentials and returns the client's TLS settings, or null without TLS.
     @Nullable
     ClientTls client() throws IOException {
         UserObjects objects = objects();

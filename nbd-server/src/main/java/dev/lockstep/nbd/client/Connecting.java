@@ -89,7 +89,8 @@ final class Connecting {
     private static void tellOfSilence(RemoteOptions options) {
         LoggerFactory.getLogger(Connecting.class)
                 .warn(
-                        "{}: no answer for {} s, still waiting; check that it is an NBD server and has not reached " + "its connection limit",
+                        "{}: no answer for {} s, still waiting; check that it is an NBD server and has not reached "
+                                + "its connection limit",
                         options.uri(),
                         SILENCE.toSeconds());
     }
@@ -125,7 +126,8 @@ final class Connecting {
             case Address.Unix(var path)
             when !Files.exists(path) -> "there is no socket %s; start the server, or correct the path".formatted(path);
             case Address.Unix(var path)
-            when !Files.isWritable(path) -> "permission denied for the socket %s; check its owner and mode".formatted(path);
+            when !Files.isWritable(path) ->
+                "permission denied for the socket %s; check its owner and mode".formatted(path);
             case Address.Unix(var path) -> "no server listens on the socket %s; start it".formatted(path);
             case Address.Tcp tcp ->
                 "no connection to %s; start the server there, or correct the host and port".formatted(tcp);

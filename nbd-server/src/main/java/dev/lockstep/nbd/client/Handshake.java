@@ -69,7 +69,8 @@ final class Handshake {
     static RemoteExport ask(Dialogue dialogue, HeaderStyle headers, String export) throws IOException {
         Handshake handshake = new Handshake(dialogue, headers, export);
         if (!handshake.isTold(new Option.ExportInfo(export, ITEMS))) {
-            throw new BlockException(Kind.UNSUPPORTED, "the server does not support querying an export without opening it");
+            throw new BlockException(
+                    Kind.UNSUPPORTED, "the server does not support querying an export without opening it");
         }
         handshake.contexts = listContexts(dialogue, export, List.of());
         return handshake.checked();
@@ -169,7 +170,8 @@ final class Handshake {
         } else if (!export.isEmpty()) {
             throw new BlockException(
                     Kind.INVALID,
-                    "the server uses the oldstyle handshake and has one export without a name; omit '%s'".formatted(export));
+                    "the server uses the oldstyle handshake and has one export without a name; omit '%s'"
+                            .formatted(export));
         }
         dialogue.end();
         ReplyInput input = dialogue.input();

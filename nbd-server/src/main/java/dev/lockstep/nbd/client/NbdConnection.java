@@ -175,7 +175,8 @@ public final class NbdConnection implements AutoCloseable {
     void checkContext(String context) throws BlockException {
         if (export.contextId(context) == null) {
             throw new BlockException(
-                    Kind.UNSUPPORTED, "%s: the server does not provide the metadata context '%s'".formatted(description(), context));
+                    Kind.UNSUPPORTED,
+                    "%s: the server does not provide the metadata context '%s'".formatted(description(), context));
         }
     }
 

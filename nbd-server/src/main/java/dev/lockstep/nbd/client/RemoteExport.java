@@ -98,11 +98,11 @@ public record RemoteExport(
         int was = before.flags & CAPABILITIES;
         boolean lostWriting = has(NbdProtocol.FLAG_READ_ONLY) && !before.has(NbdProtocol.FLAG_READ_ONLY);
         if ((was & flags) != was || lostWriting) {
-            return "the export has fewer capabilities: its flags are 0x%x instead of 0x%x".formatted(flags, before.flags);
+            return "the export has fewer capabilities: its flags are 0x%x instead of 0x%x"
+                    .formatted(flags, before.flags);
         }
         if (minimumBlock() > before.minimumBlock() || payloadMax() < before.payloadMax()) {
-            return "the export has stricter block sizes: %s instead of %s"
-                    .formatted(blockSizes, before.blockSizes);
+            return "the export has stricter block sizes: %s instead of %s".formatted(blockSizes, before.blockSizes);
         }
         if (headers.compareTo(before.headers) < 0) {
             return "the server has only %s headers instead of %s".formatted(headers, before.headers);

@@ -20,15 +20,15 @@ import org.junit.platform.commons.support.AnnotationSupport;
 import org.junit.platform.commons.support.HierarchyTraversalMode;
 import org.junit.platform.commons.support.ReflectionSupport;
 
-/// `docs/nbd-conformance.md` says which test shows which requirement.
+/// `docs/nbd-conformance.md` maps the protocol's requirements to tests.
 ///
-/// After a change of the requirements or of the tests that show them, run with
-/// `-Dlockstep.write=true` to write it anew, and read the difference.
+/// After changing the requirements or their tests, run this class with `-Dlockstep.write=true`
+/// to regenerate the page.
 class ConformanceTest {
     private static final Path DOCUMENT =
             Path.of("..", "docs", "nbd-conformance.md").toAbsolutePath().normalize();
 
-    /// @param whyNot why we do otherwise, or empty
+    /// @param whyNot why no test covers it, or empty
     private record Requirement(String section, String who, String level, String what, String whyNot) {
         static Requirement parse(String section, List<String> fields) {
             return new Requirement(
@@ -70,21 +70,21 @@ class ConformanceTest {
         long shown =
                 requirements.values().stream().filter(r -> r.whyNot.isEmpty()).count();
         StringBuilder text = new StringBuilder("""
-            # NBD: what the protocol asks, and the tests that show it
+            # NBD protocol conformance
 
-            Written by `ConformanceTest` from the tests of the module nbd-server. Each row is a requirement
-            of the NBD protocol document and its extension "extended headers", in our own words, under the
-            document's own headings. A test that is named here would fail if we broke the requirement.
+            Each row paraphrases a requirement of the NBD protocol document or its "extended headers" extension,
+            under that document's headings, and names the tests that check it. `ConformanceTest` generates this
+            page from the `@Shows` annotations in the module `nbd-server`.
 
             """);
-        text.append("Of %d requirements, tests show %d.\n".formatted(requirements.size(), shown));
+        text.append("There are %d requirements, of which tests cover %d.\n".formatted(requirements.size(), shown));
         String section = "";
         for (Map.Entry<String, Requirement> each : requirements.entrySet()) {
             Requirement requirement = each.getValue();
             if (!requirement.section.equals(section)) {
                 section = requirement.section;
                 text.append("\n## %s\n\n".formatted(section));
-                text.append("| who | | what | shown by |\n|---|---|---|---|\n");
+                text.append("| party | level | requirement | tests |\n|---|---|---|---|\n");
             }
             text.append("| %s | %s | %s | %s |\n"
                     .formatted(
@@ -96,7 +96,7 @@ class ConformanceTest {
     private String shownBy(String key, Requirement requirement) {
         return requirement.whyNot.isEmpty()
                 ? String.join("; ", tests.getOrDefault(key, List.of()))
-                : "*no: " + requirement.whyNot + "*";
+                : "*none: " + requirement.whyNot + "*";
     }
 
     private static Map<String, Requirement> read() {
