@@ -53,7 +53,7 @@ public final class Host {
         }
     }
 
-    /// A running program that one talks to, with `qemu-io`'s prompt for instance.
+    /// Starts an interactive program, such as `qemu-io`.
     public static Process interactive(String... command) throws IOException {
         try {
             return new ProcessBuilder(command).redirectErrorStream(true).start();
@@ -75,7 +75,7 @@ public final class Host {
         }
     }
 
-    /// Tells an interactive program something.
+    /// Sends a line to an interactive program.
     public static void say(Process process, String line) throws IOException {
         process.getOutputStream().write((line + "\n").getBytes(StandardCharsets.UTF_8));
         process.getOutputStream().flush();

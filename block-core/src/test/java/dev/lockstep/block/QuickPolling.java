@@ -5,13 +5,13 @@ import org.awaitility.Awaitility;
 import org.junit.jupiter.api.extension.BeforeAllCallback;
 import org.junit.jupiter.api.extension.ExtensionContext;
 
-/// Awaitility looks at a condition after a tenth of a second and then every tenth. Thousands of
-/// tests await what takes milliseconds, so here it looks sooner. JUnit finds this by itself.
+/// Makes Awaitility poll every 5 ms instead of every 100 ms, because most awaited conditions take milliseconds.
+/// JUnit registers this extension automatically.
 public final class QuickPolling implements BeforeAllCallback {
     @Override
     public void beforeAll(ExtensionContext context) {
         Awaitility.setDefaultPollInterval(Duration.ofMillis(5));
-        // What never comes is a fault on a busy machine too, but what comes late is none.
+        // The timeout only detects a hang, so it leaves room for a busy machine.
         Awaitility.setDefaultTimeout(Duration.ofMinutes(1));
     }
 }

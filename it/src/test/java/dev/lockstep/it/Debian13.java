@@ -3,8 +3,8 @@ package dev.lockstep.it;
 import java.nio.file.Path;
 import java.time.Duration;
 
-/// Debian 13's NBD programs: qemu 10 and libnbd 1.22 speak extended headers, Debian 12's do not.
-/// `it/rigs/debian13` unpacks them once a machine.
+/// Debian 13's NBD programs. Its QEMU 10 and libnbd 1.22 support extended headers, which Debian 12's do not.
+/// `it/rigs/debian13` unpacks them once for each machine.
 final class Debian13 {
     static final Path RIGS = Lockstep.ROOT.resolve("it").resolve("rigs");
 
@@ -26,7 +26,7 @@ final class Debian13 {
         return Peer.run(command);
     }
 
-    /// Unpacked by the first who asks.
+    /// Unpacked on first use.
     private static final class Folder {
         private static final Path PATH =
                 Path.of(Peer.run(new ProcessBuilder(RIGS.resolve("debian13").toString()), UNPACKING_LIMIT)

@@ -33,9 +33,9 @@ final class Etcd implements AutoCloseable {
         process = start();
     }
 
-    /// One that wants to see a certificate and a password, the latter anew every second.
+    /// Starts a member that requires a client certificate and a password. Its tokens expire every second.
     ///
-    /// @param folder an empty one
+    /// @param folder an empty directory
     static Etcd secured(Path folder) throws IOException {
         TlsPairIT.certificate(folder, "ca");
         TlsPairIT.certificate(folder, "server", "-addext", "subjectAltName=IP:127.0.0.1");
@@ -81,7 +81,7 @@ final class Etcd implements AutoCloseable {
         restart();
     }
 
-    /// How a side of a pair is told of it.
+    /// Returns the options that make a node use this cluster as its arbiter.
     List<String> options() {
         String members = "127.0.0.1:" + port;
         return secured

@@ -11,8 +11,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.TimeUnit;
 
-/// A fault in the system calls that a running process makes on one file, injected by strace from
-/// outside, until closed.
+/// Injects a fault with strace into the system calls that a running process makes on a file, until it is closed.
 final class Fault implements AutoCloseable {
     /// Every call that writes to a file.
     static final String WRITES = "pwrite64,pwritev,pwritev2,write,fallocate";
@@ -32,7 +31,7 @@ final class Fault implements AutoCloseable {
         return inject(pid, List.of(file), calls, what);
     }
 
-    /// The same for several files.
+    /// Makes the calls on several files fail or wait.
     static Fault inject(long pid, List<Path> files, String calls, String what) {
         List<String> command = new ArrayList<>(List.of(
                 "strace",

@@ -14,7 +14,7 @@ final class Guest {
                 !result.output().contains("failed"), () -> String.join(" ", result.command()) + "\n" + result.output());
     }
 
-    /// Runs qemu-io commands that have to fail, and returns what it said.
+    /// Runs qemu-io commands that must fail, and returns the output.
     static String runFailing(String uri, String... commands) {
         Peer.Result result = attempt(uri, commands);
         assertEquals(1, result.exit(), () -> result.output() + result.errors());

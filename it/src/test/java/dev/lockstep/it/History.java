@@ -67,7 +67,7 @@ final class History {
         }
     }
 
-    /// When a checkpoint happened: at some moment within this span.
+    /// The interval within which a checkpoint happened.
     record Cut(long earliestNanos, long latestNanos) {
         /// Everything that was acknowledged is before it.
         static final Cut AT_THE_END = new Cut(NEVER, NEVER);

@@ -26,7 +26,7 @@ final class Host implements AutoCloseable {
         run("systemctl is-system-running --wait || :");
     }
 
-    /// One of its files or sockets, as it is reached from outside.
+    /// Returns the path of one of the system's files or sockets as seen from outside.
     Path file(String path) {
         return Path.of("/proc", systemd, "root", path);
     }
@@ -39,7 +39,7 @@ final class Host implements AutoCloseable {
         return Peer.run(shell, Duration.ofMinutes(3)).expectSuccess().output().strip();
     }
 
-    /// The same until they do. If they never do, the failure has what the services said.
+    /// Repeats the commands until they succeed. On a timeout the failure includes the services' logs.
     void soon(String commands) {
         await().atMost(Duration.ofMinutes(1))
                 .pollInterval(Duration.ofMillis(500))

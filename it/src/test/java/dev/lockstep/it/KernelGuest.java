@@ -15,13 +15,13 @@ import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 
-/// An emulated machine with Debian 13's kernel, whose NBD client is the Linux kernel's own. Its
-/// shell is ours to command, one command at a time; our loopback is [#HOST] there.
+/// An emulated machine with Debian 13's kernel, for testing the kernel's NBD client. Its shell runs one command at
+/// a time. The host's loopback address is [#HOST] in the guest.
 final class KernelGuest implements AutoCloseable {
-    /// What the guest calls this machine.
+    /// The guest's address for this machine.
     static final String HOST = "10.0.2.2";
 
-    /// It boots in 4 s, and does in a second what takes a hundredth of one here.
+    /// The guest boots in 4 s, and is about a hundred times slower than the host.
     private static final int ANSWER_SECONDS_MAX = 120;
 
     private static final String END = "#status ";
@@ -73,7 +73,7 @@ final class KernelGuest implements AutoCloseable {
         return output.toString();
     }
 
-    /// Turns it off as pulling the plug does.
+    /// Powers the guest off abruptly.
     @Override
     public void close() {
         process.destroyForcibly();

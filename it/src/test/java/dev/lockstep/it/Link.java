@@ -22,7 +22,7 @@ final class Link implements AutoCloseable {
     private final int targetPort;
     private final Set<Socket> sockets = ConcurrentHashMap.newKeySet();
 
-    /// Guards: cut. Condition: `joined` wakes forwarders when the cable is whole again.
+    /// Guards: cut. Condition: `joined` wakes the relay threads when the link is restored.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final Condition joined = lock.newCondition();
@@ -42,12 +42,12 @@ final class Link implements AutoCloseable {
         return listener.getLocalPort();
     }
 
-    /// Lets nothing through from now on; bytes already forwarded have arrived.
+    /// Stalls all further traffic. Bytes that were already relayed are delivered.
     void cut() {
         setCut(true);
     }
 
-    /// Lets everything through again, what waited included.
+    /// Restores the link, and delivers the stalled traffic.
     void join() {
         setCut(false);
     }
@@ -124,7 +124,7 @@ final class Link implements AutoCloseable {
                 output.write(buffer, 0, count);
             }
         } catch (IOException e) {
-            // One end is gone; closing both below tells the other.
+            // One end has closed; closing both below notifies the other.
         } finally {
             closeQuietly(from);
             closeQuietly(to);
@@ -137,7 +137,7 @@ final class Link implements AutoCloseable {
         try {
             socket.close();
         } catch (IOException e) {
-            // It was to be gone, and it is.
+            // The socket is no longer needed.
         }
     }
 }

@@ -19,12 +19,12 @@ import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import org.jspecify.annotations.Nullable;
 
-/// One `lockstep` server process, started through the launcher and known by the pid that the
-/// launcher had. Closing it kills it.
+/// One `lockstep` server process, started through the launcher, which it replaces under the same pid. Closing it
+/// kills the process.
 final class Lockstep implements AutoCloseable {
     static final Path ROOT = Path.of("..").toAbsolutePath().normalize();
     private static final Path LAUNCHER = ROOT.resolve("lockstep");
-    /// How long a command that does something and ends may take.
+    /// The time limit for a command that runs to completion.
     static final Duration RUN_LIMIT = Duration.ofMinutes(1);
 
     private static final Duration START_LIMIT = Duration.ofMinutes(1);
@@ -50,19 +50,19 @@ final class Lockstep implements AutoCloseable {
         return start(Map.of(), arguments);
     }
 
-    /// The same with more environment variables, for fault shims and JVM options.
+    /// Starts a server with additional environment variables, for fault shims and JVM options.
     static Lockstep start(Map<String, String> environment, String... arguments) {
         return start(environment, command(arguments));
     }
 
-    /// The same of another build.
+    /// Starts a server of another build.
     static Lockstep start(Path launcher, String... arguments) {
         List<String> command = command(arguments);
         command.set(0, launcher.toString());
         return start(Map.of(), command);
     }
 
-    /// The same in a network of its own.
+    /// Starts a server in a network namespace.
     static Lockstep start(Namespace network, String... arguments) {
         return start(Map.of(), List.of(network.lockstep(arguments)));
     }
@@ -88,12 +88,12 @@ final class Lockstep implements AutoCloseable {
         }
     }
 
-    /// Starts a server that may never get ready; both its streams go to a file. The caller ends it.
+    /// Starts a server that may never become ready, with both output streams in a file. The caller stops it.
     static Process launch(Path output, String... arguments) {
         return launch(output, Map.of(), arguments);
     }
 
-    /// The same with more environment variables.
+    /// Starts a server that may never become ready, with additional environment variables.
     static Process launch(Path output, Map<String, String> environment, String... arguments) {
         try {
             return builder(command(arguments), environment)
@@ -110,12 +110,12 @@ final class Lockstep implements AutoCloseable {
         return Peer.run(builder(command(arguments), Map.of()), RUN_LIMIT);
     }
 
-    /// The same in a folder.
+    /// Runs a command to completion in a directory.
     static Peer.Result runIn(Path folder, String... arguments) {
         return Peer.run(builder(command(arguments), Map.of()).directory(folder.toFile()), RUN_LIMIT);
     }
 
-    /// The same with a file as its standard input.
+    /// Runs a command to completion with a file as its standard input.
     static Peer.Result run(Path input, String... arguments) {
         return Peer.run(builder(command(arguments), Map.of()).redirectInput(input.toFile()), RUN_LIMIT);
     }
@@ -125,7 +125,7 @@ final class Lockstep implements AutoCloseable {
         return run(arguments).expectSuccess().output();
     }
 
-    /// Asks the side behind a monitor for its status.
+    /// Returns the output of `colo status --json` for a monitor.
     static JsonNode status(String monitor) {
         try {
             return JSON.readTree(succeed("colo", "status", "--json", "--monitor", monitor));
@@ -161,13 +161,13 @@ final class Lockstep implements AutoCloseable {
         return List.copyOf(outputLines);
     }
 
-    /// Ends it as a crash does.
+    /// Kills the process with SIGKILL.
     void kill9() {
         process.destroyForcibly();
         await();
     }
 
-    /// Ends it as an operator does, and returns its exit status.
+    /// Stops the process with SIGTERM, and returns its exit status.
     int terminate() {
         process.destroy();
         return await();
@@ -215,8 +215,7 @@ final class Lockstep implements AutoCloseable {
         return command;
     }
 
-    /// A shell that runs the tests in the background has them ignore SIGINT, which children
-    /// inherit.
+    /// Resets SIGINT, which is ignored if a shell runs the tests in the background.
     private static ProcessBuilder builder(List<String> command, Map<String, String> environment) {
         List<String> whole = new ArrayList<>(List.of("env", "--default-signal=INT"));
         whole.addAll(command);

@@ -28,7 +28,7 @@ final class Monitor implements AutoCloseable {
     private final BufferedReader reader;
     private final List<JsonNode> events = new ArrayList<>();
 
-    /// Connects to `unix:PATH` or `HOST:PORT` and leaves the negotiation behind.
+    /// Connects to `unix:PATH` or `HOST:PORT` and negotiates capabilities.
     Monitor(String address) {
         try {
             boolean unix = address.startsWith("unix:");
@@ -64,7 +64,7 @@ final class Monitor implements AutoCloseable {
         return reply.has("error") ? reply.get("error") : fail(command + ": " + reply);
     }
 
-    /// Runs a command whatever comes of it.
+    /// Runs a command and returns its reply, whether it is a result or an error.
     JsonNode attempt(String command, String arguments) {
         return reply(command, arguments);
     }

@@ -7,9 +7,8 @@ import java.util.List;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.Stream;
 
-/// A network of its own that is nothing but loopback, for servers whose ports are fixed and that
-/// nobody else may find. Files and Unix sockets are those of everybody. Closing it kills what runs
-/// in it.
+/// A network namespace, for servers that use fixed ports or must be isolated. Files and Unix sockets are shared
+/// with the host. Closing it kills its processes.
 final class Namespace implements AutoCloseable {
     private static final AtomicInteger COUNT = new AtomicInteger();
 
@@ -20,15 +19,15 @@ final class Namespace implements AutoCloseable {
         Peer.run("ip", "netns", "add", name).expectSuccess();
     }
 
-    /// Starts servers in it by a script of `it/rigs`.
+    /// Starts servers in the namespace with a script of `it/rigs`.
     ///
-    /// @param folder empty; where they keep what they have
+    /// @param folder an empty directory for their data
     void rig(String name, Path folder) {
         String script = Lockstep.ROOT.resolve("it/rigs").resolve(name).toString();
         run(script, folder.toString()).expectSuccess();
     }
 
-    /// Lays a cable to another one. Its ends have the addresses `10.77.NUMBER.1` here and `.2` there.
+    /// Connects two namespaces with a veth pair, with the address `10.77.NUMBER.1` here and `.2` there.
     void connect(Namespace other, int number) {
         run("ip link add cable%1$d type veth peer name cable%1$d netns %2$s"
                         .formatted(number, other.name)
@@ -39,7 +38,7 @@ final class Namespace implements AutoCloseable {
         other.run("sh", "-c", up.formatted(number, 2)).expectSuccess();
     }
 
-    /// Has a cable lose every packet, and tell nobody, until [#mend].
+    /// Silently drops every packet of a veth pair until [#mend].
     void cut(int number) {
         run(
                         "sh",
@@ -49,20 +48,20 @@ final class Namespace implements AutoCloseable {
                 .expectSuccess();
     }
 
-    /// Mends what was cut here.
+    /// Undoes every [#cut] of this namespace.
     void mend() {
         run("iptables", "-F").expectSuccess();
     }
 
-    /// What runs a command in it.
+    /// Returns the command line that runs a command in the namespace.
     String[] command(String... command) {
         List<String> whole = new ArrayList<>(List.of("ip", "netns", "exec", name));
         whole.addAll(List.of(command));
         return whole.toArray(String[]::new);
     }
 
-    /// A shell in it. Unlike [#command] it has no copy of the mounts, which would keep other tests'
-    /// file systems in use.
+    /// Returns a shell in the namespace. Unlike [#command] it does not copy the mounts, which would keep other
+    /// tests' file systems busy.
     ProcessBuilder shell() {
         return new ProcessBuilder("nsenter", "--net=/run/netns/" + name, "bash");
     }
@@ -72,7 +71,7 @@ final class Namespace implements AutoCloseable {
         return Peer.run(command(command));
     }
 
-    /// What runs our program in it.
+    /// Returns the command line that runs `lockstep` in the namespace.
     String[] lockstep(String... arguments) {
         List<String> whole = new ArrayList<>(List.of(
                 "env", "LOCKSTEP_NO_BUILD=1", Lockstep.ROOT.resolve("lockstep").toString()));
@@ -80,7 +79,7 @@ final class Namespace implements AutoCloseable {
         return command(whole.toArray(String[]::new));
     }
 
-    /// Kills the programs in it whose command line has a text, as a crash does.
+    /// Kills the processes in the namespace whose command line contains a text.
     void kill(String text) {
         List<ProcessHandle> killed =
                 processes().filter(each -> commandLine(each).contains(text)).toList();

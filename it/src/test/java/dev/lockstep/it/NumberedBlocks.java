@@ -12,8 +12,7 @@ import java.nio.file.Path;
 import java.util.Random;
 import java.util.Set;
 
-/// A guest that fills blocks of its disk with ever higher numbers, and so can tell after a crash
-/// whether the disk has what it may have. One thread at a time.
+/// A guest that fills blocks with increasing numbers, so that it can check the disk after a crash. Not thread-safe.
 final class NumberedBlocks {
     static final int BLOCK = 4096;
     static final int BLOCKS = 2048;
@@ -60,9 +59,9 @@ final class NumberedBlocks {
         }
     }
 
-    /// Checks that each block has what was durable last, or something later, and goes on with that.
+    /// Checks that each block holds its last durable number or a later one, and continues from that state.
     ///
-    /// @param disk all its bytes
+    /// @param disk a raw copy of the disk
     void verify(Path disk) throws IOException {
         ByteBuffer bytes = ByteBuffer.wrap(Files.readAllBytes(disk));
         for (int block = 0; block < BLOCKS; block++) {

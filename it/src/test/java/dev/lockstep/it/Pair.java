@@ -17,8 +17,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ThreadLocalRandom;
 
-/// The two sides of a pair called `vm1` in one folder, joined by a [Link] for the writes and one
-/// for the monitor, so that the cable between the hosts can be cut.
+/// The two nodes of a pair named `vm1` in one directory. Their replication and monitor connections each pass
+/// through a [Link], so that a test can cut the network.
 final class Pair implements AutoCloseable {
     static final String NAME = "vm1";
 
@@ -37,7 +37,7 @@ final class Pair implements AutoCloseable {
         this(folder, size, "raw");
     }
 
-    /// The same with disks of some format.
+    /// Creates two empty disks of the given format.
     Pair(Path folder, long size, String format) {
         this.folder = folder;
         // Both are taken at a time, so that they are different.
@@ -84,7 +84,7 @@ final class Pair implements AutoCloseable {
         return startPrimary(Map.of(), more);
     }
 
-    /// The same with more environment variables.
+    /// Starts the primary with additional environment variables.
     Lockstep startPrimary(Map<String, String> environment, String... more) {
         return start(environment, primaryCommand(more));
     }
@@ -130,7 +130,7 @@ final class Pair implements AutoCloseable {
         return "unix:" + folder.resolve("p.mon");
     }
 
-    /// The secondary's monitor as its operator reaches it, past the link.
+    /// Returns the address of the secondary's monitor that bypasses the link.
     String secondaryMonitor() {
         return "127.0.0.1:" + monitorPort;
     }
@@ -163,7 +163,7 @@ final class Pair implements AutoCloseable {
         return Lockstep.run(command.toArray(String[]::new));
     }
 
-    /// Asks the primary, which lost its secondary, to pair with it anew.
+    /// Asks the primary to reconnect to its secondary and resynchronise it.
     Peer.Result resync(String... more) {
         List<String> command = new ArrayList<>(List.of(
                 "colo",
@@ -193,13 +193,13 @@ final class Pair implements AutoCloseable {
                 });
     }
 
-    /// Pulls the plug of the cable between the hosts.
+    /// Cuts the network between the nodes.
     void cutLink() {
         targetLink.cut();
         monitorLink.cut();
     }
 
-    /// Puts the plug back.
+    /// Restores the network between the nodes.
     void joinLink() {
         targetLink.join();
         monitorLink.join();
@@ -232,7 +232,7 @@ final class Pair implements AutoCloseable {
         }
     }
 
-    /// A port that nobody listened on just now.
+    /// Returns a port that was free a moment ago.
     static int freePort() {
         try (ServerSocket taken = listener()) {
             return taken.getLocalPort();
@@ -241,15 +241,15 @@ final class Pair implements AutoCloseable {
         }
     }
 
-    /// Takes a port below those that the kernel gives to whoever connects: one of them could be
-    /// gone by the time that the side listens.
+    /// Binds a port below the ephemeral range, because an outgoing connection could take an ephemeral one before
+    /// the node listens on it.
     private static ServerSocket listener() throws IOException {
         while (true) {
             int port = ThreadLocalRandom.current().nextInt(20_000, 32_768);
             try {
                 return new ServerSocket(port, 1, InetAddress.getLoopbackAddress());
             } catch (BindException _) {
-                // Somebody listens there.
+                // The port is in use.
             }
         }
     }

@@ -13,7 +13,7 @@ import java.util.Map;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.Stream;
 
-/// Other people's programs, run to their end or in the background.
+/// Runs third-party programs, to completion or in the background.
 final class Peer {
     private static final Map<String, String> PACKAGES = Map.of(
             "qemu-io", "qemu-utils",
@@ -28,14 +28,14 @@ final class Peer {
 
     private Peer() {}
 
-    /// What a program did.
+    /// The exit status and the output of a program.
     record Result(List<String> command, int exit, String output, String errors) {
         Result expectSuccess() {
             assertEquals(0, exit, () -> String.join(" ", command) + "\n" + output + "\n" + errors);
             return this;
         }
 
-        /// The one sentence that a command of ours owes its user when it fails.
+        /// Asserts exit status 1 and a one-line error message, and returns the message.
         String expectOneSentence() {
             assertEquals(1, exit, () -> String.join(" ", command) + "\n" + output + errors);
             assertEquals(1, errors.lines().count(), errors);

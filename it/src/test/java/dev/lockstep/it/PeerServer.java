@@ -9,7 +9,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.stream.Stream;
 
-/// Somebody else's NBD server on a Unix socket, until it is closed.
+/// A third-party NBD server on a Unix socket. Closing it stops the server.
 final class PeerServer implements AutoCloseable {
     /// The flags of a socket that listens.
     private static final String LISTENING = " 00010000 ";
@@ -32,7 +32,7 @@ final class PeerServer implements AutoCloseable {
         return new PeerServer(process, socket);
     }
 
-    /// Its export without a name.
+    /// Returns the URI of the default export.
     String uri() {
         return "nbd+unix:///?socket=" + socket;
     }
@@ -47,7 +47,7 @@ final class PeerServer implements AutoCloseable {
         }
     }
 
-    /// A socket has a file before anybody may connect to it.
+    /// Checks the socket's state, because its file exists before it accepts connections.
     private static boolean listens(Process process, Path socket, Path log) {
         try {
             if (!process.isAlive()) {

@@ -7,8 +7,7 @@ import java.nio.ByteBuffer;
 import java.nio.channels.SocketChannel;
 import java.nio.charset.StandardCharsets;
 
-/// A connection that does what its owner says and nothing else: no window, no checks. After the
-/// shortest handshake, EXPORT_NAME, every reply is a simple one.
+/// A minimal NBD client without flow control or validation. It uses EXPORT_NAME, so every reply is a simple reply.
 final class RawNbd implements AutoCloseable {
     static final int READ = 0;
     static final int WRITE = 1;

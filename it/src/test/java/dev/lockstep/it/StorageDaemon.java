@@ -29,7 +29,7 @@ record StorageDaemon(Path folder, Process process) implements AutoCloseable {
         command.addAll(List.of(options));
         command.addAll(List.of("--pidfile", "pid"));
         Path pid = folder.resolve("pid");
-        // One that was killed has left its own.
+        // A killed daemon leaves its pid file behind.
         boolean _ = Files.deleteIfExists(pid);
         Path log = folder.resolve("daemon.log");
         ProcessBuilder builder = new ProcessBuilder(command)

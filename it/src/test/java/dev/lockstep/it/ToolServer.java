@@ -8,7 +8,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 
-/// Somebody else's NBD server on a unix socket, for a tool to talk to. Closing it kills it.
+/// A third-party NBD server on a Unix socket, for testing client commands. Closing it kills it.
 record ToolServer(Process process, Path socket, String uri) implements AutoCloseable {
     /// Starts a server and returns once its socket is there.
     ///

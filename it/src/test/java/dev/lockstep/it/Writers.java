@@ -31,12 +31,12 @@ final class Writers implements AutoCloseable {
         this(uri, random, new History(), Long.MAX_VALUE);
     }
 
-    /// A guest that goes on with a history, and writes only to the first bytes of its disk.
+    /// Creates a guest that continues a history, and writes only to the first `bytes` of its disk.
     Writers(String uri, Random random, History history, long bytes) {
         this(RemoteOptions.of(NbdUri.parse(uri)), random, history, bytes);
     }
 
-    /// The same with its own way to connect.
+    /// Creates a guest with the given connection options.
     Writers(RemoteOptions options, Random random, History history, long bytes) {
         this.history = history;
         try {
@@ -51,12 +51,12 @@ final class Writers implements AutoCloseable {
         }
     }
 
-    /// What went wrong; nothing as long as the disk works.
+    /// Returns the I/O errors so far.
     List<BlockException> failures() {
         return failures;
     }
 
-    /// Ends after the writes in flight, which on a dead disk fail.
+    /// Stops after the writes in flight have completed or failed.
     void stop() {
         stopped = true;
         for (Thread thread : threads) {

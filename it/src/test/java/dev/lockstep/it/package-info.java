@@ -1,8 +1,8 @@
-/// Whole-system tests: real processes, real peers, real faults.
+/// System tests with real processes, peers and faults.
 ///
-/// [Lockstep] runs our program as a user does, through the launcher. [Peer] runs other people's. A
-/// missing peer is a failure that says what to install. [Link] is a cable that can be cut.
-/// [History] records what guests did and judges what a disk holds afterwards.
+/// [Lockstep] runs the program through its launcher, and [Peer] runs third-party programs. A missing peer fails the
+/// test with the package to install. [Link] is a network link that can be cut. [History] records a guest's writes
+/// and checks a disk against them.
 @NullMarked
 package dev.lockstep.it;
 
