@@ -66,12 +66,12 @@ class HostileExtendedTest {
 
     @Test
     void a_simple_or_a_structured_reply() throws Exception {
-        isCutOff("a simple reply, which was not agreed on", RemoteDevice::flush, (wire, request) -> {
+        isCutOff("a simple reply, which was not negotiated", RemoteDevice::flush, (wire, request) -> {
             wire.simple(request.cookie(), 0);
             wire.out.write(new byte[16]);
             wire.out.flush();
         });
-        readIsCutOff("a structured reply, which was not agreed on", (wire, request) -> {
+        readIsCutOff("a structured reply, which was not negotiated", (wire, request) -> {
             wire.out.writeInt(NbdProtocol.STRUCTURED_REPLY_MAGIC);
             wire.out.write(new byte[28]);
             wire.out.flush();
@@ -115,7 +115,7 @@ class HostileExtendedTest {
     @Test
     void extents_of_32_bits() throws Exception {
         statusIsCutOff(
-                "a narrow status reply, which was not agreed on",
+                "a narrow status reply, which was not negotiated",
                 (wire, request) -> wire.status(request.cookie(), FakeServer.CONTEXT, BYTES, 0));
     }
 

@@ -114,7 +114,7 @@ class RemoteServerTest {
             }
             RemoteOptions named = RemoteOptions.of(new NbdUri(server.uri().address(), "x"));
             BlockException refused = assertThrows(BlockException.class, () -> RemoteDevice.open(named));
-            assertTrue(refused.getMessage().contains("leave 'x' out"), refused::getMessage);
+            assertTrue(refused.getMessage().contains("omit 'x'"), refused::getMessage);
         }
     }
 
