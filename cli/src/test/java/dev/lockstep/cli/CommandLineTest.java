@@ -82,7 +82,7 @@ class CommandLineTest {
                 parse(Files.readString(file)
                         .replaceAll("(?m)^#.*$", "")
                         .strip()
-                        .replace("/etc/lockstep/vm1.pair", "../packaging/examples/vm1.pair")
+                        .replace("--config /etc/lockstep/", "--config ../packaging/examples/")
                         .replaceAll("^COMMAND=\"|\"$", ""));
             }
         }

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
+import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -40,10 +41,43 @@ class PackageIT {
         Path page = folder.resolve("usr/share/man/man1/lockstep-colo-node.1.gz");
         String manual = Peer.run("gzip", "-dc", page.toString()).output();
         assertTrue(manual.contains("\\-\\-peer\\-monitor"), manual);
+        assertFileNamesComplete();
+        assertLicensesAreIncluded();
+    }
+
+    /// Bash completes file names if the function returns nothing and has set the option `default`.
+    private void assertFileNamesComplete() {
+        String script = """
+            compopt() { [ "$2" != default ] || fallback=$1; }
+            source "$0/usr/share/bash-completion/completions/lockstep"
+            for COMP_LINE in 'lockstep img info di' 'lockstep agent --disk di' 'lockstep ctl --config di' 'lockstep colo sw'; do
+              COMP_WORDS=($COMP_LINE) COMP_POINT=1000 COMPREPLY=() fallback=
+              COMP_CWORD=$((${#COMP_WORDS[@]} - 1))
+              _lockstep
+              echo "${COMPREPLY[*]:-$fallback}"
+            done""";
         assertEquals(
-                0,
-                Peer.run("bash", "-n", folder + "/usr/share/bash-completion/completions/lockstep")
-                        .exit());
+                "-o\n-o\n-o\nswitchover\n",
+                Peer.run("bash", "-c", script, folder.toString())
+                        .expectSuccess()
+                        .output());
+    }
+
+    private void assertLicensesAreIncluded() throws IOException {
+        Path home = folder.resolve("usr/lib/lockstep");
+        String notices = Files.readString(home.resolve("THIRD-PARTY.txt"));
+        String archive = Peer.run("sh", "-c", "tar -tzf \"$0\"/dist/*.tar.gz", Lockstep.ROOT.toString())
+                .expectSuccess()
+                .output();
+        for (String file :
+                List.of("LICENSE", "THIRD-PARTY.txt", "licenses/bouncycastle.txt", "runtime/legal/java.base/LICENSE")) {
+            assertTrue(archive.contains("lockstep/" + file + "\n"), file);
+        }
+        try (Stream<Path> jars = Files.list(home.resolve("cli/target/lib"))) {
+            jars.map(jar -> jar.getFileName().toString())
+                    .filter(jar -> !Files.exists(Lockstep.ROOT.resolve(jar.replaceFirst("-[0-9].*", "/pom.xml"))))
+                    .forEach(jar -> assertTrue(notices.contains(" " + jar.split("-", 2)[0] + "-"), jar));
+        }
     }
 
     private String run(String... arguments) {
