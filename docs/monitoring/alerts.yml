@@ -1,31 +1,68 @@
-# Alert rules for Prometheus. Times are a proposal; what to do stands in each annotation.
+# Alert rules for Prometheus. Adjust the durations to your site. Tests: promtool test rules alerts-test.yml
 groups:
   - name: lockstep
     rules:
+      # Covers the targets of jobs named lockstep*, and any other target that has exported Lockstep's metrics in the last day.
+      - alert: LockstepDown
+        expr: up{job=~"lockstep.*"} == 0 or (up == 0 and on (job, instance) last_over_time(lockstep_healthy[1d]))
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'The server at {{ $labels.instance }} does not respond. Check its host, its service and its log.'
+
+      - alert: LockstepDiskFailed
+        expr: lockstep_healthy == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: 'A disk of {{ $labels.instance }} has failed. /healthz shows the error.'
+
       - alert: LockstepRequestsFail
         expr: rate(lockstep_failed_requests_total[5m]) > 0
+        labels: {severity: warning}
         annotations:
-          summary: 'Requests to {{ $labels.export }} on {{ $labels.instance }} fail: look at its disk and its log'
+          summary: 'Requests to {{ $labels.export }} on {{ $labels.instance }} are failing. Check the disk and the log.'
+
+      # The two rules about primaries need both nodes to be scraped, and pair names that are unique.
+      - alert: LockstepPairWithoutPrimary
+        expr: |
+          group by (pair) (last_over_time(lockstep_pair_role[1h]))
+          unless group by (pair) (lockstep_pair_role{role="primary"} unless on (job, instance) lockstep_healthy == 0)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'The pair {{ $labels.pair }} has no working primary. Run `lockstep colo status` on both hosts.'
+
+      - alert: LockstepPairSplitBrain
+        expr: count by (pair) (lockstep_pair_role{role="primary"}) > 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'Both nodes of {{ $labels.pair }} are primary. Run `lockstep colo status` on both hosts.'
 
       - alert: LockstepPairNotInSync
         expr: lockstep_pair_in_sync == 0
         for: 2m
+        labels: {severity: warning}
         annotations:
-          summary: 'The pair {{ $labels.pair }} has one whole copy only: `lockstep colo status` on {{ $labels.instance }} says what to do'
+          summary: 'The pair {{ $labels.pair }} has only one up-to-date disk. Run `lockstep colo status` on {{ $labels.instance }}.'
 
       - alert: LockstepPairHoldsWrites
         expr: lockstep_pair_holds_writes == 1
+        labels: {severity: critical}
         annotations:
-          summary: 'The guest of {{ $labels.pair }} waits for a secondary: `lockstep colo resync`, or let it go on alone'
+          summary: 'Writes to {{ $labels.pair }} are suspended. Run `lockstep colo status` on {{ $labels.instance }}.'
 
       - alert: LockstepPairBuffersFill
         expr: lockstep_pair_buffer_use_bytes / lockstep_pair_buffer_use_limit_bytes > 0.8
         for: 30s
+        labels: {severity: warning}
         annotations:
-          summary: 'The buffers of {{ $labels.pair }} are nearly full: `lockstep colo checkpoint` empties them'
+          summary: 'The checkpoint buffers of {{ $labels.pair }} are over 80 % full. `lockstep colo checkpoint` empties them.'
 
       - alert: LockstepHubBehind
         expr: lockstep_hub_lag_seconds > 60 or lockstep_hub_connected == 0
         for: 5m
+        labels: {severity: warning}
         annotations:
-          summary: 'The newest moment of {{ $labels.machine }} is old: `lockstep hub status` says why'
+          summary: 'Replication of {{ $labels.machine }} is lagging or disconnected. `lockstep hub status` shows the cause.'

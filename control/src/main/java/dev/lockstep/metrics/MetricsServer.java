@@ -21,7 +21,7 @@ import java.util.concurrent.Executors;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// The read-only HTTP endpoint of a server: `/metrics` and `/healthz`.
+/// The read-only HTTP endpoint of a server: `/metrics`, `/healthz` and the status page at `/`.
 public final class MetricsServer implements Closeable {
     private static final Logger LOG = LoggerFactory.getLogger(MetricsServer.class);
 
@@ -62,6 +62,7 @@ public final class MetricsServer implements Closeable {
         http.setExecutor(threads);
         route("/metrics", this::metrics);
         route("/healthz", this::health);
+        route("/", this::page);
         http.start();
     }
 
@@ -121,6 +122,14 @@ public final class MetricsServer implements Closeable {
         return problems.isEmpty()
                 ? Response.text(HttpURLConnection.HTTP_OK, "ok")
                 : Response.text(HttpURLConnection.HTTP_UNAVAILABLE, String.join("\n", problems));
+    }
+
+    private Response page(HttpExchange request) throws IOException, InterruptedException {
+        StatusPage.Content file =
+                new StatusPage(server).get(request.getRequestURI().getPath());
+        return file == null
+                ? Response.text(HttpURLConnection.HTTP_NOT_FOUND, "not found")
+                : Response.ok(file.type() + "; charset=utf-8", file.text());
     }
 
     /// Stops listening and waits for the requests in progress.

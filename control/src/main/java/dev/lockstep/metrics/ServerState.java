@@ -36,6 +36,12 @@ record ServerState(Queries monitor) {
         }
     }
 
+    /// Returns whether the monitor has a command.
+    boolean has(String command) throws IOException, InterruptedException {
+        return list("query-commands").stream()
+                .anyMatch(each -> each.path("name").asText().equals(command));
+    }
+
     /// Returns `query-blockstats` with one entry per ID. Where a device and an export share an ID,
     /// the export is kept: it is listed last, and only exports count requests.
     Collection<JsonNode> exports() throws IOException, InterruptedException {

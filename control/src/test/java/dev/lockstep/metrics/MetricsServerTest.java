@@ -160,6 +160,15 @@ class MetricsServerTest {
     }
 
     @Test
+    void only_the_files_of_the_page_are_served() throws Exception {
+        assertTrue(get("/").body().contains("<title>Lockstep</title>"));
+        assertEquals(200, get("/page.js").statusCode());
+        for (String path : List.of("/missing.js", "/../gauges.properties", "/%2e%2e/Families.class")) {
+            assertEquals(404, get(path).statusCode(), path);
+        }
+    }
+
+    @Test
     void odd_and_repeated_names_are_escaped_and_every_metric_has_help() throws Exception {
         JsonNode machine = Json.object()
                 .put("name", "a\"b\\c\nd")

@@ -84,6 +84,13 @@ class MetricsIT {
     }
 
     @Test
+    @NeedsPeers
+    void the_alert_rules_pass_their_tests() {
+        Path tests = Lockstep.ROOT.resolve("docs/monitoring/alerts-test.yml");
+        Peer.run("promtool", "test", "rules", tests.toString()).expectSuccess();
+    }
+
+    @Test
     void a_port_that_is_taken_ends_the_server_with_a_sentence() throws Exception {
         Path disk = Files.write(folder.resolve("d.raw"), new byte[1 << 20]);
         try (Lockstep first = serve(disk, "0")) {

@@ -1,0 +1,85 @@
+package dev.lockstep.metrics;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.io.InputStream;
+import java.nio.charset.StandardCharsets;
+import java.time.Instant;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.TimeUnit;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import org.jspecify.annotations.Nullable;
+
+/// The files of the status page: static resources in `page/`, and the JSON that they poll.
+/// Thread-safe.
+record StatusPage(ServerState server) {
+    private static final Pattern RESOURCE = Pattern.compile("/[a-z]+\\.(html|css|js|svg)");
+    private static final Map<String, String> TYPES =
+            Map.of("html", "text/html", "css", "text/css", "js", "text/javascript", "svg", "image/svg+xml");
+    private static final int EVENTS_SHOWN = 12;
+
+    /// The content of a file.
+    ///
+    /// @param type the media type, without a character set
+    record Content(String type, String text) {}
+
+    /// Returns the file at the path of a URL, or null if there is none.
+    @Nullable
+    Content get(String path) throws IOException, InterruptedException {
+        return switch (path) {
+            case "/" -> resource("/index.html");
+            case "/status.json" -> new Content("application/json", Json.text(status()));
+            case "/drivers.json" -> new Content("application/json", Json.text(drivers()));
+            default -> resource(path);
+        };
+    }
+
+    private static @Nullable Content resource(String path) throws IOException {
+        Matcher name = RESOURCE.matcher(path);
+        try (InputStream file = name.matches() ? StatusPage.class.getResourceAsStream("page" + path) : null) {
+            return file == null
+                    ? null
+                    : new Content(
+                            TYPES.getOrDefault(name.group(1), "text/plain"),
+                            new String(file.readAllBytes(), StandardCharsets.UTF_8));
+        }
+    }
+
+    private ObjectNode status() throws IOException, InterruptedException {
+        ObjectNode status = Json.object();
+        server.failures().forEach(status.putArray("failures")::add);
+        ArrayNode exports = status.putArray("exports");
+        for (JsonNode export : server.exports()) {
+            exports.add(((ObjectNode) export).retain("device", "stats"));
+        }
+        // Rates are computed from the monotonic clock.
+        status.put("clockMs", TimeUnit.NANOSECONDS.toMillis(System.nanoTime()));
+        status.put("timeMs", Instant.now().toEpochMilli());
+        status.putArray("jobs").addAll(server.list("query-jobs"));
+        List<JsonNode> events = server.list("query-recent-events");
+        status.putArray("events").addAll(events.subList(Math.max(0, events.size() - EVENTS_SHOWN), events.size()));
+        server.list("x-debug-query-block-graph").forEach(graph -> status.set("graph", graph));
+        server.list("colo-status").forEach(pair -> status.set("pair", pair));
+        server.list("query-agent").forEach(agent -> status.set("agent", agent));
+        if (server.has("hub-status")) {
+            status.putArray("machines").addAll(server.list("hub-status"));
+        }
+        return status;
+    }
+
+    /// Returns the driver of each node. File names and options are left out: they may contain
+    /// credentials.
+    private ObjectNode drivers() throws IOException, InterruptedException {
+        ObjectNode drivers = Json.object();
+        for (JsonNode node :
+                server.list("query-named-block-nodes", Json.object().put("flat", true))) {
+            drivers.set(node.path("node-name").asText(), node.path("drv"));
+        }
+        return drivers;
+    }
+}

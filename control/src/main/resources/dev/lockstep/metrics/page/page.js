@@ -1,0 +1,63 @@
+// Polls status.json and shows the sections that apply to this kind of server.
+import {HISTORY, ioCard, jobsCard} from './activity.js';
+import {graphCard} from './graph.js';
+import {advice, agentCard, hubCard, pairCard} from './replication.js';
+import {badge, card, clock, html, notice, show} from './ui.js';
+
+const INTERVAL_MS = 1000, TIMEOUT_MS = 10000;
+
+let samples = [];
+let drivers = new Map();
+
+async function get(file) {
+  const response = await fetch(file, {signal: AbortSignal.timeout(TIMEOUT_MS)});
+  if (!response.ok) throw new Error(await response.text());
+  return response.json();
+}
+
+function eventsCard(events) {
+  const items = events.toReversed().map(({timestamp, event, data = {}}) => html('li', {},
+    html('time', 'muted mono', clock(timestamp.seconds * 1000)),
+    html('div', {}, html('b', {}, event), html('span', 'muted', Object.entries(data)
+      .map(([key, value]) => `${key}: ${typeof value === 'string' ? value : JSON.stringify(value)}`).join(', ')))));
+  return card('Recent events', items.length ? html('ol', 'events', items) : html('p', 'muted', 'No events since the server started.'));
+}
+
+function render(status) {
+  const subject = status.pair ? `Pair ${status.pair.name}` : status.agent ? `Agent of ${status.agent.machine}` : status.machines ? 'Hub' : 'NBD server';
+  const actions = advice(status);
+  const [tone, health] = status.failures.length ? ['bad', 'Disk failure'] : actions.length ? ['warn', 'Needs attention'] : ['ok', 'Healthy'];
+  document.title = `${subject}: ${health} – Lockstep`;
+  show('subject', `${subject} at ${location.host}`);
+  show('health', badge(tone, health));
+  show('notices', status.failures.map(failure => notice('bad', 'Failure', failure)), actions);
+  show('pair', status.pair && pairCard(status.pair));
+  show('agent', status.agent && agentCard(status.agent));
+  show('hub', status.machines && hubCard(status.machines, status.timeMs));
+  show('io', ioCard(samples));
+  show('jobs', jobsCard(samples));
+  show('graph', graphCard(status.graph, drivers));
+  show('events', eventsCard(status.events));
+}
+
+async function refresh() {
+  try {
+    const status = await get('status.json');
+    // Looking up drivers may touch the disks, so it is done only when the graph has changed.
+    if (status.graph && JSON.stringify(status.graph) !== JSON.stringify(samples.at(-1)?.graph)) {
+      get('drivers.json').then(names => drivers = new Map(Object.entries(names)), () => {});
+    }
+    samples = [...samples.filter(sample => sample.clockMs < status.clockMs).slice(-HISTORY), status];
+    render(status);
+    document.querySelector('main').classList.remove('stale');
+  } catch (error) {
+    const since = samples.length ? ` The data below is from ${clock(samples.at(-1).timeMs)}.` : '';
+    document.title = 'Unreachable – Lockstep';
+    show('health', badge('bad', 'Unreachable'));
+    show('notices', notice('bad', 'No status', `The server does not respond (${error.message.trim()}).${since}`));
+    document.querySelector('main').classList.add('stale');
+  }
+  setTimeout(refresh, INTERVAL_MS);
+}
+
+refresh();

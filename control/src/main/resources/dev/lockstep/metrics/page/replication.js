@@ -1,0 +1,94 @@
+// The sections for a pair, an agent and a hub, and their recommended actions.
+import {badge, bytes, card, clock, count, duration, facts, html, notice, progress} from './ui.js';
+
+const TONES = {
+  ok: ['running', 'protected', 'testing', 'up-to-date', 'connected'],
+  busy: ['syncing', 'synchronising', 'failing-over', 'returning', 'recovered'],
+  bad: ['failed', 'paused', 'stale', 'disconnected', 'unreachable'],
+  idle: ['empty', 'unknown', 'none'],
+};
+
+/** A state as a badge. States that are not listed in TONES are warnings. */
+const state = label => badge(Object.keys(TONES).find(tone => TONES[tone].includes(label)) ?? 'warn', label);
+
+/** Returns a notice for each error and each recommended action. */
+export function advice({pair, agent, machines = [], failures}) {
+  const notices = [];
+  const add = (name, error, action) => {
+    if (error && !failures.includes(`${name}: ${error}`)) notices.push(notice('warn', name, error));
+    if (action && !/^(nothing|none|no action)/i.test(action)) notices.push(notice('warn', `Recommended action for ${name}`, action));
+  };
+  if (pair) add(pair.name, pair.error, pair.advice);
+  if (agent) add(agent.machine, agent.problem, agent.advice);
+  machines.forEach(machine => add(machine.name, machine.error, machine.advice));
+  return notices;
+}
+
+function host(label, role, diskState, address) {
+  return html('div', 'host',
+    html('div', 'label', label),
+    html('div', 'row', html('h3', {}, role), diskState && html('span', 'end', diskState)),
+    html('div', 'muted mono', address));
+}
+
+const link = connected => html('div', `link ${connected ? 'ok' : 'bad'}`, state(connected ? 'connected' : 'disconnected'));
+
+export function pairCard(pair) {
+  const connected = pair.peer?.connected;
+  const peerRole = pair.role === 'primary' ? 'secondary' : 'primary';
+  return card([`Pair ${pair.name}`, state(pair.state)],
+    html('div', 'hosts',
+      host('This node', pair.role, null, pair.monitor),
+      link(connected),
+      host('Peer', connected ? peerRole : 'unknown', null, pair.peer?.address)),
+    pair.sync && progress(html('b', {}, 'Resync'), pair.sync.copiedBytes, pair.sync.totalBytes, pair.sync.secondsLeft),
+    facts({
+      'Checkpoint buffers': pair.bufferUse && `${bytes(pair.bufferUse.bytes)} of ${bytes(pair.bufferUse.limitBytes)}`,
+      'Writes': pair.holdsWrites && 'suspended',
+      ...Object.fromEntries(pair.disks.map(disk => [`Disk ${disk.name}`, `${disk.file}, ${bytes(disk.sizeBytes)}`])),
+    }));
+}
+
+export function agentCard(agent) {
+  return card([`Machine ${agent.machine}`, state(agent.state)],
+    html('div', 'hosts',
+      host('This host', 'agent', null, agent.volumes.join(', ')),
+      link(agent.state !== 'away'),
+      host('Replica', 'hub', null, agent.hub)),
+    facts({
+      'Replication lag': agent['behind-ms'] < 0 ? 'no recovery point yet' : duration(agent['behind-ms'] / 1000),
+      'Queued': bytes(agent['waiting-bytes']),
+      'Out of sync': bytes(agent['stale-bytes']),
+    }));
+}
+
+/** The recovery points of a machine, from the oldest one until now. */
+function timeline({ranges, marks}, now) {
+  if (!ranges.length) return html('p', 'muted', 'No recovery points yet.');
+  const start = Math.min(ranges[0].fromMs, now - 1000);
+  const percent = millis => `${100 * millis / (now - start)}%`;
+  return [
+    html('div', {class: 'timeline', role: 'img', 'aria-label': `Recovery points since ${clock(start)}`},
+      ranges.map(({fromMs, toMs}) => html('span', {
+        title: `${clock(fromMs)} to ${clock(toMs)}`,
+        style: {left: percent(fromMs - start), width: percent(Math.min(now, toMs) - fromMs)},
+      })),
+      marks.map(({name, timeMs}) => html('span', {class: 'mark', title: name, style: {left: percent(timeMs - start)}}))),
+    html('div', 'axis label', [0, 1, 2, 3].map(step => html('span', {}, clock(start + step * (now - start) / 4))), html('span', {}, 'now')),
+    marks.length > 0 && html('div', 'marks row', html('span', 'label', 'Named points'),
+      marks.slice(-8).map(({name, timeMs}) => badge('write', `${name}, ${clock(timeMs)}`)))];
+}
+
+export function hubCard(machines, now) {
+  return card('Protected machines', !machines.length && html('p', 'muted', 'No agent has connected yet.'),
+    machines.map(machine => html('div', 'machine',
+      html('div', 'row', html('h3', {}, machine.name), state(machine.state)),
+      facts({
+        'Agent': machine.connected ? 'connected' : 'disconnected',
+        'Replication lag': machine.lagSeconds != null && duration(machine.lagSeconds),
+        'Out of sync': machine.staleBytes > 0 && bytes(machine.staleBytes),
+        'Recovery points': count(machine.moments),
+        'Journal': bytes(machine.journalBytes),
+      }),
+      machine.timeline && timeline(machine.timeline, now))));
+}

@@ -1,0 +1,94 @@
+// Elements and number formats shared by the sections of the status page.
+// Strings from the server only ever become text nodes or attribute values, never markup.
+
+function fill(element, attributes, children) {
+  for (const [name, value] of Object.entries(attributes)) {
+    // The content security policy forbids style attributes, but allows the style object.
+    if (name === 'style') Object.assign(element.style, value);
+    else element.setAttribute(name, value);
+  }
+  element.append(...children.flat(Infinity).filter(child => child || child === 0));
+  return element;
+}
+
+/** Creates an HTML element. `attributes` is an object, or a string of class names. */
+export function html(tag, attributes, ...children) {
+  return fill(document.createElement(tag), typeof attributes === 'string' ? {class: attributes} : attributes, children);
+}
+
+export function svg(tag, attributes, ...children) {
+  return fill(document.createElementNS('http://www.w3.org/2000/svg', tag), attributes, children);
+}
+
+/** Replaces the content of a container. Unchanged elements are kept, and with them the user's selection. */
+export function show(id, ...children) {
+  update(document.getElementById(id), html('div', {}, children));
+}
+
+function update(parent, wanted) {
+  const fresh = [...wanted.childNodes];
+  if (fresh.length !== parent.childNodes.length) return parent.replaceChildren(...fresh);
+  [...parent.childNodes].forEach((old, index) => {
+    if (old.isEqualNode(fresh[index])) return;
+    if (old.cloneNode().isEqualNode(fresh[index].cloneNode())) update(old, fresh[index]);
+    else old.replaceWith(fresh[index]);
+  });
+}
+
+export const card = (title, ...children) => html('section', {}, html('h2', 'row', title), children);
+
+/** `tone` is one of ok, busy, warn, bad and idle. */
+export const badge = (tone, text) => html('span', `badge ${tone}`, text);
+
+/** A message in which `text in backquotes` is shown as code. */
+export function notice(tone, title, message) {
+  const parts = message.split('`').map((part, index) => index % 2 ? html('code', {}, part) : part);
+  return html('p', `notice ${tone}`, html('strong', {}, title), parts);
+}
+
+/** A row of labelled values. Values that are null, undefined or false are left out. */
+export function facts(values) {
+  return html('dl', 'facts', Object.entries(values)
+    .filter(([, value]) => value != null && value !== false)
+    .map(([label, value]) => html('div', {}, html('dt', {}, label), html('dd', {}, value))));
+}
+
+/** A progress bar. `done` and `total` are in bytes. */
+export function progress(title, done, total, secondsLeft, tone = 'busy') {
+  const percent = total > 0 ? Math.min(100, Math.floor(100 * done / total)) : 0;
+  const left = secondsLeft > 0 ? `, ${duration(secondsLeft)} left` : '';
+  return html('div', `progress ${tone}`,
+    html('div', 'row', title, html('span', 'end muted', `${percent} %, ${bytes(done)} of ${bytes(total)}${left}`)),
+    html('div', {class: 'bar', role: 'progressbar', 'aria-valuenow': percent}, html('div', {style: {width: `${percent}%`}})));
+}
+
+const rounded = value => value.toFixed(value < 10 && !Number.isInteger(value) ? 1 : 0);
+
+export function bytes(count) {
+  const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB', 'EiB'];
+  const power = Math.max(0, Math.floor(Math.log2(count || 1) / 10));
+  return `${rounded(count / 1024 ** power)} ${units[power]}`;
+}
+
+export const count = value => Math.round(value).toLocaleString('en-US');
+
+export function latency(nanos) {
+  if (!nanos) return '–';
+  if (nanos < 1e6) return `${rounded(nanos / 1e3)} µs`;
+  return nanos < 1e9 ? `${rounded(nanos / 1e6)} ms` : `${rounded(nanos / 1e9)} s`;
+}
+
+export function duration(exact) {
+  const seconds = Math.ceil(exact);
+  const [minutes, hours] = [Math.floor(seconds / 60), Math.floor(seconds / 3600)];
+  if (seconds < 60) return `${seconds} s`;
+  if (minutes < 60) return `${minutes} min ${seconds % 60} s`;
+  return hours < 48 ? `${hours} h ${minutes % 60} min` : `${Math.floor(hours / 24)} d ${hours % 24} h`;
+}
+
+/** The browser's local time, with the date unless it is today. */
+export function clock(millis) {
+  const iso = time => new Date(time - new Date(time).getTimezoneOffset() * 60000).toISOString();
+  const [day, time] = iso(millis).slice(0, 19).split('T');
+  return iso(Date.now()).startsWith(day) ? time : `${day} ${time}`;
+}

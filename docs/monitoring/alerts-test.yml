@@ -1,0 +1,73 @@
+# Unit tests of alerts.yml: promtool test rules alerts-test.yml
+# Each series has one sample per minute. Every check lists all alerts that are firing.
+rule_files: [alerts.yml]
+evaluation_interval: 30s
+tests:
+  - name: the primary dies, and the secondary is promoted five minutes later
+    interval: 1m
+    input_series:
+      - {series: 'up{job="storage", instance="a"}', values: 1 1 0x10}
+      - {series: 'lockstep_healthy{job="storage", instance="a"}', values: 1 1 stale}
+      - {series: 'lockstep_pair_role{job="storage", instance="a", pair="vm1", role="primary"}', values: 1 1 stale}
+      - {series: 'lockstep_pair_role{job="storage", instance="b", pair="vm1", role="secondary"}', values: 1x6 stale}
+      - {series: 'lockstep_pair_role{job="storage", instance="b", pair="vm1", role="primary"}', values: _x7 1x5}
+      - {series: 'up{job="web", instance="c"}', values: 0x12}
+    promql_expr_test:
+      - {eval_time: 1m, expr: &firing 'count by (alertname) (ALERTS{alertstate="firing"})', exp_samples: []}
+      - eval_time: 5m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="LockstepDown"}', value: 1}
+          - {labels: '{alertname="LockstepPairWithoutPrimary"}', value: 1}
+      - eval_time: 10m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="LockstepDown"}', value: 1}
+
+  - name: both nodes die, and a server never starts
+    interval: 1m
+    input_series:
+      - {series: 'lockstep_pair_role{instance="a", pair="vm1", role="primary"}', values: 1 1 stale}
+      - {series: 'up{job="lockstep", instance="c"}', values: 0x10}
+    promql_expr_test:
+      - eval_time: 10m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="LockstepDown"}', value: 1}
+          - {labels: '{alertname="LockstepPairWithoutPrimary"}', value: 1}
+
+  - name: the disk of the primary fails
+    interval: 1m
+    input_series:
+      - {series: 'lockstep_healthy{instance="a"}', values: 1 0x5}
+      - {series: 'lockstep_failed_requests_total{instance="a", export="vm1"}', values: 0+3x6}
+      - {series: 'lockstep_pair_role{instance="a", pair="vm1", role="primary"}', values: 1x6}
+    promql_expr_test:
+      - eval_time: 5m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="LockstepDiskFailed"}', value: 1}
+          - {labels: '{alertname="LockstepRequestsFail"}', value: 1}
+          - {labels: '{alertname="LockstepPairWithoutPrimary"}', value: 1}
+
+  - name: replication is fine for a minute, and then in trouble
+    interval: 1m
+    input_series:
+      - {series: 'lockstep_pair_role{instance="a", pair="vm1", role="primary"}', values: 1x10}
+      - {series: 'lockstep_pair_role{instance="b", pair="vm1", role="primary"}', values: _ _ 1x8}
+      - {series: 'lockstep_pair_in_sync{instance="a", pair="vm1"}', values: 1 1 0x8}
+      - {series: 'lockstep_pair_holds_writes{instance="a", pair="vm1"}', values: 0 0 1x8}
+      - {series: 'lockstep_pair_buffer_use_bytes{instance="a", pair="vm1"}', values: 10 10 90x8}
+      - {series: 'lockstep_pair_buffer_use_limit_bytes{instance="a", pair="vm1"}', values: 100x10}
+      - {series: 'lockstep_hub_lag_seconds{machine="vm2"}', values: 1 1 90x8}
+      - {series: 'lockstep_hub_connected{machine="vm3"}', values: 1 1 0x8}
+    promql_expr_test:
+      - {eval_time: 1m, expr: *firing, exp_samples: []}
+      - eval_time: 10m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="LockstepPairSplitBrain"}', value: 1}
+          - {labels: '{alertname="LockstepPairNotInSync"}', value: 1}
+          - {labels: '{alertname="LockstepPairHoldsWrites"}', value: 1}
+          - {labels: '{alertname="LockstepPairBuffersFill"}', value: 1}
+          - {labels: '{alertname="LockstepHubBehind"}', value: 2}

@@ -1,0 +1,88 @@
+package dev.lockstep.it;
+
+import static org.junit.jupiter.api.Assertions.assertAll;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.control.Daemon;
+import dev.lockstep.image.KeyValues;
+import dev.lockstep.metrics.MetricsServer;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpServer;
+import java.net.InetAddress;
+import java.net.InetSocketAddress;
+import java.nio.file.Path;
+import java.time.InstantSource;
+import java.util.List;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+/// The status page in headless Chromium.
+@NeedsPeers
+class StatusPageIT {
+    private static final String MARKUP = "<img src=x onerror=alert(1)>";
+
+    @TempDir
+    private Path directory;
+
+    /// Returns the document after the page has polled a few times. Chromium can resolve no host name.
+    static String render(String url, Path profile) {
+        return Peer.run(
+                        "chromium",
+                        "--headless",
+                        "--no-sandbox",
+                        "--disable-gpu",
+                        "--no-proxy-server",
+                        "--disable-background-networking",
+                        "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+                        "--user-data-dir=" + profile,
+                        "--virtual-time-budget=3500",
+                        "--dump-dom",
+                        url)
+                .expectSuccess()
+                .output();
+    }
+
+    static void assertShows(String page, String... texts) {
+        assertAll(Stream.of(texts).map(text -> () -> assertTrue(page.contains(text), text + " in " + page)));
+    }
+
+    @Test
+    void a_daemon_shows_its_graph_jobs_and_events_and_names_stay_text() throws Exception {
+        try (QmpServer monitor = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
+                Daemon daemon = new Daemon(monitor);
+                MetricsServer http = new MetricsServer(
+                        new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), monitor::execute)) {
+            daemon.execute("blockdev-add", KeyValues.parse("driver=raw,node-name=web,file.driver=null-co"));
+            daemon.execute("blockdev-add", KeyValues.parse("driver=null-co,node-name=copy"));
+            daemon.serve(KeyValues.parse("addr.type=unix,addr.path=" + directory.resolve("nbd")));
+            daemon.execute("block-export-add", KeyValues.parse("type=nbd,id=e,node-name=web"));
+            daemon.execute(
+                    "blockdev-backup", KeyValues.parse("job-id=nightly,device=web,target=copy,sync=full,speed=1"));
+            monitor.event("NAMED", Json.object().put("name", MARKUP));
+            var agent = Json.object()
+                    .put("machine", MARKUP)
+                    .put("hub", MARKUP)
+                    .put("state", "away")
+                    .put("problem", "`" + MARKUP + "`");
+            agent.putArray("volumes").add(MARKUP);
+            monitor.register("query-agent", List.of(), (_, _) -> agent);
+
+            String page = render("http://127.0.0.1:" + http.address().getPort(), directory.resolve("profile"));
+            assertShows(
+                    page,
+                    ">Needs attention<",
+                    ">IOPS<",
+                    ">0 B/s<",
+                    ">web</text>",
+                    ">null-co</text>",
+                    ">nightly</b>",
+                    "progressbar",
+                    "JOB_STATUS_CHANGE",
+                    "name: &lt;img src=x");
+            assertFalse(page.contains("<img src=\"x\""), page);
+        }
+    }
+}
