@@ -13,20 +13,19 @@ import java.util.List;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
 
-/// Keeps what the JVM has loaded and linked for the commands, so that the next start finds it done.
+/// Builds the AOT caches that shorten start-up.
 ///
-/// Each family of commands is rehearsed in a process of its own and gets a cache of its own: the
-/// server, the tools with NBD and without, the sides of a pair, the daemon, and what asks their
-/// monitors. All classes of a cache are loaded at every start, needed or not.
+/// Each family of commands has its own training run and its own cache, because all classes of a
+/// cache are loaded at every start. The families are the NBD server, the tools with and without
+/// NBD, replication servers, the daemon, and monitor clients.
 ///
-/// The build runs this file as it stands, when the program is complete: `java StartCaches.java
-/// FOLDER OPTION...`, with the options of the JVM that the launcher gives too. The caches are the
-/// files `FOLDER/*.aot`. Without them the program only starts slower, so no failure here is one of
-/// the build; the log says what happened.
+/// The build runs this source file after packaging: `java StartCaches.java DIRECTORY OPTION...`,
+/// with the JVM options that the launcher uses. The caches are `DIRECTORY/*.aot`. The program works
+/// without them, so a failure here is logged and does not fail the build.
 final class StartCaches {
     private static final int DISK_BYTES = 4 << 20;
 
-    /// Only what hangs takes so long; a busy machine may need minutes.
+    /// Generous, because a busy machine may need minutes.
     private static final long LIMIT_SECONDS = 600;
 
     private static final long POLL_NANOS = TimeUnit.MILLISECONDS.toNanos(10);
@@ -80,7 +79,7 @@ final class StartCaches {
             "colo status --monitor unix:monitor",
             "colo status --json --monitor unix:monitor");
 
-    /// The JVM that will run the program, if it is not this one: `java -Druntime=FOLDER ...`.
+    /// The JVM that will run the program: this one, or `-Druntime=DIRECTORY`.
     private final String runtime = System.getProperty("runtime", System.getProperty("java.home"));
 
     private final Path target;
@@ -93,7 +92,7 @@ final class StartCaches {
         this.folder = folder;
     }
 
-    /// Makes the caches.
+    /// Builds the caches.
     public static void main(String[] arguments) throws IOException, InterruptedException {
         List<String> given = List.of(arguments);
         Path target = Path.of(given.getFirst()).toAbsolutePath();
@@ -133,8 +132,8 @@ final class StartCaches {
         keep("pair", secondary);
     }
 
-    /// The JVM does not notice that a cache is of other jars of the same names, and mixes their
-    /// classes. So none is better than the last build's, also if no new one can be made.
+    /// Removes the old caches first. The JVM does not detect a cache built from other jars of the
+    /// same names, and would mix their classes.
     private void dropOld() throws IOException {
         try (DirectoryStream<Path> old = Files.newDirectoryStream(target, "*.aot")) {
             for (Path cache : old) {
@@ -150,7 +149,7 @@ final class StartCaches {
         }
     }
 
-    /// Waits for a server's socket; nothing else tells.
+    /// Polls for a server's socket.
     private boolean listens(Process server, String socket) {
         long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(LIMIT_SECONDS);
         while (System.nanoTime() < deadline && server.isAlive()) {
@@ -178,8 +177,7 @@ final class StartCaches {
                 .start();
     }
 
-    /// Puts a new cache in the place of the old one at once: a program that uses that keeps it, and
-    /// none sees half of the new one.
+    /// Replaces a cache atomically. Running processes keep the old file.
     private void keep(String name, Process rehearsal) throws IOException, InterruptedException {
         Path made = target.resolve(name + ".new");
         if (!rehearsal.waitFor(LIMIT_SECONDS, TimeUnit.SECONDS)) {

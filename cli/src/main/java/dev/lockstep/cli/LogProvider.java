@@ -9,15 +9,14 @@ import org.slf4j.helpers.NOPMDCAdapter;
 import org.slf4j.spi.MDCAdapter;
 import org.slf4j.spi.SLF4JServiceProvider;
 
-/// What SLF4J logs to: standard error. `slf4j-simple` does the same, but looks for its
-/// configuration in every jar and formats the time with the locale's calendar, which is a fifth of
-/// a server's start.
+/// The SLF4J provider, which logs to standard error. It replaces `slf4j-simple`, whose search of
+/// every jar and use of the locale's calendar take 20 % of a server's start-up time.
 public final class LogProvider implements SLF4JServiceProvider {
     private final Map<String, StandardErrorLogger> loggers = new ConcurrentHashMap<>();
     private final IMarkerFactory markers = new BasicMarkerFactory();
     private final MDCAdapter contexts = new NOPMDCAdapter();
 
-    /// For SLF4J, which finds this by its name.
+    /// Called by SLF4J through the service loader.
     public LogProvider() {}
 
     @Override

@@ -36,50 +36,51 @@ import picocli.CommandLine.ParseResult;
 import picocli.CommandLine.RunLast;
 import picocli.CommandLine.Spec;
 
-/// The program.
+/// The entry point of the `lockstep` program, and its top-level command.
 @Command(
         name = "lockstep",
-        description = "Serves virtual disks over NBD and keeps two hosts' copies of one in lockstep.",
+        description = "Serve virtual disks over NBD, and replicate them between hosts.",
         footer = {
             "",
             "Examples:",
-            "  lockstep demo                     a pair, a crash, a failover: the whole story",
+            "  lockstep demo                     demonstrate replication, a crash and a failover",
             "  lockstep nbd -f raw -t disk.raw   serve a disk, as qemu-nbd does",
-            "  lockstep copy nbd://a local.raw   copy one, as nbdcopy does",
-            "  lockstep colo --help              how to run a pair",
+            "  lockstep copy nbd://a local.raw   copy a disk, as nbdcopy does",
+            "  lockstep help colo                how to run a replicated pair",
             "",
-            "Every error is one sentence on standard error and exit status 1."
+            "Errors are printed to standard error, and the exit status is then 1."
         })
 public final class Main implements Callable<Integer> {
 
-    /// What the longest line of an example needs; more where somebody else breaks the lines.
+    /// The width of help text. The man page generator raises it, because it wraps lines itself.
     private static final int HELP_COLUMNS = Integer.getInteger("lockstep.columns", 100);
 
-    /// What `daemon` is called where it stands in for qemu-storage-daemon.
+    /// The name of `daemon` when it is invoked as qemu-storage-daemon.
     private static final String STORAGE_DAEMON = "storage-daemon";
 
-    /// Prints what completes all commands in bash, for who packs the program.
+    /// A hidden command that prints the bash completion script, for packaging.
     private static final String COMPLETION = "generate-completion";
 
     private static final String HELP = "help";
 
     private static final String VERBOSE = "--verbose";
 
-    /// In the order of the help.
+    /// The commands, in the order in which the help lists them.
     private static final List<String> COMMANDS =
             List.of("nbd", "info", "copy", "img", "io", "daemon", "ctl", "top", "colo", "hub", "agent", "demo", HELP);
 
-    /// Those that stand in for tools of others.
-    private static final List<String> AS_PEERS = List.of("nbd", "info", "copy", "img", "io", "daemon", STORAGE_DAEMON);
+    /// The commands that replace tools of QEMU and libnbd.
+    private static final List<String> DROP_IN_COMMANDS =
+            List.of("nbd", "info", "copy", "img", "io", "daemon", STORAGE_DAEMON);
 
-    /// The commands that take a server's command in brackets.
-    private static final List<String> WITH_SERVERS = List.of("info", "copy");
+    /// The commands that accept a server's command line in brackets.
+    private static final List<String> BRACKET_COMMANDS = List.of("info", "copy");
 
     @Spec
     @SuppressWarnings("NullAway.Init")
     private CommandSpec spec;
 
-    /// What `--version` prints.
+    /// Provides the output of `--version`.
     static final class Version implements IVersionProvider {
         @Override
         public String[] getVersion() {
@@ -96,7 +97,8 @@ public final class Main implements Callable<Integer> {
         CalledAs.PROCESS.speak();
         EarlyEnd.expect(arguments);
         if (arguments.length > 0 && arguments[0].equals("img")) {
-            // Binds the C library while the command line is read, as a server's thread for signals does.
+            // Bind the C library in parallel with parsing. In a server, the signal thread does
+            // this.
             Thread _ = Thread.ofPlatform().daemon().start(() -> Libc.function("open"));
         }
         int status = execute(arguments);
@@ -105,8 +107,8 @@ public final class Main implements Callable<Integer> {
             status = Failure.ofOutput();
         }
         if (status == 0) {
-            // What succeeded has closed all that it opened, and leaves hooks nothing to do.
-            // exit() would first load a logging system, to find that nobody wants to know.
+            // A command that succeeded has closed everything, so no shutdown hook is needed. exit()
+            // would first load the JDK's logging system.
             Runtime.getRuntime().halt(0);
         }
         System.exit(status);
@@ -132,7 +134,7 @@ public final class Main implements Callable<Integer> {
     /// pair, and configuration files.
     static String[] expand(CommandLine program, String... arguments) {
         String[] separated =
-                WITH_SERVERS.contains(arguments[0]) ? ServerPlace.fold(arguments) : ImgCommand.separated(arguments);
+                BRACKET_COMMANDS.contains(arguments[0]) ? ServerPlace.fold(arguments) : ImgCommand.separated(arguments);
         String[] completed = ShortenedOptions.complete(program, separated);
         return OptionFile.insert(program, MonitorOption.expandPairName(program, completed));
     }
@@ -143,8 +145,8 @@ public final class Main implements Callable<Integer> {
         return 0;
     }
 
-    /// The commands that these arguments may mean. Making one loads half of what it needs, so where
-    /// the first argument names one it is made alone.
+    /// Builds the command tree. Building a command loads many classes, so if the first argument
+    /// names a command, only that one is built.
     static CommandLine commandLine(String... arguments) {
         CommandLine commandLine = new CommandLine(new Main());
         String first = arguments.length == 0 ? "" : arguments[0];
@@ -187,11 +189,11 @@ public final class Main implements Callable<Integer> {
         };
     }
 
-    /// Gives every command the options that all have.
+    /// Adds the options that all commands share, recursively.
     private static void configure(CommandLine commandLine) {
         CommandSpec spec = commandLine.getCommandSpec();
-        if (AS_PEERS.contains(spec.name())) {
-            // As with QEMU's and libnbd's tools, the last of repeated options counts.
+        if (DROP_IN_COMMANDS.contains(spec.name())) {
+            // As in QEMU's and libnbd's tools, the last occurrence of an option takes effect.
             commandLine.setOverwrittenOptionsAllowed(true);
         }
         CommandSpec parent = spec.parent();
@@ -207,8 +209,8 @@ public final class Main implements Callable<Integer> {
         spec.addOption(OptionSpec.builder("-v", VERBOSE)
                 .arity("0")
                 .type(boolean[].class)
-                .description("Log more to standard error; twice for everything. The environment"
-                        + " variable LOCKSTEP_LOG (off, error, warn, info, debug, trace) does the same.")
+                .description("Log more to standard error; repeat for debug output. The environment"
+                        + " variable LOCKSTEP_LOG (off, error, warn, info, debug, trace) takes precedence.")
                 .build());
         commandLine.getSubcommands().values().forEach(Main::configure);
     }
@@ -225,9 +227,9 @@ public final class Main implements Callable<Integer> {
             return 0;
         }
         try {
-            String asked = OptionHelp.asked(last);
-            if (asked != null) {
-                System.out.print(asked);
+            String help = OptionHelp.requested(last);
+            if (help != null) {
+                System.out.print(help);
                 return 0;
             }
             Log.configure(verbosity);

@@ -7,19 +7,19 @@ import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Model.OptionSpec;
 import picocli.CommandLine.ParseResult;
 
-/// What `--object help`, `--object TYPE,help` and `--chardev help` ask for, with whichever command.
+/// Answers `--object help`, `--object TYPE,help` and `--chardev help` for any command.
 final class OptionHelp {
     private static final String HELP = "help";
     private static final String OF_TYPE = ",help";
 
     private OptionHelp() {}
 
-    /// What is to be printed instead of running the command; null if nobody asks.
+    /// Returns the text to print instead of running the command, or null if no help is requested.
     ///
-    /// @throws UsageError if there is no such type
-    static @Nullable String asked(ParseResult command) {
-        OptionSpec places = command.matchedOption("--chardev");
-        if (places != null && places.originalStringValues().contains(HELP)) {
+    /// @throws UsageError if the object type is unknown
+    static @Nullable String requested(ParseResult command) {
+        OptionSpec chardev = command.matchedOption("--chardev");
+        if (chardev != null && chardev.originalStringValues().contains(HELP)) {
             return Monitors.help();
         }
         OptionSpec option = command.matchedOption("--object");

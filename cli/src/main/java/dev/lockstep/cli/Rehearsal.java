@@ -2,15 +2,15 @@ package dev.lockstep.cli;
 
 import java.util.regex.Pattern;
 
-/// Does once what the program is mostly started for, so that the build can keep what the JVM has
-/// loaded and linked for it. Each argument is a command line of Lockstep; a `_` is a space within
-/// one word of it.
+/// The training run for the AOT caches: runs typical commands so that the JVM loads and links their
+/// classes. Each argument is a Lockstep command line, in which `_` stands for a space within a
+/// word.
 final class Rehearsal {
     private static final Pattern SPACE = Pattern.compile(" ");
 
     private Rehearsal() {}
 
-    /// Runs the commands one after the other, the last one as the program itself would.
+    /// Runs the commands in order. The last one runs through [Main#main] and ends the process.
     public static void main(String[] commands) {
         for (int at = 0; at < commands.length; at++) {
             String[] words = SPACE.splitAsStream(commands[at])
@@ -19,7 +19,7 @@ final class Rehearsal {
             if (at == commands.length - 1) {
                 Main.main(words);
             } else if (Main.commandLine(words).execute(words) != 0) {
-                throw new IllegalStateException("this failed: " + commands[at]);
+                throw new IllegalStateException("the training command failed: " + commands[at]);
             }
         }
     }

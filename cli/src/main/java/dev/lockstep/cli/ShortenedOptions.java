@@ -10,8 +10,8 @@ import java.util.TreeMap;
 import picocli.CommandLine;
 import picocli.CommandLine.Model.OptionSpec;
 
-/// Long options may be cut short where it is clear which is meant, as GNU programs have it. picocli
-/// could do that, but stumbles over arguments that are empty or a lone '-'.
+/// Expands unambiguous abbreviations of long options, as GNU programs do. picocli's own support
+/// fails on arguments that are empty or a single `-`.
 final class ShortenedOptions {
     private static final String LONG = "--";
 
@@ -21,9 +21,9 @@ final class ShortenedOptions {
 
     private ShortenedOptions() {}
 
-    /// Writes them out.
+    /// Returns the arguments with all abbreviations expanded.
     ///
-    /// @throws UsageError if more than one may be meant
+    /// @throws UsageError if an abbreviation is ambiguous
     static String[] complete(CommandLine program, String... arguments) {
         String[] completed = arguments.clone();
         CommandLine command = program;
@@ -62,7 +62,8 @@ final class ShortenedOptions {
             meant = meant.stream().filter(option -> !SHARED.contains(option)).toList();
         }
         if (meant.stream().map(options::get).distinct().count() > 1) {
-            throw new UsageError("'%s' is not clear: it may be %s".formatted(name, String.join(" or ", meant)));
+            throw new UsageError(
+                    "option '%s' is ambiguous: it could be %s".formatted(name, String.join(" or ", meant)));
         }
         return meant.isEmpty() ? argument : meant.getFirst() + argument.substring(nameEnd);
     }

@@ -51,7 +51,7 @@ final class StandardErrorLogger extends LegacyAbstractLogger {
         return null;
     }
 
-    /// The whole line is one write, so that lines of several threads are not mixed.
+    /// Writes the message and its stack trace in one call, so that threads do not interleave.
     @Override
     protected void handleNormalizedLoggingCall(
             Level level,

@@ -1,10 +1,8 @@
-/// The command line. [Main] builds the picocli tree and gives every command the options that all
-/// have.
+/// The command-line program. [Main] builds the picocli command tree and adds the shared options.
 ///
-/// Each command has a package of its name. A command is a small class: its options, with help that
-/// states defaults and promises, and a `call` that turns them into an options record and starts
-/// something or asks a monitor. What several share is in `common`, and in `server` for those that
-/// stay.
+/// Each command has a package of the same name. A command is a small class that declares its
+/// options and help, and whose `call` method starts a server or queries a monitor. Shared code is
+/// in `common`, and the process handling of servers is in `server`. Neither depends on a command.
 @NullMarked
 package dev.lockstep.cli;
 

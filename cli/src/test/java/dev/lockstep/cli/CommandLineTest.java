@@ -54,7 +54,7 @@ class CommandLineTest {
     }
 
     @Test
-    void every_option_of_the_released_program_is_there() throws IOException {
+    void every_released_option_still_exists() throws IOException {
         List<CommandLine> commands = new ArrayList<>();
         collect(Main.commandLine(), commands);
         // Written by the program of commit e9fe883, a command a line: NAME: OPTION...
@@ -75,7 +75,7 @@ class CommandLineTest {
     }
 
     @Test
-    void the_services_that_the_package_shows_are_commands() throws IOException {
+    void the_example_services_parse() throws IOException {
         try (Stream<Path> files = Files.list(Path.of("../packaging/examples"))) {
             for (Path file :
                     files.filter(file -> file.toString().endsWith(".conf")).toList()) {
@@ -88,9 +88,9 @@ class CommandLineTest {
         }
     }
 
-    /// What stands behind three spaces is a comment. Brackets hold another program.
+    /// Text after three spaces is a comment. Brackets enclose the command line of another program.
     @Test
-    void the_examples_in_the_help_are_commands() {
+    void the_examples_in_the_help_parse() {
         List<CommandLine> commands = new ArrayList<>();
         collect(Main.commandLine(), commands);
         Pattern example = Pattern.compile("(?m)^  lockstep (.*?)(?: {3}| [|>&;]+ |$)");
@@ -117,7 +117,7 @@ class CommandLineTest {
     }
 
     @Test
-    void a_smaller_size_is_no_option() {
+    void a_negative_size_is_not_parsed_as_an_option() {
         assertArrayEquals(
                 new String[] {"img", "resize", "--shrink", "a", "--", "-4M"},
                 ImgCommand.separated("img", "resize", "--shrink", "a", "-4M"));
@@ -148,7 +148,7 @@ class CommandLineTest {
     }
 
     @Test
-    void an_address_that_others_reach_has_to_be_called_insecure() {
+    void a_public_address_without_tls_requires_insecure() {
         for (String open : List.of("0.0.0.0:1", "[::]:1", "192.0.2.1:1")) {
             IllegalArgumentException refused =
                     assertThrows(IllegalArgumentException.class, () -> secondary("vm1", open, false));

@@ -9,7 +9,7 @@ import org.junit.jupiter.api.Test;
 
 class ShortenedOptionsTest {
     @Test
-    void an_option_is_known_by_what_no_other_begins_with() {
+    void a_unique_prefix_is_expanded() {
         assertCompleted("nbd --persistent --cache=none", "nbd --pers --cac=none");
         assertCompleted("nbd --list -k s", "nbd --list -k s");
         assertCompleted("info --json --total nbd://h", "info --json --tot nbd://h");
@@ -19,7 +19,7 @@ class ShortenedOptionsTest {
     }
 
     @Test
-    void what_is_no_option_stays() {
+    void values_and_operands_are_not_expanded() {
         assertCompleted("nbd -x --pers --persistent", "nbd -x --pers --pers");
         assertCompleted("nbd --persistent -- --pers", "nbd --pers -- --pers");
         assertCompleted("nbd  - --bogus", "nbd  - --bogus");

@@ -4,7 +4,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.io.IOException;
 
-/// A monitor that answers, in this process or another.
+/// A monitor, in this process or another, that can be queried.
 @FunctionalInterface
 public interface Queries {
     /// Runs a command of the monitor.

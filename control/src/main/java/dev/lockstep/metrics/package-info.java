@@ -1,8 +1,8 @@
-/// What a running server does, for monitoring: the answers of its monitor's queries as metrics.
+/// Monitoring over HTTP: Prometheus metrics, a health check and a status page.
 ///
-/// A [MetricsServer] offers them over HTTP in the formats that Prometheus reads. It asks the
-/// monitor anew for each request, so that nothing is counted twice and a server without metrics
-/// pays nothing.
+/// [MetricsServer] queries the server's monitor for each request and keeps no counters of its own,
+/// so a server that is not scraped has no overhead. The status page is a set of static files in the
+/// resource directory `page`, which poll `status.json`.
 @NullMarked
 package dev.lockstep.metrics;
 

@@ -22,7 +22,7 @@ import java.util.stream.Collectors;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// What servers tell Prometheus.
+/// The metrics of real servers, and the alert rules.
 @NeedsPeers
 class MetricsIT {
     private static final Pattern PLACE = Pattern.compile("--metrics \\S+ is (\\S+)/metrics");
@@ -32,7 +32,7 @@ class MetricsIT {
     private Path folder;
 
     @Test
-    void all_that_the_manual_the_alerts_and_the_dashboard_name_is_there() throws Exception {
+    void every_metric_in_the_manual_alerts_and_dashboard_is_exported() throws Exception {
         Set<String> wanted = new TreeSet<>();
         for (String file : Set.of("monitoring.md", "monitoring/alerts.yml", "monitoring/grafana.json")) {
             wanted.addAll(names(Files.readString(Lockstep.ROOT.resolve("docs").resolve(file))));
@@ -63,7 +63,7 @@ class MetricsIT {
                         "drive-backup",
                         "{\"device\": \"vm1\", \"job-id\": \"b\", \"sync\": \"full\", \"speed\": 1,"
                                 + " \"format\": \"raw\", \"target\": \"%s\"}".formatted(folder.resolve("copy")));
-                // What the buffers hold travels with a heartbeat, and a hub's lag with a moment.
+                // Buffer use arrives with a heartbeat, and the lag with a recovery point.
                 await().untilAsserted(() -> {
                     Set<String> told = new TreeSet<>();
                     for (Lockstep each : Set.of(primary, secondary, hub, agent)) {
@@ -91,7 +91,7 @@ class MetricsIT {
     }
 
     @Test
-    void a_port_that_is_taken_ends_the_server_with_a_sentence() throws Exception {
+    void a_port_in_use_stops_the_server_with_an_error() throws Exception {
         Path disk = Files.write(folder.resolve("d.raw"), new byte[1 << 20]);
         try (Lockstep first = serve(disk, "0")) {
             String port = place(first).substring("http://127.0.0.1:".length());

@@ -111,7 +111,7 @@ class NbdDropInIT {
             String id = Files.readString(Path.of(pidFile));
             String[] ours = Stream.concat(Stream.of("nbd"), Stream.of(another)).toArray(String[]::new);
             String said = Lockstep.run(ours).expectOneSentence();
-            assertTrue(said.contains("another server runs whose process id is in " + pidFile), said);
+            assertTrue(said.contains(pidFile + " is locked by another server"), said);
             String[] theirs =
                     Stream.concat(Stream.of("qemu-nbd"), Stream.of(another)).toArray(String[]::new);
             assertEquals(1, Peer.run(theirs).exit());

@@ -15,7 +15,7 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The Debian package, unpacked beside a system that it may use nothing of but its base.
+/// Runs the unpacked Debian package with nothing but the base system on the path.
 @NeedsPeers
 class PackageIT {
     private static final Duration LIMIT = Duration.ofMinutes(8);
@@ -24,7 +24,7 @@ class PackageIT {
     private Path folder;
 
     @Test
-    void the_package_brings_what_the_program_needs() throws Exception {
+    void the_package_is_self_contained() throws Exception {
         Peer.run(new ProcessBuilder(Lockstep.ROOT.resolve("package").toString()), LIMIT)
                 .expectSuccess();
         try (Stream<Path> made = Files.list(Lockstep.ROOT.resolve("dist"))) {
@@ -36,7 +36,7 @@ class PackageIT {
         String demo = run("demo");
         assertTrue(demo.contains("nothing was lost that was promised"), demo);
         assertTrue(run("nbd", "--run", "readlink /proc/$PPID/exe", "null-co://").contains("runtime"));
-        // Each class that the runtime lacks is looked for in all jars, which slows the start.
+        // A class that the runtime lacks is searched for in all jars, which slows start-up.
         assertFalse(Files.readString(folder.resolve("exceptions")).contains("ClassNotFoundException"));
         Path page = folder.resolve("usr/share/man/man1/lockstep-colo-node.1.gz");
         String manual = Peer.run("gzip", "-dc", page.toString()).output();

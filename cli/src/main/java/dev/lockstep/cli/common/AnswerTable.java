@@ -9,10 +9,10 @@ import java.util.Map;
 import java.util.Set;
 import java.util.stream.Collectors;
 
-/// A monitor's answer as people read it: a table for a list of objects, a line a member for one
-/// object, nothing for an empty one.
+/// Formats the result of a monitor command as text: a table for a list of objects, one line per
+/// member for an object, and nothing for an empty result.
 public final class AnswerTable {
-    /// A wider table is one that nobody reads: then each row is told in lines.
+    /// The widest table, in characters. Wider results are printed with one line per member.
     private static final int WIDTH_MAX = 120;
 
     private AnswerTable() {}
@@ -28,7 +28,7 @@ public final class AnswerTable {
         return wide ? rows.stream().map(AnswerTable::lines).collect(Collectors.joining("\n\n")) : table;
     }
 
-    /// The values in an object, by their dotted names. What is in a list has its number.
+    /// Returns the scalar values of a tree by dotted path. List elements are numbered.
     private static Map<String, String> flat(JsonNode node) {
         Map<String, String> values = new LinkedHashMap<>();
         flatten("", node, values);

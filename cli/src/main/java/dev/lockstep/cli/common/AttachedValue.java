@@ -7,10 +7,10 @@ import picocli.CommandLine.Model.ArgSpec;
 import picocli.CommandLine.Model.CommandSpec;
 import picocli.CommandLine.Model.OptionSpec;
 
-/// Lets an option's optional value be given only as `--option=VALUE`, as GNU programs have it, so
-/// that `--option` does not swallow the argument that follows.
+/// Accepts an option's optional value only in the form `--option=VALUE`, as GNU programs do, so
+/// that `--option` does not consume the next argument.
 public final class AttachedValue implements IParameterPreprocessor {
-    /// What picocli says is between an option and what follows it as another argument.
+    /// The separator that picocli reports when the value is a separate argument.
     private static final String DETACHED = " ";
 
     @Override

@@ -12,69 +12,69 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine;
 
-/// What the program was called as: its own name, or through a link the name of one of QEMU's
-/// programs. Then it stands in that program's place, and scripts find there what they look for.
+/// The name under which the program was invoked: `lockstep`, or through a symbolic link the name of
+/// a QEMU tool. Under a QEMU name, it imitates the output that scripts expect from that tool.
 ///
-/// This class is all that differs. Everything else is written for our own names: `qemu-img` is
-/// `lockstep img`, and what that says is translated here.
+/// All differences are in this class. Other code uses Lockstep's names (`qemu-img` is `lockstep
+/// img`), and its messages are translated here.
 ///
-/// @param name without the folder
+/// @param name the file name, without the directory
 public record CalledAs(String name) {
-    /// As the launcher has passed it on.
+    /// The name of this process, as the launcher passed it.
     public static final CalledAs PROCESS = new CalledAs(System.getProperty("lockstep.name", "lockstep"));
 
     private static final String QEMU = "qemu-";
 
-    /// The release of QEMU whose options and output ours are. Programs choose by it what they ask.
+    /// The QEMU version whose options and output are imitated. Programs select features by it.
     private static final String QEMU_RELEASE = "7.2.0";
 
     private static final String COMMAND = "lockstep (nbd|img|io|storage-daemon)\\b";
-    private static final Pattern SPEAKER = Pattern.compile("^" + COMMAND + "( [a-z]+)?: ");
+    private static final Pattern MESSAGE_PREFIX = Pattern.compile("^" + COMMAND + "( [a-z]+)?: ");
     private static final Pattern MENTION = Pattern.compile("\\b" + COMMAND);
 
-    /// The program, and the option of the storage daemon that a line is about.
-    private static final String ABOUT = "^(qemu-[a-z-]+: (?:--.+?: )?)";
+    /// Matches the program name and the storage daemon option that a message refers to.
+    private static final String CONTEXT = "^(qemu-[a-z-]+: (?:--.+?: )?)";
 
-    private static final Pattern NOT_OPEN = Pattern.compile(ABOUT + "cannot open (.+?)(?: for writing)?: ");
-    private static final Pattern LOCKED = Pattern.compile(ABOUT + "(Failed to get .+? lock) on (.+?): .*");
+    private static final Pattern NOT_OPEN = Pattern.compile(CONTEXT + "cannot open (.+?)(?: for writing)?: ");
+    private static final Pattern LOCKED = Pattern.compile(CONTEXT + "(Failed to get .+? lock) on (.+?): .*");
 
-    private boolean isTheirs() {
+    private boolean isQemuName() {
         return name.startsWith(QEMU);
     }
 
-    /// The command that the name stands for, with the arguments that were typed.
+    /// Returns the arguments, preceded by the command that the program name implies.
     public String[] commandLine(String... typed) {
-        return isTheirs()
+        return isQemuName()
                 ? Stream.concat(Stream.of(name.substring(QEMU.length())), Stream.of(typed))
                         .toArray(String[]::new)
                 : typed;
     }
 
-    /// Whether a server ends with its terminal even under `nohup`.
+    /// Returns whether SIGHUP stops a server even under `nohup`.
     public boolean endsDespiteNohup() {
-        return isTheirs();
+        return isQemuName();
     }
 
-    /// Whether a server prints a line once it is ready.
+    /// Returns whether a server prints a `ready:` line.
     public boolean announces() {
-        return !isTheirs();
+        return !isQemuName();
     }
 
-    /// What `--version` prints.
+    /// Returns the output of `--version`.
     public String[] version() {
         String java = "Java " + Runtime.version() + ", " + System.getProperty("java.vm.name");
-        if (!isTheirs()) {
+        if (!isQemuName()) {
             return new String[] {"lockstep " + Release.VERSION, java};
         }
         String word = name.equals("qemu-nbd") ? "" : "version ";
         return new String[] {"%s %s%s (Lockstep %s)".formatted(name, word, QEMU_RELEASE, Release.VERSION), java};
     }
 
-    /// What `--help` prints. Programs find out with it what they may ask for: whether qemu-img has
-    /// an option, and which formats.
+    /// Returns the output of `--help`. Programs parse it to find the options and formats that
+    /// qemu-img supports.
     public String help(CommandLine command) {
         String usage = command.getUsageMessage();
-        if (!isTheirs()) {
+        if (!isQemuName()) {
             return usage;
         }
         StringBuilder help = new StringBuilder();
@@ -94,36 +94,36 @@ public record CalledAs(String name) {
         return MENTION.matcher(help).replaceAll(QEMU + "$1");
     }
 
-    /// A line on standard error in the words of whoever is expected to say it.
-    String said(String line) {
-        if (!isTheirs()) {
+    /// Translates a line of standard error to the wording of the imitated tool.
+    String translate(String line) {
+        if (!isQemuName()) {
             return line;
         }
-        String begun = SPEAKER.matcher(line).replaceFirst(QEMU + "$1: ");
+        String begun = MESSAGE_PREFIX.matcher(line).replaceFirst(QEMU + "$1: ");
         String opened = NOT_OPEN.matcher(begun).replaceFirst("$1Could not open '$2': ");
         String locked = LOCKED.matcher(opened)
                 .replaceFirst("$1Could not open '$3': $2\n" + "Is another process using the image [$3]?");
         return MENTION.matcher(locked).replaceAll(QEMU + "$1");
     }
 
-    /// Has every line on standard error said so.
+    /// Installs the translation of standard error, if the program runs under a QEMU name.
     public void speak() {
-        if (isTheirs()) {
-            System.setErr(new Translated(this));
+        if (isQemuName()) {
+            System.setErr(new TranslatingStream(this));
         }
     }
 
-    private static final class Translated extends PrintStream {
-        private final CalledAs speaker;
+    private static final class TranslatingStream extends PrintStream {
+        private final CalledAs program;
 
-        Translated(CalledAs speaker) {
+        TranslatingStream(CalledAs program) {
             super(new FileOutputStream(FileDescriptor.err), true, StandardCharsets.UTF_8);
-            this.speaker = speaker;
+            this.program = program;
         }
 
         @Override
         public void println(@Nullable String line) {
-            super.println(speaker.said(String.valueOf(line)));
+            super.println(program.translate(String.valueOf(line)));
         }
     }
 }

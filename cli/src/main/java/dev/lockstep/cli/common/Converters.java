@@ -25,7 +25,7 @@ import java.util.stream.Collectors;
 import picocli.CommandLine;
 import picocli.CommandLine.TypeConversionException;
 
-/// How the texts of a command line become values.
+/// Converts command-line arguments to values.
 public final class Converters {
     private static final Pattern SECONDS = Pattern.compile("([0-9]{1,9}(\\.[0-9]{1,9})?)s?");
 
@@ -33,8 +33,8 @@ public final class Converters {
 
     /// A number of bytes.
     public record Bytes(long count) {
-        /// picocli asks for it at each start, and one that is written out needs no code made for
-        /// it.
+        /// Written out because picocli calls it at each start, and a generated method is slow to
+        /// link.
         @Override
         public String toString() {
             return Long.toString(count);
@@ -44,26 +44,26 @@ public final class Converters {
     private Converters() {}
 
     public static void register(CommandLine commandLine) {
-        commandLine.registerConverter(Address.class, text -> refusing(text, Address::parse));
-        commandLine.registerConverter(Address.Tcp.class, text -> refusing(text, Converters::httpAddress));
-        commandLine.registerConverter(Degradation.class, text -> refusing(text, Degradation::parse));
-        commandLine.registerConverter(ServerFault.class, text -> refusing(text, ServerFault::parse));
-        commandLine.registerConverter(NbdUri.class, text -> refusing(text, NbdUri::parse));
-        commandLine.registerConverter(ServerPlace.class, text -> refusing(text, ServerPlace::parse));
-        commandLine.registerConverter(Path.class, text -> refusing(text, Converters::path));
-        commandLine.registerConverter(ServerConfig.class, text -> refusing(text, Converters::serverConfig));
-        commandLine.registerConverter(Disk.class, text -> refusing(text, Converters::disk));
-        commandLine.registerConverter(Bytes.class, text -> refusing(text, Converters::bytes));
-        commandLine.registerConverter(int.class, text -> refusing(text, Converters::whole));
-        commandLine.registerConverter(Integer.class, text -> refusing(text, Converters::whole));
-        commandLine.registerConverter(Duration.class, text -> refusing(text, Converters::seconds));
+        commandLine.registerConverter(Address.class, text -> convert(text, Address::parse));
+        commandLine.registerConverter(Address.Tcp.class, text -> convert(text, Converters::httpAddress));
+        commandLine.registerConverter(Degradation.class, text -> convert(text, Degradation::parse));
+        commandLine.registerConverter(ServerFault.class, text -> convert(text, ServerFault::parse));
+        commandLine.registerConverter(NbdUri.class, text -> convert(text, NbdUri::parse));
+        commandLine.registerConverter(ServerPlace.class, text -> convert(text, ServerPlace::parse));
+        commandLine.registerConverter(Path.class, text -> convert(text, Converters::path));
+        commandLine.registerConverter(ServerConfig.class, text -> convert(text, Converters::serverConfig));
+        commandLine.registerConverter(Disk.class, text -> convert(text, Converters::disk));
+        commandLine.registerConverter(Bytes.class, text -> convert(text, Converters::bytes));
+        commandLine.registerConverter(int.class, text -> convert(text, Converters::whole));
+        commandLine.registerConverter(Integer.class, text -> convert(text, Converters::whole));
+        commandLine.registerConverter(Duration.class, text -> convert(text, Converters::seconds));
         registerChoice(commandLine, SyncMode.class, EnumSet.of(SyncMode.FULL, SyncMode.NONE));
         registerChoice(commandLine, OnPeerLoss.class, EnumSet.allOf(OnPeerLoss.class));
         registerChoice(commandLine, FailoverTo.class, EnumSet.allOf(FailoverTo.class));
         registerChoice(commandLine, OnFullBuffers.class, EnumSet.allOf(OnFullBuffers.class));
     }
 
-    /// Constants are written in lower case, as the help has them.
+    /// Registers an enum whose constants are written in lower case.
     private static <E extends Enum<E>> void registerChoice(CommandLine commandLine, Class<E> type, Set<E> choices) {
         Map<String, E> byName = choices.stream()
                 .collect(Collectors.toMap(
@@ -75,7 +75,7 @@ public final class Converters {
             E choice = byName.get(text.toLowerCase(Locale.ROOT));
             if (choice == null) {
                 throw new TypeConversionException(
-                        "say %s, not '%s'".formatted(String.join(" or ", byName.keySet()), text));
+                        "expected %s, not '%s'".formatted(String.join(" or ", byName.keySet()), text));
             }
             return choice;
         });
@@ -108,19 +108,20 @@ public final class Converters {
     public static Duration seconds(String text) {
         Matcher number = SECONDS.matcher(text);
         if (!number.matches()) {
-            throw new IllegalArgumentException("'%s' is no number of seconds: write 30 or 0.5".formatted(text));
+            throw new IllegalArgumentException(
+                    "'%s' is not a number of seconds: write for example 30 or 0.5".formatted(text));
         }
         return Duration.parse("PT%sS".formatted(number.group(1)));
     }
 
     private static Path path(String text) {
         if (text.isEmpty()) {
-            throw new IllegalArgumentException("an empty path names no file");
+            throw new IllegalArgumentException("the path is empty");
         }
         return Path.of(text);
     }
 
-    /// A file that is called so is meant by it, whatever it looks like.
+    /// Parses `[NAME=]IMAGE`. An existing file takes precedence, even if its name contains `=`.
     private static Disk disk(String text) {
         Matcher named = NAMED_FILE.matcher(text);
         return named.matches() && !Files.exists(path(text))
@@ -128,7 +129,7 @@ public final class Converters {
                 : new Disk("", text, null);
     }
 
-    private static <T> T refusing(String text, CommandLine.ITypeConverter<T> parse) throws Exception {
+    private static <T> T convert(String text, CommandLine.ITypeConverter<T> parse) throws Exception {
         try {
             return parse.convert(text);
         } catch (IllegalArgumentException e) {

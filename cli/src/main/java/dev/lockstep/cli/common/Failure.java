@@ -18,22 +18,22 @@ import picocli.CommandLine.ParameterException;
 import picocli.CommandLine.ParseResult;
 import picocli.CommandLine.UnmatchedArgumentException;
 
-/// Tells a failure: one sentence on standard error, exit status 1.
+/// Reports an error as one line on standard error. The reporting methods return the exit status.
 public final class Failure {
     public static final int EXIT_STATUS = 1;
 
     private Failure() {}
 
-    /// The command line could not be understood.
+    /// Reports a command line that could not be parsed.
     public static int ofParsing(ParameterException e, String[] arguments) {
         CommandLine command = e.getCommandLine();
         String sentence = sentence(e);
-        return tell(
+        return report(
                 command,
                 sentence.endsWith("?") ? sentence + " See" + helpCommand(command) : sentence + seeHelp(command));
     }
 
-    /// What was not understood.
+    /// Returns the message for a parsing error.
     static String sentence(ParameterException e) {
         String message = firstLine(e.getMessage());
         if (e instanceof UnmatchedArgumentException unmatched) {
@@ -49,23 +49,23 @@ public final class Failure {
                 : message;
     }
 
-    /// A command was understood and failed.
+    /// Reports an exception that a command threw. This is picocli's handler.
     public static int ofRunning(Exception e, CommandLine command, ParseResult parsed) {
         return of(e, command);
     }
 
-    /// The same, whether it came to running or not.
+    /// Reports an exception from preparing or running a command.
     public static int of(Exception e, CommandLine command) {
         String message = firstLine(e.getMessage());
         return switch (e) {
-            case UsageError _ -> tell(command, message + seeHelp(command));
-            case IOException failure -> tell(command, sentence(failure));
-            case InterruptedException _ -> tell(command, "interrupted");
+            case UsageError _ -> report(command, message + seeHelp(command));
+            case IOException failure -> report(command, sentence(failure));
+            case InterruptedException _ -> report(command, "interrupted");
             default -> {
                 if (Log.isDebug()) {
                     Log.stackTrace(e);
                 }
-                yield tell(
+                yield report(
                         command,
                         "a bug in Lockstep, please report it (LOCKSTEP_LOG=debug shows more): "
                                 + e.getClass().getSimpleName()
@@ -74,20 +74,20 @@ public final class Failure {
         };
     }
 
-    /// What went wrong, in one line. Of some of the JDK's exceptions the message is a path alone.
+    /// Returns a one-line message. Adds the reason where the JDK's message is only a path.
     public static String sentence(IOException e) {
         return e instanceof FileSystemException file && file.getReason() == null
                 ? "%s: %s".formatted(file.getFile(), FileErrors.reason(file))
                 : firstLine(e.getMessage() == null ? e.toString() : e.getMessage());
     }
 
-    /// Not all of the output could be written, which is no failure if its reader has seen enough,
-    /// as `head`.
+    /// Reports a failed write to standard output. A closed pipe is not an error, because readers
+    /// such as `head` close it early.
     public static int ofOutput() {
         if (isPipe(Path.of("/proc/self/fd/1"))) {
             return 0;
         }
-        System.err.println("lockstep: not all of the output could be written");
+        System.err.println("lockstep: cannot write all of the output");
         return EXIT_STATUS;
     }
 
@@ -99,7 +99,7 @@ public final class Failure {
         }
     }
 
-    private static int tell(CommandLine command, String sentence) {
+    private static int report(CommandLine command, String sentence) {
         PrintStream errors = System.err;
         errors.println(command.getCommandSpec().qualifiedName() + ": " + sentence);
         return EXIT_STATUS;
@@ -125,8 +125,7 @@ public final class Failure {
         return "unknown %s '%s'%s".formatted(what, first, hint);
     }
 
-    /// picocli speaks of types and constants; people know numbers and words. Converters of our own
-    /// have said it well.
+    /// Replaces picocli's messages about Java types. Messages of Lockstep's converters are kept.
     private static String wrongValue(OptionSpec option, String value, String otherwise) {
         Class<?> type = option.auxiliaryTypes()[0];
         if (type == int.class || type == Integer.class) {

@@ -5,14 +5,14 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.LoggerFactory;
 import org.slf4j.event.Level;
 
-/// How much is logged.
+/// The log level of the process. Thread-safe.
 public final class Log {
     private static final String LEVEL_VARIABLE = "LOCKSTEP_LOG";
 
-    /// One more than the levels have.
+    /// A threshold above all levels.
     private static final int OFF = Level.ERROR.toInt() + 1;
 
-    /// What the libraries log is about themselves.
+    /// Prefix of Netty's loggers. They log only errors, unless the level is trace.
     private static final String LIBRARY = "io.netty.";
 
     /// Prefix of the loggers for state changes (role, disk state, connection, arbiter). Their INFO
@@ -27,9 +27,9 @@ public final class Log {
 
     private Log() {}
 
-    /// Settles the level.
+    /// Sets the level.
     ///
-    /// @param verbosity how often `-v` was given; `LOCKSTEP_LOG` wins over it
+    /// @param verbosity the number of `-v` options; `LOCKSTEP_LOG` takes precedence
     public static void configure(int verbosity) {
         threshold = switch (verbosity) {
             case 0 -> Level.WARN.toInt();
@@ -47,7 +47,7 @@ public final class Log {
                 case "debug" -> Level.DEBUG.toInt();
                 case "trace" -> Level.TRACE.toInt();
                 default ->
-                    throw new UsageError("%s is one of off, error, warn, info, debug and trace, not '%s'"
+                    throw new UsageError("%s must be off, error, warn, info, debug or trace, not '%s'"
                             .formatted(LEVEL_VARIABLE, variable));
             };
         }
@@ -57,7 +57,7 @@ public final class Log {
         return threshold <= Level.DEBUG.toInt();
     }
 
-    /// Whether the logger of this name says something of this level.
+    /// Returns whether the named logger writes messages of this level.
     public static boolean isEnabled(Level level, String name) {
         int least = threshold;
         if (name.startsWith(LIBRARY)) {
@@ -70,6 +70,6 @@ public final class Log {
     }
 
     public static void stackTrace(@Nullable Throwable e) {
-        LoggerFactory.getLogger(Log.class).error("unexpected", e);
+        LoggerFactory.getLogger(Log.class).error("unexpected error", e);
     }
 }

@@ -6,35 +6,34 @@ import java.nio.file.Path;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Option;
 
-/// The credentials of a pair, the same for its sides and for the commands that ask them.
+/// The TLS options of pairs, hubs, agents and their control commands.
 public final class PairTlsOptions {
     @Option(
             names = "--tls-certificates",
             paramLabel = "DIR",
-            description = "Speak TLS on every TCP address, with the certificates in this folder:"
+            description = "Use TLS on all TCP addresses, with the certificates in this directory:"
                     + " ca-cert.pem, server-cert.pem, server-key.pem, client-cert.pem and"
-                    + " client-key.pem, where a command that only asks needs no server's."
-                    + " Both ends must show one that the authority has signed.")
+                    + " client-key.pem. A control command does not need the server files."
+                    + " Both ends must present a certificate signed by the CA.")
     private @Nullable Path certificates;
 
     @Option(
             names = "--tls-psk",
             paramLabel = "FILE",
             description =
-                    "Speak TLS on every TCP address, with the pre-shared keys in this file of lines USERNAME:HEXKEY.")
+                    "Use TLS on all TCP addresses, with the pre-shared keys in this file (lines of USERNAME:HEXKEY).")
     private @Nullable Path keys;
 
     @Option(
             names = "--tls-username",
             paramLabel = "NAME",
-            description = "Whose key of --tls-psk to show. Default: qemu.")
+            description = "The user name whose key in --tls-psk is used to connect. Default: qemu.")
     private @Nullable String username;
 
     @Option(
             names = "--tls-hostname",
             paramLabel = "NAME",
-            description =
-                    "What the certificate of the other side is made out to. Default: the host that is connected to.")
+            description = "The host name expected in the server's certificate. Default: the host in the address.")
     private @Nullable String hostname;
 
     /// Takes the options that the command line lacks from a server's configuration.
@@ -55,13 +54,13 @@ public final class PairTlsOptions {
 
     public PairTls tls() {
         if (certificates != null && keys != null) {
-            throw new UsageError("give one of --tls-certificates and --tls-psk");
+            throw new UsageError("pass either --tls-certificates or --tls-psk, not both");
         }
         if (certificates == null && hostname != null) {
-            throw new UsageError("--tls-hostname goes with --tls-certificates");
+            throw new UsageError("--tls-hostname requires --tls-certificates");
         }
         if (keys == null && username != null) {
-            throw new UsageError("--tls-username goes with --tls-psk");
+            throw new UsageError("--tls-username requires --tls-psk");
         }
         if (certificates != null) {
             return PairTls.certificates(certificates, hostname);

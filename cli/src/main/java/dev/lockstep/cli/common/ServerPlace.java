@@ -7,13 +7,13 @@ import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// An NBD server as a command line names it: by a URI, or by the command that starts one, written
-/// `[ COMMAND ARGUMENT... ]` as nbdinfo and nbdcopy have it.
+/// An NBD server on a command line: a URI, or a command that starts one, written `[ COMMAND
+/// ARGUMENT... ]` as in nbdinfo and nbdcopy.
 public sealed interface ServerPlace {
-    /// A server that is there.
+    /// A server that is already running.
     record At(NbdUri uri) implements ServerPlace {
-        /// picocli asks for it at each start, and one that is written out needs no code made for
-        /// it.
+        /// Written out because picocli calls it at each start, and a generated method is slow to
+        /// link.
         @Override
         public String toString() {
             return uri.toString();
@@ -25,7 +25,7 @@ public sealed interface ServerPlace {
         }
     }
 
-    /// A server that is started, and ended afterwards.
+    /// A server that is started for one use and then stopped.
     record Started(List<String> command) implements ServerPlace {
         @Override
         public <T> T use(Use<T> use) throws IOException {
@@ -39,18 +39,18 @@ public sealed interface ServerPlace {
         }
     }
 
-    /// What is done with a server.
+    /// An operation on a server.
     interface Use<T> {
         T of(NbdUri uri) throws IOException;
     }
 
-    /// Between the words of a command that was folded into one argument; no argument contains it.
+    /// Separates the words of a folded command. No argument can contain it.
     String SEPARATOR = "\0";
 
     String OPENING = "[";
     String CLOSING = "]";
 
-    /// Makes one argument of each command in brackets, whose options are not ours to read.
+    /// Folds each bracketed command into one argument, so that its options are not parsed.
     ///
     /// @throws UsageError if a bracket is not closed
     static String[] fold(String... arguments) {
@@ -72,13 +72,13 @@ public sealed interface ServerPlace {
         return folded.toArray(String[]::new);
     }
 
-    /// An argument as it was written.
+    /// Returns an argument in its original form.
     static String unfold(String argument) {
         Started started = started(argument);
         return started == null ? argument : "%s %s %s".formatted(OPENING, String.join(" ", started.command()), CLOSING);
     }
 
-    /// The command that an argument was folded from, or null if it was none.
+    /// Returns the command that was folded into an argument, or null if there is none.
     static @Nullable Started started(String argument) {
         String[] words = argument.split(SEPARATOR, -1);
         return words[0].equals(OPENING) && words.length > 1
@@ -86,14 +86,14 @@ public sealed interface ServerPlace {
                 : null;
     }
 
-    /// Understands an argument.
+    /// Parses an argument.
     ///
-    /// @throws IllegalArgumentException if it is neither
+    /// @throws IllegalArgumentException if it is neither a URI nor a folded command
     static ServerPlace parse(String argument) {
         ServerPlace started = started(argument);
         return started == null ? new At(NbdUri.parse(argument)) : started;
     }
 
-    /// Uses the server, which is there for as long as that takes.
+    /// Runs an operation. The server is available until the operation returns.
     <T> T use(Use<T> use) throws IOException;
 }

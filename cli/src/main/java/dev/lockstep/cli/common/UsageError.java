@@ -1,7 +1,7 @@
 package dev.lockstep.cli.common;
 
-/// The command line asks for something that cannot be. The message is one sentence without a full
-/// stop; where to read more is added to it.
+/// An invalid command line. The message has no final full stop, because a reference to the help is
+/// appended to it.
 public final class UsageError extends RuntimeException {
     private static final long serialVersionUID = 1L;
 

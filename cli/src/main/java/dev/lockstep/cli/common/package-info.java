@@ -1,9 +1,9 @@
-/// What several commands share: how values are read, how a monitor is named, how much is logged,
-/// and how a failure is told (one sentence on standard error, exit status 1).
+/// Code that commands share: value conversion, configuration files, finding a monitor, the log
+/// level and error reporting.
 ///
-/// Failures come in two kinds. A [UsageError] is the caller's: it names the option and points at
-/// the help. Every other [java.io.IOException] is the world's: its message is the sentence. What is
-/// neither is a bug, and is told as one.
+/// An error is one line on standard error, with exit status 1. A [UsageError] is a mistake on the
+/// command line; its report refers to the help. An [java.io.IOException] is reported with its
+/// message. Any other exception is reported as a bug.
 @NullMarked
 package dev.lockstep.cli.common;
 

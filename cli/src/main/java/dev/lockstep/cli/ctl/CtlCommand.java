@@ -32,13 +32,13 @@ import picocli.CommandLine.Parameters;
 @Command(
         name = "ctl",
         description = {
-            "Run a command of a monitor: that of lockstep daemon, of a side of a pair, or of QEMU.",
+            "Run a QMP command on a Lockstep server or on QEMU, or follow its events.",
             "",
-            "Arguments are KEY=VALUE, with dots where one is in another, or one JSON object. Without"
-                    + " COMMAND it lists the commands that there are, with a command and --help-args"
-                    + " its arguments.",
+            "Arguments are KEY=VALUE, with dotted keys for nested values, or one JSON object. Without"
+                    + " COMMAND, the available commands are listed. With --help-args, the"
+                    + " command's arguments are listed.",
             "",
-            "'job watch [JOB]' tells how far a job is, its rate and the time left, until it has ended"
+            "'job watch [JOB]' shows a job's progress, rate and time left until the job ends"
                     + " or waits for a command.",
             "",
             "'events' prints the server's events as they occur, one per line, until Ctrl-C. The exit"
@@ -60,7 +60,7 @@ public final class CtlCommand implements Callable<Integer> {
     @Mixin
     private MonitorOption monitor = new MonitorOption();
 
-    @Option(names = "--json", description = "Print the answer as JSON, for programs.")
+    @Option(names = "--json", description = "Print the result or the events as JSON.")
     private boolean json;
 
     @Option(names = "--recent", description = "With 'events': first print the server's last 256 events.")
@@ -72,16 +72,16 @@ public final class CtlCommand implements Callable<Integer> {
             description = "With 'events': exit after N events.")
     private @Nullable Integer count;
 
-    @Option(names = "--help-args", description = "Tell what the command takes, and do nothing.")
+    @Option(names = "--help-args", description = "List the command's arguments instead of running it.")
     private boolean explain;
 
     @Option(
             names = "--completion",
-            description = "Print a script that has bash complete commands and arguments:"
+            description = "Print a bash completion script for commands and arguments:"
                     + " eval \"$(lockstep ctl --completion)\".")
     private boolean completion;
 
-    @Parameters(index = "0", arity = "0..1", paramLabel = "COMMAND", description = "Which one.")
+    @Parameters(index = "0", arity = "0..1", paramLabel = "COMMAND", description = "A QMP command, 'events' or 'job'.")
     private @Nullable String command;
 
     @Parameters(index = "1..*", paramLabel = "KEY=VALUE", description = "Its arguments, or one JSON object.")
@@ -117,8 +117,9 @@ public final class CtlCommand implements Callable<Integer> {
                 String hint = Spelling.nearest(command, commands.keySet())
                         .map(" (did you mean '%s'?)"::formatted)
                         .orElse("");
-                throw new UsageError("there is no command '%s' at %s%s: 'lockstep ctl' without one lists them"
-                        .formatted(command, monitor.address(), hint));
+                throw new UsageError(
+                        "there is no command '%s' at %s%s: run 'lockstep ctl' without a command to list them"
+                                .formatted(command, monitor.address(), hint));
             }
             if (explain) {
                 System.out.println(usage(type));
@@ -146,10 +147,10 @@ public final class CtlCommand implements Callable<Integer> {
         }
     }
 
-    /// The job of `job watch [JOB]`.
+    /// Returns the job ID of `job watch [JOB]`, or null if none is given.
     private @Nullable String watched() {
         if (arguments.isEmpty() || arguments.size() > 2 || !arguments.getFirst().equals("watch")) {
-            throw new UsageError("write 'lockstep ctl job watch', and which job if there are several");
+            throw new UsageError("write 'lockstep ctl job watch', followed by the job ID if there are several jobs");
         }
         return arguments.size() == 1 ? null : arguments.get(1);
     }
@@ -169,7 +170,7 @@ public final class CtlCommand implements Callable<Integer> {
             for (String argument : arguments) {
                 int equals = argument.indexOf('=');
                 if (equals < 1) {
-                    throw new IllegalArgumentException("'%s' is no argument: write KEY=VALUE".formatted(argument));
+                    throw new IllegalArgumentException("'%s' is not an argument: write KEY=VALUE".formatted(argument));
                 }
                 typed = typed.with(argument.substring(0, equals), argument.substring(equals + 1));
             }
@@ -179,7 +180,7 @@ public final class CtlCommand implements Callable<Integer> {
         }
     }
 
-    /// `block-export-del id=str [mode=safe|hard]`.
+    /// Returns a synopsis such as `block-export-del id=str [mode=safe|hard]`.
     private static String usage(CommandType type) {
         String arguments =
                 type.arguments().members().stream().map(CtlCommand::usage).collect(Collectors.joining(" "));

@@ -16,8 +16,8 @@ import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import org.jspecify.annotations.Nullable;
 
-/// `lockstep ctl job watch`: tells how far a job is, a line each further percent, until it waits
-/// for somebody or has ended.
+/// `lockstep ctl job watch`: prints a line for each percent of a job's progress, until the job ends
+/// or waits for a command.
 final class JobWatch implements QmpClient.Listener {
     private static final Duration ANSWER_TIMEOUT = Duration.ofMinutes(1);
     private static final Set<String> WORKING = Set.of("created", "running", "paused", "standby", "waiting", "aborting");
@@ -25,7 +25,7 @@ final class JobWatch implements QmpClient.Listener {
     private static final int MINUTE = 60;
 
     private final BlockingQueue<Event> ends = new LinkedBlockingQueue<>();
-    private String told = "";
+    private String lastPrinted = "";
     private long before = -1;
     private long beforeNanos;
 
@@ -36,9 +36,9 @@ final class JobWatch implements QmpClient.Listener {
         }
     }
 
-    /// Watches.
+    /// Follows a job.
     ///
-    /// @param wanted the job; null for the only one
+    /// @param wanted the job ID, or null if there is only one job
     void run(QmpClient client, @Nullable String wanted) throws IOException, InterruptedException {
         String id = wanted == null ? only(client) : wanted;
         JsonNode job = find(client, id);
@@ -47,27 +47,27 @@ final class JobWatch implements QmpClient.Listener {
         }
         Event end = null;
         while (end == null && job != null && WORKING.contains(job.path("status").asText())) {
-            tell(job);
+            print(job);
             end = end(id, 1);
             job = end == null ? find(client, id) : job;
         }
-        // A job that is forgotten has told of its end before.
+        // A job that was dismissed has already sent its completion event.
         end = end == null ? end(id, 0) : end;
         if (end != null) {
-            tellEnd(id, end.name(), end.data().path("error").asText());
+            printEnd(id, end.name(), end.data().path("error").asText());
             return;
         }
         String status = job == null ? "null" : job.path("status").asText();
         switch (status) {
-            case "ready" -> tell(id, "is ready: 'lockstep ctl job-complete id=%s' ends it".formatted(id));
-            case "pending" -> tell(id, "waits for 'lockstep ctl job-finalize id=%s'".formatted(id));
+            case "ready" -> print(id, "is ready: 'lockstep ctl job-complete id=%s' ends it".formatted(id));
+            case "pending" -> print(id, "waits for 'lockstep ctl job-finalize id=%s'".formatted(id));
             case "concluded" ->
-                tellEnd(id, "", job == null ? "" : job.path("error").asText());
-            default -> tell(id, "has ended");
+                printEnd(id, "", job == null ? "" : job.path("error").asText());
+            default -> print(id, "has ended");
         }
     }
 
-    /// What a job told of its end, if it does within that time.
+    /// Waits up to `seconds` for the job's completion event. Returns null on timeout.
     private @Nullable Event end(String id, long seconds) throws InterruptedException {
         Event end = ends.poll(seconds, TimeUnit.SECONDS);
         while (end != null && !end.data().path("device").asText().equals(id)) {
@@ -76,14 +76,14 @@ final class JobWatch implements QmpClient.Listener {
         return end;
     }
 
-    private void tellEnd(String id, String event, String error) throws IOException {
+    private void printEnd(String id, String event, String error) throws IOException {
         if (!error.isEmpty()) {
             throw new IOException("job '%s' has failed: %s".formatted(id, error));
         }
-        tell(id, event.equals("BLOCK_JOB_CANCELLED") ? "was cancelled" : "has ended");
+        print(id, event.equals("BLOCK_JOB_CANCELLED") ? "was cancelled" : "has ended");
     }
 
-    private void tell(String id, String text) {
+    private void print(String id, String text) {
         System.out.println(id + " " + text);
     }
 
@@ -91,7 +91,10 @@ final class JobWatch implements QmpClient.Listener {
         List<String> ids = new ArrayList<>();
         jobs(client).forEach(job -> ids.add(job.path("id").asText()));
         if (ids.size() != 1) {
-            throw new UsageError(ids.isEmpty() ? "there is no job" : "say which job: " + String.join(", ", ids));
+            throw new UsageError(
+                    ids.isEmpty()
+                            ? "there is no job"
+                            : "there are several jobs; name one of: " + String.join(", ", ids));
         }
         return ids.getFirst();
     }
@@ -109,8 +112,9 @@ final class JobWatch implements QmpClient.Listener {
         return null;
     }
 
-    /// `monday: backup running, 42 %, 4.2 GiB of 10 GiB, 210 MiB/s, 0:28 left`, if that is news.
-    private void tell(JsonNode job) {
+    /// Prints a line such as `monday: backup running, 42 %, 4.2 GiB of 10 GiB, 210 MiB/s, 0:28
+    /// left`, if the status or the percentage has changed.
+    private void print(JsonNode job) {
         long done = job.path("current-progress").asLong();
         long total = job.path("total-progress").asLong();
         String state = "%s: %s %s, %d %%"
@@ -119,15 +123,15 @@ final class JobWatch implements QmpClient.Listener {
                         job.path("type").asText(),
                         job.path("status").asText(),
                         PERCENT * done / Math.max(1, total));
-        if (!state.equals(told)) {
+        if (!state.equals(lastPrinted)) {
             String amount = "%s of %s".formatted(Sizes.human(done), Sizes.human(total));
-            System.out.println(state + ", " + amount + pace(done, total));
-            told = state;
+            System.out.println(state + ", " + amount + rateAndTimeLeft(done, total));
+            lastPrinted = state;
         }
     }
 
-    /// How fast it was since the last line, and how long the rest takes like that.
-    private String pace(long done, long total) {
+    /// Returns the rate since the last line, and the time left at that rate.
+    private String rateAndTimeLeft(long done, long total) {
         long now = System.nanoTime();
         long rate = before < 0 ? 0 : (long) ((done - before) * 1e9 / (now - beforeNanos));
         before = done;

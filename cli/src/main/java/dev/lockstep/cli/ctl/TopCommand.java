@@ -28,16 +28,15 @@ import picocli.CommandLine.Option;
 @Command(
         name = "top",
         description = {
-            "Show each second what a server's clients do, its jobs, and the state of its pair.",
+            "Show a server's I/O rates, jobs and replication state, updated every second.",
             "",
-            "Rates and times are those of the last second; a time is what a request took on average."
-                    + " Ctrl-C ends it."
+            "Rates and mean latencies cover the last second." + " Press Ctrl-C to exit."
         },
         footer = {"", "Example:", "  lockstep top --monitor unix:qmp.sock"})
 public final class TopCommand implements Callable<Integer> {
     private static final Duration ANSWER_TIMEOUT = Duration.ofMinutes(1);
     private static final String HOME_AND_CLEAR = "\033[H\033[J";
-    private static final double NANOS_A_MILLI = 1e6;
+    private static final double NANOS_PER_MILLI = 1e6;
 
     @Mixin
     private MonitorOption monitor = new MonitorOption();
@@ -45,7 +44,7 @@ public final class TopCommand implements Callable<Integer> {
     @Option(
             names = {"-n", "--count"},
             paramLabel = "N",
-            description = "End after so many times. Default: never.")
+            description = "Exit after N updates. Default: run until interrupted.")
     private int count = Integer.MAX_VALUE;
 
     private final Map<String, JsonNode> before = new HashMap<>();
@@ -62,8 +61,8 @@ public final class TopCommand implements Callable<Integer> {
                 long now = System.nanoTime();
                 List<String> parts = new ArrayList<>();
                 parts.add(AnswerTable.of(exports(client, (now - last) / 1e9)));
-                parts.add(AnswerTable.of(ask(client, "query-jobs")));
-                for (JsonNode pair : ask(client, "colo-status")) {
+                parts.add(AnswerTable.of(query(client, "query-jobs")));
+                for (JsonNode pair : query(client, "colo-status")) {
                     parts.add(pair(pair));
                 }
                 parts.removeIf(String::isEmpty);
@@ -74,10 +73,10 @@ public final class TopCommand implements Callable<Integer> {
         return 0;
     }
 
-    /// What a query answers as a list; empty where the server has no such thing.
-    private static ArrayNode ask(QmpClient client, String query) throws IOException, InterruptedException {
+    /// Returns the result of a query as a list, which is empty if the server lacks the command.
+    private static ArrayNode query(QmpClient client, String command) throws IOException, InterruptedException {
         try {
-            JsonNode answer = client.execute(query, Json.object(), ANSWER_TIMEOUT);
+            JsonNode answer = client.execute(command, Json.object(), ANSWER_TIMEOUT);
             return answer instanceof ArrayNode list ? list : Json.array().add(answer);
         } catch (QmpException e) {
             if (e.errorClass() == ErrorClass.COMMAND_NOT_FOUND) {
@@ -89,7 +88,7 @@ public final class TopCommand implements Callable<Integer> {
 
     private ArrayNode exports(QmpClient client, double seconds) throws IOException, InterruptedException {
         ArrayNode rows = Json.array();
-        for (JsonNode export : ask(client, "query-blockstats")) {
+        for (JsonNode export : query(client, "query-blockstats")) {
             String name = export.path("device").asText();
             JsonNode now = export.path("stats");
             JsonNode then = before.getOrDefault(name, now);
@@ -102,15 +101,15 @@ public final class TopCommand implements Callable<Integer> {
     }
 
     private static void fill(ObjectNode row, String label, String prefix, JsonNode then, JsonNode now, double seconds) {
-        long requests = more(prefix + "_operations", then, now);
-        long bytes = (long) (more(prefix + "_bytes", then, now) / seconds);
-        double millis = more(prefix + "_total_time_ns", then, now) / NANOS_A_MILLI / Math.max(1, requests);
+        long requests = increase(prefix + "_operations", then, now);
+        long bytes = (long) (increase(prefix + "_bytes", then, now) / seconds);
+        double millis = increase(prefix + "_total_time_ns", then, now) / NANOS_PER_MILLI / Math.max(1, requests);
         row.put(label + "s/s", Math.round(requests / seconds))
                 .put(label, Sizes.human(bytes) + "/s")
-                .put(label + " took", "%.3f ms".formatted(millis));
+                .put(label + " latency", "%.3f ms".formatted(millis));
     }
 
-    private static long more(String member, JsonNode then, JsonNode now) {
+    private static long increase(String member, JsonNode then, JsonNode now) {
         return now.path(member).asLong() - then.path(member).asLong();
     }
 

@@ -1,4 +1,4 @@
-/// `lockstep ctl` and `lockstep top`: any monitor, for people.
+/// `lockstep ctl` and `lockstep top`: interactive clients for any QMP monitor.
 @NullMarked
 package dev.lockstep.cli.ctl;
 

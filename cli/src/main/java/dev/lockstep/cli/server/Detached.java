@@ -10,13 +10,13 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
 
-/// `--fork`: a second process with the same command line becomes the server, in a session of its
-/// own. The first one waits until that is ready, which its ready line tells, and ends; whatever the
-/// second one says until then goes to standard error as usual.
+/// Runs a server in the background, for `--fork` and `--daemonize`.
 ///
-/// A JVM cannot fork: only the thread that does would live on in the child.
+/// A JVM cannot fork, because only the calling thread would exist in the child. The parent
+/// therefore starts a child process with the same command line, waits for its `ready:` line, and
+/// exits. The child runs in a new session, and shares standard error until it is ready.
 public final class Detached {
-    /// Set for the second process.
+    /// The environment variable that marks the child process.
     private static final String VARIABLE = "LOCKSTEP_DETACHED";
 
     private static final Path COMMAND_LINE = Path.of("/proc/self/cmdline");
@@ -27,13 +27,12 @@ public final class Detached {
 
     private Detached() {}
 
-    /// Whether this is the second process.
+    /// Returns whether this is the child process.
     public static boolean isServer() {
         return System.getenv(VARIABLE) != null;
     }
 
-    /// Starts the second process and returns the exit status of the first one: 0 once the server is
-    /// ready.
+    /// Starts the child and returns the parent's exit status: 0 once the server is ready.
     public static int launch() throws IOException, InterruptedException {
         ProcessBuilder builder = new ProcessBuilder(EndSignals.blocked(commandLine()));
         builder.environment().put(VARIABLE, "1");
@@ -45,28 +44,28 @@ public final class Detached {
                 if (line.startsWith(ServerProcess.READY)) {
                     return 0;
                 }
-                // The JVM's, which has its warnings and its last words there.
+                // The JVM writes its warnings and crash reports to standard output.
                 System.err.println(line);
             }
             return server.waitFor();
         }
     }
 
-    /// Each argument ends in a NUL, also one that is empty.
+    /// Returns the command line of this process. Every argument ends in NUL, even an empty one.
     private static List<String> commandLine() throws IOException {
         String all = new String(Files.readAllBytes(COMMAND_LINE), StandardCharsets.UTF_8);
         List<String> arguments = List.of(all.split("\0", -1));
         return arguments.subList(0, arguments.size() - 1);
     }
 
-    /// Leaves the session of whoever started the first process.
+    /// Starts a new session. Called in the child.
     public static void begin() {
         int _ = Libc.call("setsid");
     }
 
-    /// Lets go of the streams of the first process, which ends now.
+    /// Redirects the streams shared with the parent to `/dev/null`.
     ///
-    /// @param keepErrors whether standard error stays open: `-v`
+    /// @param keepErrors whether to keep standard error, as `-v` requests
     public static void ready(boolean keepErrors) {
         try (Arena arena = Arena.ofConfined()) {
             long path = arena.allocateFrom(NOTHING.getPath()).address();

@@ -3,20 +3,19 @@ package dev.lockstep.cli.server;
 import dev.lockstep.cli.common.CalledAs;
 import java.util.concurrent.atomic.AtomicBoolean;
 
-/// What SIGTERM means to a server that has not begun to start: nothing is open yet, so it has ended
-/// well, with status 0. Without this it would be 143 for as long as the command line is being read,
-/// which is most of the time until a server listens.
+/// Makes a server exit with status 0 if it is signalled before it has opened anything. Otherwise
+/// the status would be 143 while the command line is parsed, which is most of the start-up time.
 ///
-/// What comes even earlier, in the launcher or while the JVM starts, ends as it ends every program.
+/// A signal that arrives in the launcher or during JVM start-up has its default effect.
 public final class EarlyEnd {
     private static final AtomicBoolean OVER = new AtomicBoolean();
 
     private EarlyEnd() {}
 
-    /// From here on until [#over], if the arguments begin with a server's command.
+    /// Installs the handler, if the arguments name a server. It is active until [#over] is called.
     public static void expect(String... arguments) {
         if (isServer(arguments)) {
-            EndSignals.heed(CalledAs.PROCESS.endsDespiteNohup());
+            EndSignals.install(CalledAs.PROCESS.endsDespiteNohup());
             Runtime.getRuntime()
                     .addShutdownHook(Thread.ofPlatform().name("early end").unstarted(EarlyEnd::end));
         }
@@ -34,7 +33,7 @@ public final class EarlyEnd {
                         && (role.equals("primary") || role.equals("secondary") || role.equals("node")));
     }
 
-    /// Somebody else sees to the end now.
+    /// Disables the handler, because the caller handles shutdown from now on.
     public static void over() {
         OVER.set(true);
     }

@@ -4,21 +4,22 @@ import dev.lockstep.block.posix.Signals;
 import java.util.List;
 import java.util.stream.Stream;
 
-/// The signals that end a server. The launcher has them blocked and the JVM leave them alone, which
-/// would print its threads on SIGQUIT, and leave ignored what a script's background ignores.
+/// Handles the signals that stop a server. The launcher blocks them and disables the JVM's
+/// handlers, which would print a thread dump on SIGQUIT and keep ignoring the signals that a shell
+/// ignores in background jobs.
 public final class EndSignals {
-    /// What a shell says of a program that a signal has ended.
+    /// A process ended by signal N exits with this value plus N.
     static final int STATUS_BASE = 128;
 
     private static volatile boolean quit;
-    private static volatile boolean atOnce;
+    private static volatile boolean haltOnSignal;
 
     private EndSignals() {}
 
-    /// Begins to heed them, if they are blocked.
+    /// Starts the thread that waits for the signals, if they are blocked.
     ///
-    /// @param despiteNohup whether SIGHUP counts where it was ignored
-    static void heed(boolean despiteNohup) {
+    /// @param despiteNohup whether SIGHUP stops the server even if it was ignored
+    static void install(boolean despiteNohup) {
         Thread _ = Thread.ofPlatform().daemon().name("signals").start(() -> await(despiteNohup));
     }
 
@@ -28,7 +29,7 @@ public final class EndSignals {
             if (signal == Signals.HUP && !despiteNohup && Signals.isIgnored(Signals.HUP)) {
                 continue;
             }
-            if (atOnce) {
+            if (haltOnSignal) {
                 Runtime.getRuntime().halt(STATUS_BASE + signal);
             }
             quit |= signal == Signals.QUIT;
@@ -36,18 +37,18 @@ public final class EndSignals {
         }
     }
 
-    /// Has the next one end the process as it is.
-    static void endAtOnce() {
-        atOnce = true;
+    /// Makes the next signal end the process immediately, without closing anything.
+    static void haltOnNextSignal() {
+        haltOnSignal = true;
     }
 
-    /// Whether it was SIGQUIT.
+    /// Returns whether SIGQUIT has been received.
     public static boolean isQuit() {
         return quit;
     }
 
-    /// The command that starts a server as the launcher does: the JVM gives its children no signals
-    /// that are blocked.
+    /// Wraps a command so that it starts with the signals blocked, as the launcher does. The JVM
+    /// unblocks all signals in its child processes.
     static List<String> blocked(List<String> command) {
         return Stream.concat(Stream.of("env", "--block-signal=HUP,INT,QUIT,TERM"), command.stream())
                 .toList();

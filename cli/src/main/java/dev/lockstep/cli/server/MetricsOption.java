@@ -9,15 +9,15 @@ import java.net.InetSocketAddress;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Option;
 
-/// `--metrics` of every server. What it starts ends with the process.
+/// The `--metrics` option of every server. The HTTP server runs until the process ends.
 public final class MetricsOption {
     private static final String NAME = "--metrics";
 
     @Option(
             names = NAME,
             paramLabel = "[HOST:]PORT",
-            description = "Tell Prometheus at http://HOST:PORT/metrics what this server does, and"
-                    + " others at /healthz whether its disk can be used. Default: for this host alone.")
+            description = "Serve a status page, Prometheus metrics (/metrics) and a health check"
+                    + " (/healthz) over HTTP. The default HOST is 127.0.0.1.")
     private Address.@Nullable Tcp place;
 
     /// Parses the option's value.
@@ -33,7 +33,7 @@ public final class MetricsOption {
         return place != null;
     }
 
-    /// The same for a server that runs already, and is closed if it cannot tell.
+    /// Starts the HTTP server if the option is given, and closes `server` if that fails.
     public void serve(Queries monitor, ServerProcess.Closing server) throws IOException {
         boolean done = false;
         try {
@@ -46,7 +46,7 @@ public final class MetricsOption {
         }
     }
 
-    /// Begins to tell, if that was asked for.
+    /// Starts the HTTP server if the option is given.
     public void serve(Queries monitor) throws IOException {
         if (place == null) {
             return;

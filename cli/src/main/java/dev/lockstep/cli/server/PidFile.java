@@ -9,9 +9,8 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
 
-/// A file with this process's id, by which scripts end it. It is locked as long as the process
-/// runs, as qemu-nbd has it: otherwise a second server could take its place, and nobody would know
-/// how to end the first.
+/// A file that contains the process ID. As in qemu-nbd, it stays locked while the process runs, so
+/// that a second server cannot overwrite it.
 public final class PidFile implements Closeable {
     private final Path path;
     private final FileChannel file;
@@ -25,11 +24,11 @@ public final class PidFile implements Closeable {
         PidFile pidFile = new PidFile(path, open(path));
         if (pidFile.file.tryLock() == null) {
             pidFile.file.close();
-            throw new IOException(
-                    "another server runs whose process id is in %s: end it, or name another file".formatted(path));
+            throw new IOException("the PID file %s is locked by another server: stop that server, or use another file"
+                    .formatted(path));
         }
         if (!Files.exists(path)) {
-            // Its owner has just ended, and removed it.
+            // The previous owner has just exited and removed the file.
             pidFile.file.close();
             return write(path);
         }
@@ -44,12 +43,11 @@ public final class PidFile implements Closeable {
             return FileChannel.open(path, StandardOpenOption.CREATE, StandardOpenOption.WRITE);
         } catch (IOException e) {
             throw new IOException(
-                    "cannot write the process id to %s: is its folder there, and may it be written?".formatted(path),
-                    e);
+                    "cannot write the PID file %s: check that its directory exists and is writable".formatted(path), e);
         }
     }
 
-    /// Removes it.
+    /// Removes the file and releases the lock.
     @Override
     public void close() throws IOException {
         try {

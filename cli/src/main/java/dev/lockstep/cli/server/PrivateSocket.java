@@ -5,7 +5,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 
-/// A place for a Unix socket that nobody else can reach: a folder of its own, which goes with it.
+/// A Unix socket path in a private temporary directory, which is removed on close.
 public record PrivateSocket(Path folder) implements Closeable {
     public static PrivateSocket create() throws IOException {
         return new PrivateSocket(Files.createTempDirectory("lockstep"));

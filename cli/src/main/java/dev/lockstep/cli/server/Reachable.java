@@ -3,14 +3,14 @@ package dev.lockstep.cli.server;
 import dev.lockstep.nbd.Address;
 import java.util.Locale;
 
-/// What a ready line says of where a server listens.
+/// Converts a listening address to one that clients can connect to.
 public final class Reachable {
     public static final String ANY_IPV4 = "0.0.0.0";
     private static final String ANY_IPV6 = "::";
 
     private Reachable() {}
 
-    /// The address that a client on this host can use, wherever it runs.
+    /// Returns an address that works for a client on this host, in any working directory.
     public static Address from(Address bound) {
         return switch (bound) {
             case Address.Unix _ -> bound.absolute();

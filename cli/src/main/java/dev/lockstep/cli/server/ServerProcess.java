@@ -11,25 +11,25 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.jspecify.annotations.Nullable;
 
-/// The life of a server: starting, ready, serving, asked to end, closed. Signals and the server's
-/// own end all lead through the same closing, and the process exits 0 if closing worked. A
-/// signal that comes while the server starts breaks the start off.
+/// The life cycle of a server process. A signal and the server's own end lead to the same shutdown,
+/// and the exit status is 0 if the shutdown succeeds. A signal during start-up interrupts the
+/// start.
 ///
-/// That ends in `halt`, because a JVM that a signal stops would otherwise exit 143 however well
-/// it closed.
+/// The process ends with `halt`, because after a signal the JVM would otherwise exit with status
+/// 143.
 public final class ServerProcess {
-    /// Makes the server. Interrupted, it undoes what it began and throws.
+    /// Starts the server. If interrupted, it must undo its work and throw.
     @FunctionalInterface
     public interface Starting {
         Server start() throws IOException, InterruptedException;
     }
 
-    /// A server that runs.
+    /// A running server.
     ///
-    /// @param readyUri what its ready line says; if it is empty there is none
+    /// @param readyUri the text of the `ready:` line; empty to print none
     public record Server(String readyUri, Ending ending, Closing closing) {}
 
-    /// Something that closes cleanly.
+    /// Shuts a server down cleanly.
     @FunctionalInterface
     public interface Closing {
         void close() throws IOException;
@@ -40,20 +40,19 @@ public final class ServerProcess {
     public interface Ending {
         void await() throws IOException, InterruptedException;
 
-        /// What the process exits with then, if it closes well.
+        /// Returns the exit status to use if the shutdown succeeds.
         default int status() {
             return 0;
         }
     }
 
-    /// How long a start that a signal broke off may take to undo what it began: what a script waits
-    /// for before it kills.
+    /// How long an interrupted start may take to undo its work.
     private static final long UNDO_LIMIT_SECONDS = 10;
 
-    /// How long closing takes where everybody answers.
-    private static final Duration CLOSING_PATIENCE = Duration.ofSeconds(10);
+    /// After this time in shutdown, another signal ends the process immediately.
+    private static final Duration SLOW_SHUTDOWN = Duration.ofSeconds(10);
 
-    /// How the line begins that says that a server is ready.
+    /// The prefix of the line that reports that a server is ready.
     public static final String READY = "ready: ";
 
     private final AtomicInteger status = new AtomicInteger();
@@ -61,17 +60,16 @@ public final class ServerProcess {
     private final CountDownLatch started = new CountDownLatch(1);
     private final Thread starter = Thread.currentThread();
     private final String command;
-    private volatile boolean endsEarly;
+    private volatile boolean startInterrupted;
     private volatile @Nullable Server server;
 
     private ServerProcess(String command) {
         this.command = command;
     }
 
-    /// Starts a server, prints its ready line and serves until the end of the process. It does not
-    /// return.
+    /// Starts a server, prints its `ready:` line and serves until the process ends. Never returns.
     ///
-    /// @param command who speaks, where starting or closing fails
+    /// @param command the command name that prefixes error messages
     public static int run(String command, Starting starting) throws IOException, InterruptedException {
         ServerProcess process = new ServerProcess(command);
         Runtime.getRuntime()
@@ -86,18 +84,18 @@ public final class ServerProcess {
             server.ending().await();
             process.status.set(server.ending().status());
         } catch (IOException e) {
-            if (!process.endsEarly) {
+            if (!process.startInterrupted) {
                 process.fail(e);
             }
         } catch (InterruptedException e) {
-            if (!process.endsEarly) {
+            if (!process.startInterrupted) {
                 throw e;
             }
         } catch (RuntimeException e) {
             process.status.set(Failure.EXIT_STATUS);
             throw e;
         }
-        // Not by `exit`, which looks through all jars for a logger first, while the disks stay locked.
+        // Avoid `exit`: it first searches all jars for a logger, while the disks stay locked.
         process.end();
         throw new InterruptedException("the process ends");
     }
@@ -112,14 +110,14 @@ public final class ServerProcess {
         }
     }
 
-    /// Does not return. Who comes second waits for the end of the process.
+    /// Shuts down and halts. Never returns; a second caller blocks until the process ends.
     private void end() {
         closing.acquireUninterruptibly();
         try {
-            breakOffStart();
+            interruptStart();
             Server running = server;
             if (running != null) {
-                try (Deadline _ = new Deadline(CLOSING_PATIENCE, this::heedAnotherSignal)) {
+                try (Deadline _ = new Deadline(SLOW_SHUTDOWN, this::allowForcedExit)) {
                     running.closing().close();
                 }
             }
@@ -135,16 +133,17 @@ public final class ServerProcess {
         Runtime.getRuntime().halt(status.get());
     }
 
-    /// Lets whoever asks once more end the process as it is: its disk may never answer.
-    private void heedAnotherSignal() {
-        System.err.println(command
-                + ": still closing, since a disk or a peer does not answer; another signal ends it without them");
-        EndSignals.endAtOnce();
+    /// Allows another signal to end the process, because a disk may never respond.
+    private void allowForcedExit() {
+        System.err.println(
+                command
+                        + ": still closing, because a disk or a peer does not respond; send another signal to exit immediately");
+        EndSignals.haltOnNextSignal();
     }
 
-    private void breakOffStart() throws InterruptedException {
+    private void interruptStart() throws InterruptedException {
         if (started.getCount() > 0) {
-            endsEarly = true;
+            startInterrupted = true;
             starter.interrupt();
             boolean _ = started.await(UNDO_LIMIT_SECONDS, TimeUnit.SECONDS);
         }

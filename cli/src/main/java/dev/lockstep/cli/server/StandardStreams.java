@@ -15,21 +15,21 @@ import java.nio.channels.ReadableByteChannel;
 import java.nio.channels.SocketChannel;
 import java.nio.channels.WritableByteChannel;
 
-/// Standard input, output and error as descriptors.
+/// Operations on the standard file descriptors.
 public final class StandardStreams {
     private static final int STANDARD_INPUT = 0;
     private static final int STANDARD_OUTPUT = 1;
     private static final int STANDARD_ERROR = 2;
     private static final int O_RDWR = 2;
 
-    /// What one read of a full pipe returns.
+    /// The capacity of a pipe.
     private static final int PUMP_BYTES = 64 << 10;
 
     private StandardStreams() {}
 
-    /// Gives to `/dev/null` what is closed of them: otherwise the next disk that is opened gets
-    /// that descriptor, and with it what the program says. To be called before anything is opened.
-    /// The launcher has seen to it, also for what the JVM itself opens.
+    /// Opens `/dev/null` on any standard descriptor that is closed. Otherwise the next disk that is
+    /// opened would get that descriptor, and messages would be written to it. Call this before
+    /// opening anything. Does nothing under the launcher, which has already done it.
     public static void occupy() {
         if (System.getProperty("lockstep.launcher") != null) {
             return;
@@ -44,9 +44,8 @@ public final class StandardStreams {
         }
     }
 
-    /// Serves the client that has started this process, on standard input and output. One socket
-    /// for both is served as any other; two pipes are pumped to and from a socket of our own.
-    /// Returns when the client has gone.
+    /// Serves one NBD client on standard input and output, and returns when it disconnects. A
+    /// socket is served directly; pipes are relayed through a private Unix socket.
     public static void serve(NbdServer server) throws IOException, InterruptedException {
         if (InheritedSockets.isSameSocket(STANDARD_INPUT, STANDARD_OUTPUT)) {
             server.serve(STANDARD_INPUT);
@@ -74,7 +73,7 @@ public final class StandardStreams {
             pump(in, socket);
             socket.shutdownOutput();
         } catch (IOException _) {
-            // The other direction ends too, and says so where it matters.
+            // The other direction fails too, and reports the error.
         }
     }
 

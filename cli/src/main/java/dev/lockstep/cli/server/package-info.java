@@ -1,7 +1,7 @@
-/// The process of a command that serves: its start, its signals, its files and its end.
+/// Process handling for server commands: start-up, signals, PID files and shutdown.
 ///
-/// A server prints one line on standard output, `ready: URI`, and then lives until it is asked to
-/// end: [ServerProcess] makes SIGTERM, SIGINT and the monitor's `quit` one and the same path.
+/// A server prints `ready: URI` on standard output and then runs until it is stopped.
+/// [ServerProcess] shuts it down in the same way for SIGTERM, SIGINT and the monitor's `quit`.
 @NullMarked
 package dev.lockstep.cli.server;
 

@@ -10,13 +10,13 @@ class CalledAsTest {
     private static final CalledAs QEMU_IMG = new CalledAs("qemu-img");
 
     @Test
-    void a_name_of_qemu_stands_for_a_command() {
+    void a_qemu_name_implies_a_command() {
         assertArrayEquals(new String[] {"img", "info"}, QEMU_IMG.commandLine("info"));
         assertArrayEquals(new String[] {"img", "info"}, OURSELVES.commandLine("img", "info"));
     }
 
     @Test
-    void what_is_said_is_translated_for_who_called_qemu() {
+    void errors_are_translated_under_a_qemu_name() {
         String[][] lines = {
             {
                 "lockstep img info: cannot open a b.raw: No such file or directory",
@@ -37,8 +37,8 @@ class CalledAsTest {
             }
         };
         for (String[] line : lines) {
-            assertEquals(line[1], QEMU_IMG.said(line[0]));
-            assertEquals(line[0], OURSELVES.said(line[0]));
+            assertEquals(line[1], QEMU_IMG.translate(line[0]));
+            assertEquals(line[0], OURSELVES.translate(line[0]));
         }
     }
 }

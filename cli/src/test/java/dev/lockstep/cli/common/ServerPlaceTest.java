@@ -21,7 +21,7 @@ class ServerPlaceTest {
     }
 
     @Test
-    void what_has_no_brackets_stays_as_it_is() {
+    void arguments_without_brackets_are_unchanged() {
         String[] arguments = {"info", "--size", "nbd://[::1]:10809/"};
         assertArrayEquals(arguments, ServerPlace.fold(arguments));
         assertInstanceOf(ServerPlace.At.class, ServerPlace.parse(arguments[2]));

@@ -22,10 +22,10 @@ class JobWatchTest {
     @TempDir
     private Path folder;
 
-    /// The job ends, and is forgotten, between two looks at it.
+    /// The job fails and is dismissed between two queries.
     @ParameterizedTest
     @ValueSource(strings = {"running", "waiting", "aborting"})
-    void a_job_that_fails_is_never_taken_for_one_that_has_ended_well(String status) throws Exception {
+    void a_failed_job_is_never_reported_as_completed(String status) throws Exception {
         AtomicBoolean asked = new AtomicBoolean();
         JobWatch watch = new JobWatch();
         try (QmpServer server = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system())) {
