@@ -2,6 +2,7 @@ package dev.lockstep.control;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.format.Layer;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Change;
@@ -321,7 +322,12 @@ final class ChainCommands {
         if (base.device().size() < disk.device().size()) {
             Gate edge = graph.connect(base, "block-commit", Access.shared(false));
             try (Change change = graph.change(Daemon.PATIENCE, base)) {
+                long before = edge.size();
                 edge.resize(disk.device().size());
+                if (edge.growsWithStaleData()) {
+                    // The overlay reads zeroes past the end of its base, and must continue to.
+                    edge.zero(before, disk.device().size() - before, WriteFlag.NONE);
+                }
                 change.remeasure();
                 change.commit();
             } finally {

@@ -2,6 +2,7 @@ package dev.lockstep.io;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.filter.blkdebug.Breakpoints;
 import dev.lockstep.block.graph.Gate;
 import java.io.Closeable;
@@ -32,7 +33,7 @@ public interface Disk extends Closeable {
     /// without layers has.
     default Extent allocation(long offset, long length) throws BlockException {
         return isLayered()
-                ? gate().extents(offset, length).getFirst()
+                ? ExtentLimit.first(gate(), offset, length)
                 : new Extent(offset, length, Extent.Kind.DATA, 1);
     }
 }

@@ -1,5 +1,6 @@
 package dev.lockstep.nbd;
 
+import dev.lockstep.block.ExtentLimit;
 import java.util.ArrayList;
 import java.util.List;
 
@@ -14,7 +15,7 @@ record MarkedContext(String name, MarkedBytes marked) implements MetaContext {
     public List<Status> statuses(long offset, long length) {
         List<Status> found = new ArrayList<>();
         long end = offset + length;
-        for (long at = offset; at < end && found.size() < STATUSES_MAX; ) {
+        for (long at = offset; at < end && found.size() < ExtentLimit.of(STATUSES_MAX); ) {
             long firstMarked = marked.nextMarked(at);
             boolean isMarked = firstMarked == at;
             // A bit may change between the two calls, so the extent may be empty.

@@ -6,6 +6,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.PagePipe;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
@@ -64,9 +65,13 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
 
     private final AtomicBoolean closed = new AtomicBoolean();
 
+    /// The size of a block device when it was opened or last resized. A smaller size is rejected.
+    private volatile long requestedDeviceBytes;
+
     private FileDevice(String description, OpenFile file, FileOptions options) {
         this.description = description;
         this.file = file;
+        requestedDeviceBytes = file.size();
         path = options.path();
         cache = options.cache();
         space = new FileSpace(this, file);
@@ -335,9 +340,10 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
 
     @Override
     public List<Extent> extents(long offset, long length) throws BlockException {
+        boolean firstOnly = ExtentLimit.isFirstOnly();
         return space.isKnownData(offset, length)
                 ? List.of(Extent.of(offset, length, Extent.Kind.DATA))
-                : blocking(() -> space.extents(offset, length));
+                : blocking(() -> space.extents(offset, length, firstOnly));
     }
 
     @Override
@@ -351,7 +357,8 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     @Override
     public void resize(long bytes) throws BlockException {
         if (file.device()) {
-            throw new BlockException(Kind.UNSUPPORTED, description + ": a device is as long as it is");
+            adoptExtension(bytes);
+            return;
         }
         if (bytes < 0 || bytes % OpenFile.SECTOR_BYTES != 0) {
             throw new BlockException(
@@ -368,6 +375,25 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         file.end().set(bytes);
     }
 
+    /// Resizes a block device that its volume manager has already extended. Volume managers round
+    /// up, so the resulting size may exceed `bytes`.
+    private void adoptExtension(long bytes) throws BlockException {
+        checkOpen();
+        long actual = file.currentLength();
+        if (bytes > actual || bytes < requestedDeviceBytes) {
+            throw new BlockException(
+                    Kind.UNSUPPORTED,
+                    "%s: cannot resize a block device of %d bytes to %d bytes: %s"
+                            .formatted(
+                                    description,
+                                    actual,
+                                    bytes,
+                                    bytes > actual ? "extend the volume first" : "it cannot shrink while it is open"));
+        }
+        requestedDeviceBytes = bytes;
+        file.remeasure();
+    }
+
     private @Nullable Void truncate(long bytes) throws BlockException {
         space.resized();
         int result = Posix.ftruncate(file.fd(), bytes);
@@ -379,9 +405,17 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     }
 
     @Override
+    public boolean growsWithStaleData() {
+        return file.device();
+    }
+
+    @Override
     public void grow(long bytes) throws BlockException {
         growing.lock();
         try {
+            if (bytes > size() && file.device()) {
+                long _ = remeasure();
+            }
             if (bytes > size()) {
                 if (file.device()) {
                     throw new BlockException(

@@ -97,10 +97,10 @@ final class FileSpace {
     }
 
     /// Tells data from holes. A file that cannot say so is data throughout.
-    List<Extent> extents(long offset, long length) {
+    List<Extent> extents(long offset, long length, boolean firstOnly) {
         List<Extent> extents = new ArrayList<>();
         long end = offset + length;
-        for (long position = offset; position < end && extents.size() < EXTENTS_MAX; ) {
+        for (long position = offset; position < end && extents.size() < (firstOnly ? 1 : EXTENTS_MAX); ) {
             Extent extent = extentAt(position, end);
             extents.add(extent);
             position = extent.end();

@@ -49,6 +49,11 @@ record OpenFile(
         end.accumulateAndGet(measure(fd), Math::max);
     }
 
+    /// Returns the length that the kernel reports now, in bytes, without adopting it.
+    long currentLength() {
+        return measure(fd);
+    }
+
     private static long measure(int fd) {
         return Posix.lseek(fd, 0, Posix.SEEK_END);
     }

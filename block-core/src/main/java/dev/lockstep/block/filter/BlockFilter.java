@@ -116,6 +116,11 @@ public abstract class BlockFilter extends FilterDevice implements Resizable {
     }
 
     @Override
+    public final boolean growsWithStaleData() {
+        return device.growsWithStaleData();
+    }
+
+    @Override
     public final void grow(long bytes) throws BlockException {
         device.grow(bytes);
     }

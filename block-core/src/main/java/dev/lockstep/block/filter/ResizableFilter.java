@@ -26,6 +26,11 @@ public abstract class ResizableFilter extends FilterDevice implements Resizable 
     }
 
     @Override
+    public final boolean growsWithStaleData() {
+        return child instanceof Resizable resizable && resizable.growsWithStaleData();
+    }
+
+    @Override
     public final void grow(long bytes) throws BlockException {
         if (child instanceof Resizable resizable) {
             resizable.grow(bytes);

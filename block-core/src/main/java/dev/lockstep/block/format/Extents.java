@@ -2,6 +2,7 @@ package dev.lockstep.block.format;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.ExtentLimit;
 import java.util.ArrayList;
 import java.util.List;
 
@@ -12,6 +13,7 @@ public final class Extents {
     private static final int MAX = 1024;
 
     private final List<Extent> found = new ArrayList<>();
+    private final int max = ExtentLimit.of(MAX);
     private final Backing backing;
     private long end;
 
@@ -28,7 +30,7 @@ public final class Extents {
 
     /// Whether there are enough of them.
     public boolean isFull() {
-        return found.size() >= MAX;
+        return found.size() >= max;
     }
 
     /// Adds one that the image itself has.

@@ -178,6 +178,15 @@ public final class HostFile {
         }
     }
 
+    /// Grows the file to hold a range that was never used, and ensures that the range reads as
+    /// zeroes where it lay past the end.
+    public void growZeroed(long offset, long length) throws BlockException {
+        grow(offset + length);
+        if (file.growsWithStaleData()) {
+            zero(offset, length, WriteFlag.NONE);
+        }
+    }
+
     /// Returns when everything that was written before is on stable storage.
     public void sync() throws BlockException {
         file.flush();

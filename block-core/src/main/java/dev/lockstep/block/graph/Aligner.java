@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
 import java.nio.ByteBuffer;
@@ -184,7 +185,10 @@ final class Aligner implements BlockDevice {
                 clipped.add(new Extent(from, to - from, extent.kind(), extent.depth()));
             }
         }
-        return clipped;
+        // A limited answer may end before `offset`, inside the first block.
+        return clipped.isEmpty() && ExtentLimit.isFirstOnly()
+                ? ExtentLimit.run(false, () -> extents(offset, length))
+                : clipped;
     }
 
     @Override

@@ -290,6 +290,11 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         }
     }
 
+    @Override
+    public boolean growsWithStaleData() {
+        return target.device() instanceof Resizable resizable && resizable.growsWithStaleData();
+    }
+
     /// Requests in flight go on meanwhile.
     @Override
     public void grow(long bytes) throws BlockException {

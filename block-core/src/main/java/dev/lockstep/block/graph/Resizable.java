@@ -35,6 +35,12 @@ public interface Resizable {
         return false;
     }
 
+    /// Whether space gained by [#grow] or [#resize] may hold old data instead of zeroes. True for a
+    /// host block device, which its volume manager extends.
+    default boolean growsWithStaleData() {
+        return false;
+    }
+
     /// Whether what a gate leads to does so.
     static boolean growsAhead(Gate gate) {
         return gate.device() instanceof Resizable below && below.growsAhead();

@@ -2,6 +2,7 @@ package dev.lockstep.block.job;
 
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.copy.CopyOptions;
@@ -87,7 +88,7 @@ public final class RebaseJob extends Job {
             Gate below = wanted.gate();
             long end = Math.min(offset + length, wanted.bytes());
             for (long at = offset; below != null && at < end; ) {
-                Extent there = below.extents(at, end - at).getFirst();
+                Extent there = ExtentLimit.first(below, at, end - at);
                 if (there.kind() == Extent.Kind.DATA) {
                     zeroWhereData(below, at, there.end(), puts);
                 }

@@ -189,6 +189,11 @@ public final class LuksDevice implements BlockDevice, Resizable {
     }
 
     @Override
+    public boolean growsWithStaleData() {
+        return file.growsWithStaleData();
+    }
+
+    @Override
     public void grow(long bytes) throws BlockException {
         long end = (bytes + SectorCipher.SECTOR_BYTES - 1) & -SectorCipher.SECTOR_BYTES;
         growing.lock();

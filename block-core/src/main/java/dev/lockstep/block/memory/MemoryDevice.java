@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Reopenable;
 import java.nio.ByteBuffer;
@@ -117,7 +118,7 @@ public final class MemoryDevice implements BlockDevice, Reopenable {
     public List<Extent> extents(long offset, long length) {
         List<Extent> found = new ArrayList<>();
         long end = offset + length;
-        for (long at = offset; at < end && found.size() < EXTENTS_MAX; ) {
+        for (long at = offset; at < end && found.size() < ExtentLimit.of(EXTENTS_MAX); ) {
             boolean present = chunk(at) != null;
             long next = at;
             do {

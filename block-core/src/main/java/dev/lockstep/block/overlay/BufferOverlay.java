@@ -7,6 +7,7 @@ import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.Located;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
@@ -263,7 +264,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
         List<Extent> found = new ArrayList<>();
         long end = offset + length;
         try (var _ = locks.shared(offset, length)) {
-            for (long at = offset; at < end && found.size() < EXTENTS_MAX; ) {
+            for (long at = offset; at < end && found.size() < ExtentLimit.of(EXTENTS_MAX); ) {
                 boolean here = held.get(cluster(at));
                 long runEnd = endOfRun(at, end, here);
                 if (runEnd > at) {

@@ -3,6 +3,7 @@ package dev.lockstep.block.overlay;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.graph.Gate;
@@ -179,7 +180,7 @@ public final class DurableStore implements ClusterStore {
         step.order(ByteOrder.LITTLE_ENDIAN);
         for (long sector = first; sector < changed.size(); ) {
             long rest = Math.min(STEP_SECTORS, changed.size() - sector);
-            Extent extent = map.extents(offset(sector), rest * MapSector.BYTES).getFirst();
+            Extent extent = ExtentLimit.first(map, offset(sector), rest * MapSector.BYTES);
             if (extent.kind() != Extent.Kind.DATA && extent.length() >= MapSector.BYTES) {
                 sector += extent.length() / MapSector.BYTES;
                 continue;

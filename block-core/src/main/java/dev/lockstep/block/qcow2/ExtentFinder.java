@@ -2,6 +2,7 @@ package dev.lockstep.block.qcow2;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.Located.Place;
 import dev.lockstep.block.format.Extents;
 import dev.lockstep.block.graph.Gate;
@@ -56,7 +57,7 @@ final class ExtentFinder {
         try {
             Tables tables = image.tables();
             Gate file = image.data().gate();
-            long data = tables.geometry().clusters(dataBytes(file));
+            long data = tables.geometry().clusters(ExtentLimit.run(false, () -> dataBytes(file)));
             long many = Math.max(data + data / 9, data + 2);
             return tables.geometry().clusters(file.size()) >= many
                     && (image.dataElsewhere() || tables.refcounts().countsAtLeast(many));

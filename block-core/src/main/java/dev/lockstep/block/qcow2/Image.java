@@ -2,6 +2,7 @@ package dev.lockstep.block.qcow2;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.format.Backing;
 import dev.lockstep.block.format.HostFile;
@@ -143,7 +144,9 @@ record Image(
             Mapping found = tables.mappings().lookup(at, to - at);
             long end = at + found.length();
             if (found instanceof Mapping.Unallocated) {
-                Extent below = backing.extents(at, found.length()).getFirst();
+                long start = at;
+                Extent below = ExtentLimit.run(true, () -> backing.extents(start, found.length()))
+                        .getFirst();
                 if (below.kind() == Extent.Kind.DATA) {
                     return false;
                 }

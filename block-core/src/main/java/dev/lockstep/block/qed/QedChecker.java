@@ -2,6 +2,7 @@ package dev.lockstep.block.qed;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.format.CheckResult;
 import dev.lockstep.block.format.Counts;
 import dev.lockstep.block.format.Findings;
@@ -184,7 +185,7 @@ public final class QedChecker {
     private void scanTable(long offset, Entry entry) throws BlockException {
         long tableEnd = offset + header.tableBytes();
         for (long at = offset; at < tableEnd; ) {
-            Extent next = file.gate().extents(at, tableEnd - at).getFirst();
+            Extent next = ExtentLimit.first(file.gate(), at, tableEnd - at);
             long pieceEnd = Math.min(next.end(), at + PIECE_BYTES);
             // Entries are not cut, whatever the extents of the file are.
             pieceEnd = Math.min(tableEnd, (pieceEnd + Long.BYTES - 1) & -Long.BYTES);

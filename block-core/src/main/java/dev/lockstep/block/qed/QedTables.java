@@ -173,7 +173,7 @@ final class QedTables implements BlockMap {
                 throw new BlockException(
                         Kind.NO_SPACE, "%s: its file cannot become longer".formatted(file.description()));
             }
-            file.grow(start + bytes);
+            file.growZeroed(start, bytes);
             end = start + bytes;
             return start;
         } finally {

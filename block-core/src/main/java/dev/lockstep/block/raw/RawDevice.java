@@ -155,6 +155,11 @@ public final class RawDevice implements BlockDevice, Resizable, Located {
     }
 
     @Override
+    public boolean growsWithStaleData() {
+        return file.growsWithStaleData();
+    }
+
+    @Override
     public void grow(long bytes) throws BlockException {
         if (!whole) {
             Resizable.super.grow(bytes);

@@ -256,10 +256,10 @@ public final class TableMap implements BlockMap {
             if (layout.place(layout.entry(first)) != first || start > Long.MAX_VALUE / 2 - bytes) {
                 throw file.full();
             }
-            if (start < file.size()) {
+            if (start < file.size() && !file.gate().growsWithStaleData()) {
                 file.zero(start, bytes, WriteFlag.NONE);
             }
-            file.grow(start + bytes);
+            file.growZeroed(start, bytes);
             end = start + bytes;
             limit = Math.max(limit, end);
             return start;

@@ -2,6 +2,7 @@ package dev.lockstep.nbd.client;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.Pending;
 import dev.lockstep.nbd.Deadline;
 import dev.lockstep.nbd.HeaderStyle;
@@ -183,12 +184,13 @@ public final class NbdConnection implements AutoCloseable {
     /// Starts a [#status] query of a negotiated context.
     ClientRequest startStatus(String context, long offset, long length) {
         Integer id = export.contextId(context);
+        int flags = ExtentLimit.isFirstOnly() ? NbdProtocol.CMD_FLAG_REQ_ONE : 0;
         if (id == null || export.contexts().size() == 1 || !export.has(NbdProtocol.FLAG_BLOCK_STATUS_PAYLOAD)) {
-            return startRequest(NbdProtocol.CMD_BLOCK_STATUS, 0, offset, length, null);
+            return startRequest(NbdProtocol.CMD_BLOCK_STATUS, flags, offset, length, null);
         }
         return startRequest(
                 NbdProtocol.CMD_BLOCK_STATUS,
-                NbdProtocol.CMD_FLAG_PAYLOAD_LEN,
+                flags | NbdProtocol.CMD_FLAG_PAYLOAD_LEN,
                 offset,
                 length,
                 ByteBuffer.allocate(8 + 4).putLong(length).putInt(id).flip());

@@ -1,5 +1,6 @@
 package dev.lockstep.repagent.hub;
 
+import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Capabilities;
@@ -126,10 +127,11 @@ final class PastDisk implements BlockDevice {
         long to = SavedRun.key(volume, Math.ceilDiv(offset + length, (long) SavedRun.CLUSTER_BYTES));
         return again(segments -> {
             List<Extent> found = new ArrayList<>();
-            MergedSegments.walk(segments, from, to, EXTENTS_MAX, (start, end, saved) -> {
+            int max = ExtentLimit.of(EXTENTS_MAX);
+            MergedSegments.walk(segments, from, to, max, (start, end, saved) -> {
                 long at = Math.max(offset, SavedRun.offset(start));
                 long until = Math.min(offset + length, SavedRun.offset(end));
-                while (at < until && found.size() < EXTENTS_MAX) {
+                while (at < until && found.size() < max) {
                     found.addAll(
                             saved == null
                                     ? imageExtents(segments.getLast(), at, until)

@@ -3,6 +3,7 @@ package dev.lockstep.block.filter.copyonread;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.RangeLock.Hold;
 import dev.lockstep.block.WriteFlag;
@@ -65,7 +66,7 @@ public final class CopyOnReadDevice extends ResizableFilter {
     public void fetch(long offset, long length) throws BlockException {
         long end = offset + length;
         for (long at = offset; at < end; ) {
-            Extent extent = device.extents(at, end - at).getFirst();
+            Extent extent = ExtentLimit.first(device, at, end - at);
             if (isCopied(extent)) {
                 copy(at, extent.end());
             }
@@ -129,7 +130,7 @@ public final class CopyOnReadDevice extends ResizableFilter {
         int length = buffer.remaining();
         try (Hold _ = locks.exclusive(offset, length)) {
             for (long at = offset; at < offset + length; ) {
-                Extent extent = device.extents(at, offset + length - at).getFirst();
+                Extent extent = ExtentLimit.first(device, at, offset + length - at);
                 if (isCopied(extent)) {
                     buffer.clear().limit((int) extent.length());
                     device.read(at, buffer);

@@ -48,6 +48,11 @@ final class PreallocateDevice extends FilterDevice implements Resizable, Claimab
     }
 
     @Override
+    public boolean growsWithStaleData() {
+        return file.growsWithStaleData();
+    }
+
+    @Override
     public void grow(long bytes) throws BlockException {
         lock.lock();
         try {

@@ -70,7 +70,7 @@ public final class Refcounts {
             file.before(Step.CLUSTER_ALLOC);
             HostRange run = freeRun(count);
             claim(run);
-            boolean zero = run.cluster() >= neverUsed;
+            boolean zero = run.cluster() >= neverUsed && !file.gate().growsWithStaleData();
             occupy(run);
             return new Allocated(run, zero);
         } finally {

@@ -1,6 +1,7 @@
 package dev.lockstep.nbd.server.transmission;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.nbd.ContextSelection.Selected;
 import dev.lockstep.nbd.MetaContext;
 import dev.lockstep.nbd.MetaContext.Status;
@@ -94,7 +95,8 @@ final class StatusReply {
             }
             request.requireOpen();
             long left = request.length - told;
-            for (Status status : context.statuses(request.offset + told, left)) {
+            long from = request.offset + told;
+            for (Status status : ExtentLimit.run(limit == 1, () -> context.statuses(from, left))) {
                 long length = Math.min(status.length(), request.length - told);
                 add(context, length, status.flags());
                 told += length;

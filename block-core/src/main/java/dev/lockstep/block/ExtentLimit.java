@@ -1,0 +1,42 @@
+package dev.lockstep.block;
+
+/// Limits the work of [BlockDevice#extents] when the caller needs only the first extent, as an NBD
+/// client does that sets `NBD_CMD_FLAG_REQ_ONE`. Internal to Lockstep.
+///
+/// The limit is a scoped value, so it reaches the driver through any filter on the calling thread.
+/// It is only a hint: `extents` may always stop early, and a driver may ignore it.
+public final class ExtentLimit {
+    /// The first extent and its successor, which proves where the first one ends.
+    private static final int FIRST_AND_NEXT = 2;
+
+    private static final ScopedValue<Boolean> FIRST_ONLY = ScopedValue.newInstance();
+
+    private ExtentLimit() {}
+
+    /// Code that queries extents.
+    @FunctionalInterface
+    public interface Query<T> {
+        /// Runs the query.
+        T run() throws BlockException;
+    }
+
+    /// Runs a query, with the limit if `firstOnly` is set.
+    public static <T> T run(boolean firstOnly, Query<T> query) throws BlockException {
+        return ScopedValue.where(FIRST_ONLY, firstOnly).call(query::run);
+    }
+
+    /// Returns the extent that begins at `offset`, without examining the rest of the range.
+    public static Extent first(BlockDevice device, long offset, long length) throws BlockException {
+        return run(true, () -> device.extents(offset, length)).getFirst();
+    }
+
+    /// Whether the current thread's caller needs only the first extent.
+    public static boolean isFirstOnly() {
+        return FIRST_ONLY.orElse(false);
+    }
+
+    /// Returns how many extents a driver should collect whose usual maximum is `max`.
+    public static int of(int max) {
+        return isFirstOnly() ? FIRST_AND_NEXT : max;
+    }
+}
