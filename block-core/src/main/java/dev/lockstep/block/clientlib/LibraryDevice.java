@@ -6,15 +6,20 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.InlineWaits;
+import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.clientlib.LibraryDisk.Request;
 import dev.lockstep.block.file.HostError;
 import dev.lockstep.block.file.IoCall;
 import dev.lockstep.block.file.IoPool;
 import dev.lockstep.block.graph.Resizable;
+import dev.lockstep.block.graph.SharedAlignment;
 import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
 import java.nio.ByteBuffer;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Locale;
 import java.util.Set;
@@ -25,7 +30,7 @@ import java.util.concurrent.locks.ReentrantLock;
 /// A disk behind a client library, as a block device.
 ///
 /// A request to a storage system that does not answer waits for as long as its library does.
-public final class LibraryDevice implements BlockDevice, Resizable {
+public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignment {
     private static final int SECTOR_BYTES = 512;
     private static final int PREFERRED_BYTES = 4096;
 
@@ -37,6 +42,8 @@ public final class LibraryDevice implements BlockDevice, Resizable {
 
     private final LibraryDisk disk;
     private final boolean readOnly;
+    private final boolean ignoresFlush;
+    private final RangeLock blockLock = new RangeLock(SECTOR_BYTES);
     private final IoPool pool;
     private final InlineWaits waits = new InlineWaits();
     private final LoneRequests lone;
@@ -52,10 +59,8 @@ public final class LibraryDevice implements BlockDevice, Resizable {
 
     private volatile long size;
 
-    private enum Operation {
-        READ,
-        WRITE
-    }
+    /// The disk's exact length in bytes, of which `size` is the next multiple of a sector.
+    private volatile long exactBytes;
 
     /// Hands one step of a request to the library.
     @FunctionalInterface
@@ -68,12 +73,20 @@ public final class LibraryDevice implements BlockDevice, Resizable {
     /// @param opening may block; it runs on a thread that may
     /// @param readOnly whether nothing may be written to it
     public static LibraryDevice open(IoCall<LibraryDisk> opening, boolean readOnly) throws BlockException {
+        return open(opening, readOnly, false);
+    }
+
+    /// Opens a disk and takes ownership of it.
+    ///
+    /// @param opening runs on a thread that may block
+    /// @param ignoresFlush whether flush requests return at once (`cache.no-flush=on`)
+    public static LibraryDevice open(IoCall<LibraryDisk> opening, boolean readOnly, boolean ignoresFlush)
+            throws BlockException {
         IoPool pool = new IoPool();
-        LibraryDevice device = new LibraryDevice(pool.call(opening), readOnly, pool);
+        LibraryDevice device = new LibraryDevice(pool.call(opening), readOnly, ignoresFlush, pool);
         boolean done = false;
         try {
-            long length = pool.call(device.disk::length);
-            device.size = wholeSectors(device.checked("ask for its length", length));
+            device.setSize(device.queryLength());
             done = true;
             return device;
         } finally {
@@ -83,11 +96,26 @@ public final class LibraryDevice implements BlockDevice, Resizable {
         }
     }
 
-    private LibraryDevice(LibraryDisk disk, boolean readOnly, IoPool pool) {
+    private LibraryDevice(LibraryDisk disk, boolean readOnly, boolean ignoresFlush, IoPool pool) {
+        this.ignoresFlush = ignoresFlush;
         this.disk = disk;
         this.readOnly = readOnly;
         this.pool = pool;
         lone = new LoneRequests(disk, waits);
+    }
+
+    private long queryLength() throws BlockException {
+        return checked("query size", pool.call(disk::length));
+    }
+
+    private void setSize(long bytes) {
+        exactBytes = bytes;
+        size = wholeSectors(bytes);
+    }
+
+    @Override
+    public RangeLock blockLock() {
+        return blockLock;
     }
 
     private static long wholeSectors(long bytes) {
@@ -117,17 +145,25 @@ public final class LibraryDevice implements BlockDevice, Resizable {
     @Override
     public Capabilities capabilities() {
         return new Capabilities(
-                readOnly, Support.EMULATED, Support.NATIVE, Support.NATIVE, 1, false, PREFERRED_BYTES, true);
+                readOnly,
+                Support.EMULATED,
+                Support.NATIVE,
+                Support.NATIVE,
+                disk.alignment(),
+                false,
+                PREFERRED_BYTES,
+                true);
     }
 
     @Override
     public void read(long offset, ByteBuffer target) throws BlockException {
-        transfer(Operation.READ, offset, target);
+        transfer(Request.READ, offset, target);
     }
 
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-        transfer(Operation.WRITE, offset, source);
+        extendLastSector(offset + source.remaining());
+        transfer(Request.WRITE, offset, source);
         changes.getAndIncrement();
     }
 
@@ -138,11 +174,19 @@ public final class LibraryDevice implements BlockDevice, Resizable {
 
     @Override
     public boolean writeNow(long offset, ByteBuffer source) {
-        boolean done = lone.transfer(true, offset, source);
+        boolean done = offset + source.remaining() <= exactBytes && lone.transfer(true, offset, source);
         if (done) {
             changes.getAndIncrement();
         }
         return done;
+    }
+
+    /// Rounds the disk up to a whole sector before a write beyond its exact end, which librbd would
+    /// truncate without an error.
+    private void extendLastSector(long end) throws BlockException {
+        if (end > exactBytes) {
+            grow(size);
+        }
     }
 
     /// Makes a request that may wait, after any late write of its range.
@@ -158,7 +202,7 @@ public final class LibraryDevice implements BlockDevice, Resizable {
         }
     }
 
-    private void transfer(Operation operation, long offset, ByteBuffer buffer) throws BlockException {
+    private void transfer(Request operation, long offset, ByteBuffer buffer) throws BlockException {
         if (buffer.isDirect()) {
             transfer(operation, offset, MemorySegment.ofBuffer(buffer));
             buffer.position(buffer.limit());
@@ -170,11 +214,11 @@ public final class LibraryDevice implements BlockDevice, Resizable {
                 int count = (int) Math.min(bounce.byteSize(), buffer.remaining());
                 MemorySegment lent = bounce.asSlice(0, count);
                 MemorySegment own = MemorySegment.ofBuffer(buffer).asSlice(0, count);
-                if (operation == Operation.WRITE) {
+                if (operation == Request.WRITE) {
                     lent.copyFrom(own);
                 }
                 transfer(operation, at, lent);
-                if (operation == Operation.READ) {
+                if (operation == Request.READ) {
                     own.copyFrom(lent);
                 }
                 buffer.position(buffer.position() + count);
@@ -183,27 +227,25 @@ public final class LibraryDevice implements BlockDevice, Resizable {
         }
     }
 
-    private void transfer(Operation operation, long offset, MemorySegment memory) throws BlockException {
+    private void transfer(Request operation, long offset, MemorySegment memory) throws BlockException {
         long length = memory.byteSize();
         for (long done = 0; done < length; ) {
             long at = offset + done;
             long address = memory.address() + done;
-            long left = length - done;
-            long count = operation == Operation.READ
+            long left = Math.min(RANGE_BYTES, length - done);
+            long count = operation == Request.READ
                     ? await(at, left, token -> disk.read(token, at, address, left))
                     : await(at, left, token -> disk.write(token, at, address, left));
-            check(operation.name().toLowerCase(Locale.ROOT), offset, length, count);
+            check(operation, at, address, left, count);
+            count = operation == Request.WRITE && count == 0 ? left : count;
             done += count;
-            if (operation == Operation.WRITE && count == 0) {
-                return;
-            }
-            if (operation == Operation.READ && done < length && offset + done > size - SECTOR_BYTES) {
+            if (operation == Request.READ && count < left && offset + done > size - SECTOR_BYTES) {
                 // A disk that ends within a sector reads as zeroes from there.
                 memory.asSlice(done).fill((byte) 0);
                 return;
             }
             if (count == 0) {
-                throw BlockException.at(Kind.IO, this, "read", offset, length, "the disk was made shorter");
+                throw BlockException.at(Kind.IO, this, "read", offset, length, "another client has shrunk the disk");
             }
         }
     }
@@ -211,11 +253,12 @@ public final class LibraryDevice implements BlockDevice, Resizable {
     @Override
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
         if (flags.contains(WriteFlag.MAY_UNMAP)) {
-            inSteps("zero", offset, length, disk::unmap);
+            inSteps(Request.UNMAP, offset, length, disk::unmap);
         } else if (flags.contains(WriteFlag.FAST)) {
             throw BlockException.at(Kind.UNSUPPORTED, this, "zero", offset, length, "it is no faster than a write");
         } else {
-            inSteps("zero", offset, length, disk::zero);
+            extendLastSector(offset + length);
+            inSteps(Request.ZERO, offset, length, disk::zero);
         }
     }
 
@@ -223,7 +266,7 @@ public final class LibraryDevice implements BlockDevice, Resizable {
     @Override
     public void discard(long offset, long length) throws BlockException {
         try {
-            inSteps("discard", offset, length, disk::discard);
+            inSteps(Request.DISCARD, offset, length, disk::discard);
         } catch (BlockException e) {
             if (e.kind() != Kind.UNSUPPORTED) {
                 throw e;
@@ -231,19 +274,35 @@ public final class LibraryDevice implements BlockDevice, Resizable {
         }
     }
 
-    private void inSteps(String operation, long offset, long length, Step step) throws BlockException {
+    private void inSteps(Request operation, long offset, long length, Step step) throws BlockException {
         for (long done = 0; done < length; done += RANGE_BYTES) {
             long at = offset + done;
             long count = Math.min(RANGE_BYTES, length - done);
-            check(operation, offset, length, await(at, count, token -> step.begin(token, at, count)));
+            check(operation, at, 0, count, await(at, count, token -> step.begin(token, at, count)));
             changes.getAndIncrement();
         }
     }
 
     @Override
     public void flush() throws BlockException {
+        // A reader must not flush: librbd would take the exclusive lock away from the writer.
+        if (!ignoresFlush && !readOnly) {
+            sync();
+        }
+    }
+
+    private void syncIfChanged() throws BlockException {
+        if (changes.get() != flushedChanges) {
+            sync();
+        }
+    }
+
+    private void sync() throws BlockException {
         long covered = changes.get();
-        long _ = checked("flush", Answer.to(disk::flush).await());
+        long result = Answer.to(disk::flush).await();
+        if (result < 0) {
+            long _ = checked("flush", pool.call(() -> disk.errorOf(Request.FLUSH, 0, 0, 0, result)));
+        }
         flushedChanges = covered;
     }
 
@@ -251,10 +310,18 @@ public final class LibraryDevice implements BlockDevice, Resizable {
     /// servers: they have to know of the write first.
     @Override
     public List<Extent> extents(long offset, long length) throws BlockException {
-        if (changes.get() != flushedChanges) {
-            flush();
+        syncIfChanged();
+        boolean firstOnly = ExtentLimit.isFirstOnly();
+        List<Extent> found =
+                new ArrayList<>(pool.call(() -> ExtentLimit.run(firstOnly, () -> disk.extents(offset, length))));
+        Extent last = found.getLast();
+        // What another client has cut off is not a hole: reading it must fail.
+        if (last.kind() == Extent.Kind.HOLE
+                && last.end() == offset + length
+                && wholeSectors(queryLength()) < last.end()) {
+            found.set(found.size() - 1, Extent.of(last.offset(), last.length(), Extent.Kind.DATA));
         }
-        return pool.call(() -> disk.extents(offset, length));
+        return found;
     }
 
     @Override
@@ -265,15 +332,22 @@ public final class LibraryDevice implements BlockDevice, Resizable {
     @Override
     public void resize(long bytes) throws BlockException {
         long _ = checked("resize to %d bytes".formatted(bytes), pool.call(() -> disk.resize(bytes)));
-        size = wholeSectors(bytes);
+        setSize(bytes);
     }
 
     @Override
     public void grow(long bytes) throws BlockException {
         growing.lock();
         try {
-            if (bytes > size) {
-                resize(bytes);
+            if (bytes > exactBytes) {
+                // An administrator may have extended the disk meanwhile.
+                long wanted = wholeSectors(bytes);
+                long actual = queryLength();
+                if (actual >= wanted) {
+                    setSize(actual);
+                } else {
+                    resize(wanted);
+                }
             }
         } finally {
             growing.unlock();
@@ -303,7 +377,16 @@ public final class LibraryDevice implements BlockDevice, Resizable {
     private void close(boolean delete) throws BlockException {
         if (closed.compareAndSet(false, true)) {
             lone.close();
-            long _ = checked("delete it", pool.call(() -> disk.close(delete)));
+            long result;
+            try {
+                // The library may still cache writes, which would be lost when the process exits.
+                if (!delete) {
+                    syncIfChanged();
+                }
+            } finally {
+                result = pool.call(() -> disk.close(delete));
+            }
+            long _ = checked(delete ? "delete" : "close", result);
         }
     }
 
@@ -312,9 +395,12 @@ public final class LibraryDevice implements BlockDevice, Resizable {
         return description();
     }
 
-    private void check(String operation, long offset, long length, long result) throws BlockException {
+    private void check(Request request, long offset, long address, long length, long result) throws BlockException {
         if (result < 0) {
-            HostError error = new HostError((int) -result);
+            HostError error =
+                    new HostError((int) -pool.call(() -> disk.errorOf(request, offset, address, length, result)));
+            String operation =
+                    request == Request.UNMAP ? "zero" : request.name().toLowerCase(Locale.ROOT);
             throw BlockException.at(error.kind(), this, operation, offset, length, error.text());
         }
     }

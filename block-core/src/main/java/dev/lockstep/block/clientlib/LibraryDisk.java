@@ -33,6 +33,29 @@ public interface LibraryDisk {
     /// Makes everything durable that was written before.
     long flush(long token);
 
+    /// A kind of asynchronous request.
+    enum Request {
+        READ,
+        WRITE,
+        ZERO,
+        UNMAP,
+        DISCARD,
+        FLUSH
+    }
+
+    /// Returns the negated error number of a request that failed with `result`. A library whose
+    /// callbacks cannot deliver the number overrides this. May block.
+    ///
+    /// @param address the buffer of a read or write, otherwise 0
+    default long errorOf(Request request, long offset, long address, long length, long result) {
+        return result;
+    }
+
+    /// The alignment that offsets and lengths need, in bytes; at most 512.
+    default int alignment() {
+        return 1;
+    }
+
     /// How long it is, or minus an error number.
     long length() throws BlockException;
 

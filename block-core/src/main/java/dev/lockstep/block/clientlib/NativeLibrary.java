@@ -105,7 +105,11 @@ public final class NativeLibrary {
         }
     }
 
-    /// The error number that a call left on this thread, for what it called back.
+    /// Returns the calling thread's `errno`.
+    ///
+    /// @deprecated the JVM may overwrite `errno` before a callback reaches Java code; see
+    ///     [LibraryDisk#errorOf]
+    @Deprecated
     public static int errno() {
         try (Arena arena = Arena.ofConfined()) {
             MemorySegment errno = arena.allocate(Libc.ERRNO_BYTES, Libc.ERRNO_BYTES);

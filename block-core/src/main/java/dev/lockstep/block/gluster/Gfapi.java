@@ -9,6 +9,8 @@ import org.jspecify.annotations.Nullable;
 
 /// The part of glfs.h that disks need, as of GlusterFS 6. Files, volumes and texts are addresses.
 final class Gfapi {
+    private static final int EIO = 5;
+
     // glfs_t *glfs_new(const char *volume)
     final Function create;
     // int glfs_set_volfile_server(glfs_t *, const char *transport, const char *host, int port)
@@ -27,6 +29,8 @@ final class Gfapi {
     final Function creat;
     // int glfs_unlink(glfs_t *, const char *path)
     final Function unlink;
+    // glfs_fd_t *glfs_dup(glfs_fd_t *)
+    final Function dup;
     // int glfs_close(glfs_fd_t *)
     final Function close;
     // off_t glfs_lseek(glfs_fd_t *, off_t offset, int whence)
@@ -46,6 +50,18 @@ final class Gfapi {
     final Function discard;
     // int glfs_fsync_async(glfs_fd_t *, glfs_io_cbk, void *data)
     final Function fsync;
+
+    // The blocking forms. Their last parameters, `struct glfs_stat *`, may be NULL.
+    // ssize_t glfs_pread(glfs_fd_t *, void *, size_t, off_t, int flags, ...)
+    final Function blockingPread;
+    // ssize_t glfs_pwrite(glfs_fd_t *, const void *, size_t, off_t, int flags, ...)
+    final Function blockingPwrite;
+    // int glfs_zerofill(glfs_fd_t *, off_t, off_t length)
+    final Function blockingZerofill;
+    // int glfs_discard(glfs_fd_t *, off_t, size_t)
+    final Function blockingDiscard;
+    // int glfs_fsync(glfs_fd_t *, ...)
+    final Function blockingFsync;
 
     /// void (*glfs_io_cbk)(glfs_fd_t *, ssize_t result, struct glfs_stat *before, struct glfs_stat
     /// *after, void *data): it answers the request whose token is the `data`.
@@ -70,8 +86,14 @@ final class Gfapi {
         zerofill = library.find("glfs_zerofill_async", Returns.INT);
         discard = library.find("glfs_discard_async", Returns.INT);
         fsync = library.find("glfs_fsync_async", Returns.INT);
+        dup = library.find("glfs_dup", Returns.ADDRESS);
+        blockingPread = library.find("glfs_pread", Returns.LONG);
+        blockingPwrite = library.find("glfs_pwrite", Returns.LONG);
+        blockingZerofill = library.find("glfs_zerofill", Returns.INT);
+        blockingDiscard = library.find("glfs_discard", Returns.INT);
+        blockingFsync = library.find("glfs_fsync", Returns.INT);
         answered = Answer.callback((_, result, _, _, token) -> {
-            Answer.give(token, result < 0 ? -NativeLibrary.errno() : result);
+            Answer.give(token, result < 0 ? -EIO : result);
             return 0;
         });
     }

@@ -2,24 +2,28 @@ package dev.lockstep.block.gluster;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.clientlib.LibraryDisk;
 import dev.lockstep.block.file.HostError;
 import dev.lockstep.block.posix.Libc;
 import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
+import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Queue;
+import java.util.concurrent.ConcurrentLinkedQueue;
 
 /// An open file of a volume.
 final class GlusterFile implements LibraryDisk {
     private static final int O_RDWR = 2;
     private static final int O_EXCL = 0200;
+    private static final int O_DIRECT = System.getProperty("os.arch").equals("aarch64") ? 0x10000 : 0x4000;
     private static final int EEXIST = 17;
     private static final int MODE_OF_NEW = 0600;
 
     // whence
-    private static final int SEEK_END = 2;
     private static final int SEEK_DATA = 3;
     private static final int SEEK_HOLE = 4;
 
@@ -30,9 +34,11 @@ final class GlusterFile implements LibraryDisk {
     private static final int STAT_BLOCKS = 64;
 
     private static final int STAT_INODE = 8;
+    private static final int STAT_SIZE = 48;
 
     private static final int STAT_BLOCK_BYTES = 512;
     private static final int EXTENTS_MAX = 1024;
+    private static final int DIRECT_ALIGNMENT = 512;
 
     private final String description;
     private final GlusterVolume volume;
@@ -44,7 +50,22 @@ final class GlusterFile implements LibraryDisk {
     /// A `glfs_fd_t *`.
     private final long file;
 
-    private GlusterFile(String description, GlusterVolume volume, String path, boolean fresh, long file) {
+    private final boolean direct;
+
+    /// Idle duplicates of `file`. `glfs_lseek` returns its result through the descriptor's
+    /// position, which every read, write and seek overwrites, so each seek needs a descriptor that
+    /// no other thread uses.
+    private final Queue<Long> seekDescriptors = new ConcurrentLinkedQueue<>();
+
+    /// How a file is opened.
+    ///
+    /// @param create whether the file is created if it does not exist
+    /// @param direct whether `O_DIRECT` bypasses the caches of the client and the bricks
+    record Mode(boolean readOnly, boolean create, boolean direct) {}
+
+    private GlusterFile(
+            String description, GlusterVolume volume, String path, boolean fresh, boolean direct, long file) {
+        this.direct = direct;
         this.description = description;
         this.volume = volume;
         this.api = volume.api;
@@ -54,30 +75,27 @@ final class GlusterFile implements LibraryDisk {
     }
 
     /// Opens a file, which blocks.
-    ///
-    /// @param create whether one is made if there is none
-    static GlusterFile open(String description, GlusterVolume.Key key, String path, boolean readOnly, boolean create)
-            throws BlockException {
+    static GlusterFile open(String description, GlusterVolume.Key key, String path, Mode mode) throws BlockException {
         GlusterVolume volume = GlusterVolume.connect(key);
         long file = -EEXIST;
         boolean fresh;
         try (Arena arena = Arena.ofConfined()) {
             long name = Libc.text(arena, path);
-            if (create) {
-                int flags = O_RDWR | O_EXCL;
+            int cache = mode.direct() ? O_DIRECT : 0;
+            if (mode.create()) {
+                int flags = O_RDWR | O_EXCL | cache;
                 file = volume.api.creat.call(volume.address, name, flags, MODE_OF_NEW);
             }
             fresh = file >= 0;
             if (file == -EEXIST) {
-                file = volume.api.open.call(volume.address, name, readOnly ? 0 : O_RDWR);
+                file = volume.api.open.call(volume.address, name, (mode.readOnly() ? 0 : O_RDWR) | cache);
             }
         }
         if (file < 0) {
             volume.release();
-            HostError error = new HostError((int) -file);
-            throw new BlockException(error.kind(), "cannot open %s: %s".formatted(description, error.text()));
+            throw failure("open", description, file);
         }
-        return new GlusterFile(description, volume, path, fresh, file);
+        return new GlusterFile(description, volume, path, fresh, mode.direct(), file);
     }
 
     @Override
@@ -110,9 +128,29 @@ final class GlusterFile implements LibraryDisk {
         return api.fsync.call(file, api.answered, token);
     }
 
+    /// libgfapi passes a callback its error in `errno`, which the JVM may overwrite on the way into
+    /// Java. The request is therefore repeated with the blocking call. It stays failed even if the
+    /// repetition succeeds, because the error may have belonged to a cached write.
+    @Override
+    public long errorOf(Request request, long offset, long address, long length, long result) {
+        long repeated = switch (request) {
+            case READ -> api.blockingPread.call(file, address, length, offset);
+            case WRITE -> api.blockingPwrite.call(file, address, length, offset);
+            case ZERO -> api.blockingZerofill.call(file, offset, length);
+            case UNMAP, DISCARD -> api.blockingDiscard.call(file, offset, length);
+            case FLUSH -> api.blockingFsync.call(file);
+        };
+        return repeated < 0 ? repeated : result;
+    }
+
+    @Override
+    public int alignment() {
+        return direct ? DIRECT_ALIGNMENT : 1;
+    }
+
     @Override
     public long length() {
-        return api.lseek.call(file, 0, SEEK_END);
+        return stat(STAT_SIZE);
     }
 
     @Override
@@ -121,20 +159,39 @@ final class GlusterFile implements LibraryDisk {
         return blocks < 0 ? -1 : blocks * STAT_BLOCK_BYTES;
     }
 
-    /// A field of its `struct stat`, or -1 if that cannot be told.
+    /// Returns a non-negative field of the file's `struct stat`, or a negated error number.
     private long stat(int field) {
         try (Arena arena = Arena.ofConfined()) {
-            MemorySegment stat = arena.allocate(STAT_BYTES, Long.BYTES);
-            return api.fstat.call(file, stat.address()) < 0
-                    ? -1
-                    : stat.asByteBuffer().order(ByteOrder.nativeOrder()).getLong(field);
+            ByteBuffer stat = newStat(arena);
+            long result = fstat(stat);
+            return result < 0 ? result : stat.getLong(field);
         }
     }
 
-    /// The volume makes the number from the file's random identity.
+    private static ByteBuffer newStat(Arena arena) {
+        return arena.allocate(STAT_BYTES, Long.BYTES).asByteBuffer().order(ByteOrder.nativeOrder());
+    }
+
+    private long fstat(ByteBuffer stat) {
+        return api.fstat.call(file, MemorySegment.ofBuffer(stat).address());
+    }
+
+    /// Returns the inode number, which the volume derives from the file's random GFID.
     @Override
-    public String id() {
-        return Long.toHexString(stat(STAT_INODE));
+    public String id() throws BlockException {
+        try (Arena arena = Arena.ofConfined()) {
+            ByteBuffer stat = newStat(arena);
+            long result = fstat(stat);
+            if (result < 0) {
+                throw failure("stat", description, result);
+            }
+            return Long.toHexString(stat.getLong(STAT_INODE));
+        }
+    }
+
+    private static BlockException failure(String operation, String description, long result) {
+        HostError error = new HostError((int) -result);
+        return new BlockException(error.kind(), "cannot %s %s: %s".formatted(operation, description, error.text()));
     }
 
     @Override
@@ -145,16 +202,28 @@ final class GlusterFile implements LibraryDisk {
     /// Where the volume cannot tell, all is data.
     @Override
     public List<Extent> extents(long offset, long length) {
+        Long idle = seekDescriptors.poll();
+        long descriptor = idle == null ? api.dup.call(file) : idle;
+        if (descriptor < 0) {
+            return List.of(Extent.of(offset, length, Extent.Kind.DATA));
+        }
+        try {
+            return seekExtents(descriptor, offset, offset + length);
+        } finally {
+            seekDescriptors.add(descriptor);
+        }
+    }
+
+    private List<Extent> seekExtents(long descriptor, long offset, long end) {
         List<Extent> extents = new ArrayList<>();
-        long end = offset + length;
-        for (long at = offset; at < end && extents.size() < EXTENTS_MAX; ) {
-            long data = api.lseek.call(file, at, SEEK_DATA);
+        for (long at = offset; at < end && extents.size() < ExtentLimit.of(EXTENTS_MAX); ) {
+            long data = api.lseek.call(descriptor, at, SEEK_DATA);
             if (data == -ENXIO) {
                 extents.add(Extent.of(at, end - at, Extent.Kind.HOLE));
                 break;
             }
             boolean hole = data > at;
-            long next = hole ? data : api.lseek.call(file, at, SEEK_HOLE);
+            long next = hole ? data : api.lseek.call(descriptor, at, SEEK_HOLE);
             long until = next > at ? Math.min(next, end) : end;
             extents.add(Extent.of(at, until - at, hole ? Extent.Kind.HOLE : Extent.Kind.DATA));
             at = until;
@@ -169,9 +238,12 @@ final class GlusterFile implements LibraryDisk {
 
     @Override
     public long close(boolean delete) {
-        long _ = api.close.call(file);
+        long closed = api.close.call(file);
+        for (long descriptor : seekDescriptors) {
+            long _ = api.close.call(descriptor);
+        }
         try (Arena arena = Arena.ofConfined()) {
-            return delete ? api.unlink.call(volume.address, Libc.text(arena, path)) : 0;
+            return delete ? api.unlink.call(volume.address, Libc.text(arena, path)) : closed;
         } finally {
             volume.release();
         }

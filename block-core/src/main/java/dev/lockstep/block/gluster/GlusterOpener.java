@@ -2,6 +2,7 @@ package dev.lockstep.block.gluster;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.clientlib.LibraryDevice;
+import dev.lockstep.block.file.CacheMode;
 import dev.lockstep.block.gluster.GlusterPlace.Server;
 import dev.lockstep.block.open.NodeOptions;
 import dev.lockstep.block.open.Opener;
@@ -23,9 +24,12 @@ import java.util.List;
 ///     filename          in place of server, volume and path: gluster://SERVER/VOLUME/PATH
 ///     create            on: the file is made if there is none. Ours alone
 public final class GlusterOpener {
-    private static final int PORT_MAX = 65535;
     private static final int LOG_LEVEL_MAX = 9;
     private static final int LOG_LEVEL_DEFAULT = 4;
+
+    /// libgfapi's name for the inherited standard error. Opening `/dev/stderr` fails if that is a
+    /// socket, as it is under systemd.
+    private static final String STANDARD_ERROR = "-";
 
     private enum Type {
         INET,
@@ -41,13 +45,16 @@ public final class GlusterOpener {
                 ? GlusterPlace.parse(options.text("filename"))
                 : new GlusterPlace(servers(options), options.text("volume"), options.text("path"));
         String logFile = options.textOrNull("logfile");
-        GlusterVolume.Key volume =
-                new GlusterVolume.Key(place.servers(), place.volume(), logFile == null ? "/dev/stderr" : logFile, (int)
-                        options.number("debug", 0, LOG_LEVEL_MAX, LOG_LEVEL_DEFAULT));
-        boolean create = options.truth("create", false);
+        GlusterVolume.Key volume = new GlusterVolume.Key(
+                place.servers(),
+                place.volume(),
+                logFile == null || logFile.equals("/dev/stderr") ? STANDARD_ERROR : logFile,
+                (int) options.number("debug", 0, LOG_LEVEL_MAX, LOG_LEVEL_DEFAULT));
         boolean readOnly = options.common().readOnly();
+        CacheMode cache = options.common().cache();
+        GlusterFile.Mode mode = new GlusterFile.Mode(readOnly, options.truth("create", false), cache.direct());
         return () -> LibraryDevice.open(
-                () -> GlusterFile.open(place.text(), volume, place.path(), readOnly, create), readOnly);
+                () -> GlusterFile.open(place.text(), volume, place.path(), mode), readOnly, cache == CacheMode.UNSAFE);
     }
 
     private static List<Server> servers(NodeOptions options) throws BlockException {
@@ -58,7 +65,7 @@ public final class GlusterOpener {
                     type == Type.UNIX
                             ? Server.unix(server.text(server.has("socket") ? "socket" : "path"))
                             : Server.tcp(server.text("host"), (int)
-                                    server.number("port", 1, PORT_MAX, GlusterPlace.PORT_DEFAULT)));
+                                    server.number("port", 1, GlusterPlace.PORT_MAX, GlusterPlace.PORT_DEFAULT)));
         }
         if (servers.isEmpty()) {
             throw options.invalid("Parameter '%s' is missing".formatted(options.whole("server")));

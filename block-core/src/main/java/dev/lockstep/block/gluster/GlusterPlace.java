@@ -6,6 +6,8 @@ import java.net.URI;
 import java.net.URISyntaxException;
 import java.util.List;
 import java.util.Locale;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 
 /// Where a file of a volume is.
 ///
@@ -13,9 +15,13 @@ import java.util.Locale;
 /// @param path within the volume, with or without a slash before it
 record GlusterPlace(List<Server> servers, String volume, String path) {
     static final int PORT_DEFAULT = 24007;
+    static final int PORT_MAX = 65535;
 
     private static final String SYNTAX =
             "write gluster://SERVER[:PORT]/VOLUME/PATH or gluster+unix:///VOLUME/PATH?socket=SOCKET";
+
+    /// `HOST[:PORT]` or `[ADDRESS][:PORT]`. [URI#getHost] rejects names with an underscore.
+    private static final Pattern AUTHORITY = Pattern.compile("(?:\\[(.+)]|([\\w.-]+))(?::(\\d{1,5})?)?");
 
     /// A management daemon.
     ///
@@ -47,6 +53,9 @@ record GlusterPlace(List<Server> servers, String volume, String path) {
         } catch (URISyntaxException e) {
             throw invalid(text, e.getReason() + "; " + SYNTAX);
         }
+        if (uri.getRawFragment() != null) {
+            throw invalid(text, "write '#' in a file name as %23");
+        }
         String scheme = String.valueOf(uri.getScheme()).toLowerCase(Locale.ROOT);
         String path = uri.getPath() == null ? "" : uri.getPath();
         if (path.contains("\ufffd")) {
@@ -69,12 +78,14 @@ record GlusterPlace(List<Server> servers, String volume, String path) {
         if (uri.getQuery() != null) {
             throw invalid(text, "'?%s' belongs to gluster+unix:// alone".formatted(uri.getQuery()));
         }
-        if (uri.getRawAuthority() != null && uri.getHost() == null) {
-            throw invalid(text, "'%s' is no server".formatted(uri.getRawAuthority()));
+        String authority = uri.getRawAuthority() == null ? "localhost" : uri.getRawAuthority();
+        Matcher parts = AUTHORITY.matcher(authority);
+        boolean valid = parts.matches();
+        int port = valid && parts.group(3) != null ? Integer.parseInt(parts.group(3)) : PORT_DEFAULT;
+        if (!valid || port > PORT_MAX) {
+            throw invalid(text, "'%s' is not a valid server; write HOST or HOST:PORT".formatted(authority));
         }
-        String host = uri.getHost() == null ? "localhost" : uri.getHost();
-        String bare = host.startsWith("[") ? host.substring(1, host.length() - 1) : host;
-        return Server.tcp(bare, uri.getPort() < 0 ? PORT_DEFAULT : uri.getPort());
+        return Server.tcp(parts.group(1) == null ? parts.group(2) : parts.group(1), port);
     }
 
     private static Server unix(String text, URI uri) throws BlockException {

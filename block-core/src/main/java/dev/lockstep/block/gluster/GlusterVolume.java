@@ -18,6 +18,10 @@ final class GlusterVolume {
     private static final Map<Key, GlusterVolume> IDLE = new ConcurrentHashMap<>();
     private static final long IDLE_NANOS = 2_000_000_000;
 
+    /// The volume option's nearest value for each numeric log level.
+    private static final List<String> LOG_LEVELS =
+            List.of("NONE", "NONE", "NONE", "CRITICAL", "ERROR", "WARNING", "WARNING", "INFO", "DEBUG", "TRACE");
+
     final Gfapi api;
 
     /// A `glfs_t *`.
@@ -72,11 +76,20 @@ final class GlusterVolume {
                             Libc.text(arena, server.host()),
                             server.port()));
         }
-        long _ = checked(key, api.setLogging.call(address, Libc.text(arena, key.logFile()), key.logLevel()));
+        long logging = api.setLogging.call(address, Libc.text(arena, key.logFile()), key.logLevel());
+        if (logging < 0) {
+            HostError error = new HostError((int) -logging);
+            throw new BlockException(
+                    error.kind(),
+                    "cannot open the GlusterFS log file %s: %s; choose another 'logfile'"
+                            .formatted(key.logFile(), error.text()));
+        }
+        // Otherwise the client caches writes to files that were opened with O_DIRECT.
+        setOption(arena, "*-write-behind", "strict-O_DIRECT", "on");
         // Otherwise what a failed flush did not write is forgotten, and the next one succeeds.
         setOption(arena, "*-write-behind", "resync-failed-syncs-after-fsync", "on");
         // The volume has a level of its own, which would count from when it is connected.
-        setOption(arena, key.name(), "log-level", "ERROR");
+        setOption(arena, key.name(), "log-level", LOG_LEVELS.get(key.logLevel()));
         long _ = checked(key, api.init.call(address));
     }
 

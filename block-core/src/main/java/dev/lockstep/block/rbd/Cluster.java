@@ -58,7 +58,8 @@ record Cluster(Librbd api, long address, long pool) {
         for (Map.Entry<String, String> setting : place.settings().entrySet()) {
             long _ = checked(
                     place,
-                    "Ceph does not take the option '%s=%s'".formatted(setting.getKey(), setting.getValue()),
+                    "Ceph rejects the option '%s=%s'"
+                            .formatted(setting.getKey(), setting.getKey().equals("key") ? "..." : setting.getValue()),
                     api.call(
                             "rados_conf_set",
                             address,

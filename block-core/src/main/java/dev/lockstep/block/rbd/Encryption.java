@@ -16,6 +16,9 @@ import org.jspecify.annotations.Nullable;
 /// @param parent how the image is unlocked of which this is a clone; null if the same way
 record Encryption(
         Format format, ByteBuffer password, @Nullable Encryption parent) {
+    /// An `rbd_encryption_algorithm_t`. Loading an image ignores it.
+    private static final long AES_256 = 1;
+
     /// A `rbd_encryption_format_t`.
     enum Format {
         LUKS(0),
@@ -64,13 +67,23 @@ record Encryption(
         }
     }
 
+    /// Writes a new LUKS header with AES-256 to an image.
+    ///
+    /// @return a negated error number on failure
+    long writeHeader(Librbd api, long image) throws BlockException {
+        try (Arena arena = Arena.ofConfined()) {
+            long[] spec = spec(arena);
+            return api.call("rbd_encryption_format", image, spec[0], spec[1], spec[2]);
+        }
+    }
+
     /// A `rbd_encryption_spec_t`: the format, and where its options are, and how long.
     private long[] spec(Arena arena) {
         int length = password.remaining();
         long text = arena.allocate(length)
                 .copyFrom(MemorySegment.ofBuffer(password))
                 .address();
-        long[] options = format == Format.LUKS_ANY ? new long[] {text, length} : new long[] {0, text, length};
+        long[] options = format == Format.LUKS_ANY ? new long[] {text, length} : new long[] {AES_256, text, length};
         long address = arena.allocateFrom(JAVA_LONG, options).address();
         return new long[] {format.number, address, (long) options.length * Long.BYTES};
     }

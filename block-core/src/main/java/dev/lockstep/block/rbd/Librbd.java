@@ -17,6 +17,9 @@ import org.jspecify.annotations.Nullable;
 /// The part of librados.h and librbd.h that disks need. Clusters, pools, images and texts are
 /// addresses.
 final class Librbd {
+    /// The result of [#listData] if it stopped at its limit. No error has this number.
+    static final int LISTING_FULL = -10_000;
+
     private static volatile @Nullable Librbd loaded;
 
     private final NativeLibrary rados;
@@ -43,7 +46,9 @@ final class Librbd {
     private final long listed;
 
     /// What [#listData] is told, by the thread that asked.
-    private final Map<Long, List<Extent>> listings = new ConcurrentHashMap<>();
+    private final Map<Long, Listing> listings = new ConcurrentHashMap<>();
+
+    private record Listing(List<Extent> data, int max) {}
 
     private Librbd() throws BlockException {
         rados = NativeLibrary.load("librados.so.2", "Ceph", "librados2");
@@ -65,11 +70,12 @@ final class Librbd {
         });
         // int (*)(uint64_t offset, size_t length, int exists, void *)
         listed = Answer.callback((offset, length, exists, thread, _) -> {
-            List<Extent> data = listings.get(thread);
-            if (data != null && (int) exists != 0) {
-                add(data, offset, length);
+            Listing listing = listings.get(thread);
+            if (listing == null || (int) exists == 0) {
+                return 0;
             }
-            return 0;
+            add(listing.data(), offset, length);
+            return listing.data().size() >= listing.max() ? LISTING_FULL : 0;
         });
     }
 
@@ -130,9 +136,9 @@ final class Librbd {
     /// Finds the objects of a range that exist.
     ///
     /// @return minus an error number if that failed
-    long listData(long image, long offset, long length, List<Extent> data) throws BlockException {
+    long listData(long image, long offset, long length, List<Extent> data, int max) throws BlockException {
         long thread = Thread.currentThread().threadId();
-        listings.put(thread, data);
+        listings.put(thread, new Listing(data, max));
         try {
             return call("rbd_diff_iterate2", image, 0, offset, length, 1, 1, listed, thread);
         } finally {

@@ -2,6 +2,7 @@ package dev.lockstep.block.rbd;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.clientlib.LibraryDisk;
 import dev.lockstep.block.posix.Libc;
 import java.lang.foreign.Arena;
@@ -9,9 +10,19 @@ import java.lang.foreign.MemorySegment;
 import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// An open image.
 final class RbdImage implements LibraryDisk {
+    private static final Logger LOG = LoggerFactory.getLogger(RbdImage.class);
+
+    private static final int EPERM = 1;
+    private static final int EACCES = 13;
+    private static final int EXTENTS_MAX = 1024;
+
+    /// The initial size of an encrypted image: enough for the largest LUKS header.
+    private static final long ENCRYPTED_BYTES_MIN = 64 << 20;
 
     /// Zeroes that keep their space.
     private static final int ZERO_THICK = 1;
@@ -35,6 +46,9 @@ final class RbdImage implements LibraryDisk {
 
     /// A `rbd_image_t`.
     private final long image;
+
+    /// The size of the encryption header, in bytes. Set once, while the image is opened.
+    private volatile long headerBytes;
 
     private RbdImage(RbdPlace place, Cluster cluster, @Nullable Encryption encryption, boolean fresh, long image) {
         this.place = place;
@@ -62,12 +76,27 @@ final class RbdImage implements LibraryDisk {
                 long _ = Cluster.checked(
                         place,
                         "cannot make the image",
-                        cluster.api().call("rbd_create", pool, name, 0, made.address()));
+                        cluster.api()
+                                .call(
+                                        "rbd_create",
+                                        pool,
+                                        name,
+                                        encryption == null ? 0 : ENCRYPTED_BYTES_MIN,
+                                        made.address()));
             }
             long snapshot = place.snapshot().isEmpty() ? 0 : Libc.text(arena, place.snapshot());
-            String open = readOnly ? "rbd_open_read_only" : "rbd_open";
-            long _ = Cluster.checked(
-                    place, "cannot open the image", cluster.api().call(open, pool, name, made.address(), snapshot));
+            // Readers use rbd_open too: its watch keeps the image from being removed under them.
+            long result = cluster.api().call("rbd_open", pool, name, made.address(), snapshot);
+            if (readOnly && (result == -EPERM || result == -EACCES)) {
+                result = cluster.api().call("rbd_open_read_only", pool, name, made.address(), snapshot);
+                if (result >= 0) {
+                    LOG.warn(
+                            "{}: this Ceph user may not watch the image, so nothing prevents its removal while it is"
+                                    + " read; grant 'profile rbd' to protect it",
+                            place.text());
+                }
+            }
+            long _ = Cluster.checked(place, "cannot open the image", result);
             done = true;
             RbdImage opened = new RbdImage(place, cluster, encryption, create, Librbd.valueAt(made));
             opened.unlock();
@@ -79,17 +108,31 @@ final class RbdImage implements LibraryDisk {
         }
     }
 
+    /// Formats a new encrypted image and loads the key. Closes the image on failure.
     private void unlock() throws BlockException {
+        if (encryption == null) {
+            return;
+        }
         boolean done = false;
         try {
-            long _ = Cluster.checked(
-                    place,
-                    "cannot unlock the image; see that the password and 'encrypt.format' are right",
-                    encryption == null ? 0 : encryption.load(api, image));
+            long rawBytes = Cluster.checked(place, "cannot query the image size", length());
+            if (fresh) {
+                // librbd loads the key of an image that is not a clone when it formats it.
+                long _ = Cluster.checked(place, "cannot encrypt the image", encryption.writeHeader(api, image));
+            } else {
+                long _ = Cluster.checked(
+                        place,
+                        "cannot unlock the image; check the password and 'encrypt.format'",
+                        encryption.load(api, image));
+            }
+            headerBytes = rawBytes - Cluster.checked(place, "cannot query the image size", length());
+            if (fresh) {
+                long _ = Cluster.checked(place, "cannot resize the image", resize(0));
+            }
             done = true;
         } finally {
             if (!done) {
-                long _ = close(false);
+                long _ = close(fresh);
             }
         }
     }
@@ -150,15 +193,18 @@ final class RbdImage implements LibraryDisk {
             return length == 0 ? 0 : -1;
         }
         long bytes = 0;
-        for (Extent extent : extents(0, length)) {
+        for (Extent extent : extents(0, length, Integer.MAX_VALUE)) {
             bytes += extent.kind() == Extent.Kind.DATA ? extent.length() : 0;
         }
         return bytes;
     }
 
+    /// Whether `rbd_resize` counts the encryption header depends on the version of librbd. The
+    /// larger size is tried first, because it cannot cut data off.
     @Override
     public long resize(long bytes) throws BlockException {
-        return api.call("rbd_resize", image, bytes);
+        long result = api.call("rbd_resize", image, bytes + headerBytes);
+        return result >= 0 && headerBytes > 0 && length() > bytes ? api.call("rbd_resize", image, bytes) : result;
     }
 
     /// Whether the image has a map of its objects that can be trusted, and is neither encrypted nor
@@ -166,14 +212,21 @@ final class RbdImage implements LibraryDisk {
     /// places.
     private boolean knowsObjects() throws BlockException {
         long features = told("rbd_get_features");
+        long flags = told("rbd_get_flags");
         return encryption == null
+                && features >= 0
+                && flags >= 0
                 && (features & (FEATURE_FAST_DIFF | FEATURE_STRIPING)) == FEATURE_FAST_DIFF
-                && (told("rbd_get_flags") & (FLAG_OBJECT_MAP_INVALID | FLAG_FAST_DIFF_INVALID)) == 0
+                && (flags & (FLAG_OBJECT_MAP_INVALID | FLAG_FAST_DIFF_INVALID)) == 0
                 && told("rbd_get_overlap") == 0;
     }
 
     @Override
     public List<Extent> extents(long offset, long length) throws BlockException {
+        return extents(offset, length, ExtentLimit.of(EXTENTS_MAX));
+    }
+
+    private List<Extent> extents(long offset, long length, int dataExtentsMax) throws BlockException {
         if (!knowsObjects()) {
             return List.of(Extent.of(offset, length, Extent.Kind.DATA));
         }
@@ -187,7 +240,11 @@ final class RbdImage implements LibraryDisk {
         // Before 2022 the library told wrong offsets unless asked from the beginning of an object.
         long first = offset - offset % objectBytes;
         List<Extent> data = new ArrayList<>();
-        long result = api.listData(image, first, offset + length - first, data);
+        long result = api.listData(image, first, offset + length - first, data, dataExtentsMax);
+        if (result == Librbd.LISTING_FULL) {
+            return withHoles(
+                    data, offset, Math.min(offset + length, data.getLast().end()));
+        }
         long _ = Cluster.checked(place, "cannot tell where it has data", result);
         return withHoles(data, offset, offset + length);
     }
@@ -231,10 +288,10 @@ final class RbdImage implements LibraryDisk {
 
     @Override
     public long close(boolean delete) throws BlockException {
-        long _ = api.call("rbd_close", image);
+        long closed = api.call("rbd_close", image);
         try (Arena arena = Arena.ofConfined()) {
             long name = Libc.text(arena, place.image());
-            return delete ? api.call("rbd_remove", cluster.pool(), name) : 0;
+            return delete ? api.call("rbd_remove", cluster.pool(), name) : closed;
         } finally {
             cluster.close();
         }

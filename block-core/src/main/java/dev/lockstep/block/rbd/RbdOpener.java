@@ -2,6 +2,7 @@ package dev.lockstep.block.rbd;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.clientlib.LibraryDevice;
+import dev.lockstep.block.file.CacheMode;
 import dev.lockstep.block.open.NodeOptions;
 import dev.lockstep.block.open.Opener;
 import dev.lockstep.block.open.OptionReader;
@@ -34,6 +35,8 @@ import java.util.Map;
 /// @param secrets finds keys by name
 public record RbdOpener(Secrets secrets) implements Opener {
     private static final int PORT_MAX = 65535;
+    private static final long OBJECT_BYTES_MIN = 4 << 10;
+    private static final long OBJECT_BYTES_MAX = 32 << 20;
 
     @Override
     public Opening read(NodeOptions options) throws BlockException {
@@ -51,8 +54,17 @@ public record RbdOpener(Secrets secrets) implements Opener {
         Map<String, String> settings = new HashMap<>();
         settings.put("rbd_cache", Boolean.toString(!options.common().cache().direct()));
         long objectBytes = options.bytes("cluster-size", 0);
-        if (Long.bitCount(objectBytes) > 1) {
-            throw options.invalid("'%s' is no power of two".formatted(options.whole("cluster-size")));
+        boolean create = options.truth("create", false);
+        if (options.has("cluster-size")
+                && (Long.bitCount(objectBytes) != 1
+                        || objectBytes < OBJECT_BYTES_MIN
+                        || objectBytes > OBJECT_BYTES_MAX)) {
+            throw options.invalid(
+                    "'%s' must be a power of two from 4K to 32M".formatted(options.whole("cluster-size")));
+        }
+        if (objectBytes > 0 && !create) {
+            throw options.invalid(
+                    "'%s' applies only when an image is created".formatted(options.whole("cluster-size")));
         }
         if (objectBytes > 0) {
             settings.put("rbd_default_order", Integer.toString(Long.numberOfTrailingZeros(objectBytes)));
@@ -60,10 +72,20 @@ public record RbdOpener(Secrets secrets) implements Opener {
         settings.putAll(named.settings());
         settings.putAll(connection(options));
         RbdPlace place = named.with(settings);
-        boolean create = options.truth("create", false);
         boolean readOnly = options.common().readOnly() || !place.snapshot().isEmpty();
         Encryption encryption = Encryption.read(options.group("encrypt"), this::secret);
-        return () -> LibraryDevice.open(() -> RbdImage.open(place, encryption, readOnly, create), readOnly);
+        if (create && !place.snapshot().isEmpty()) {
+            throw options.invalid(
+                    "cannot create %s: it names a snapshot; use 'rbd snap create'".formatted(place.text()));
+        }
+        if (create
+                && encryption != null
+                && (encryption.format() == Encryption.Format.LUKS_ANY || encryption.parent() != null)) {
+            throw options.invalid("a new image needs 'encrypt.format' luks or luks2, and has no 'encrypt.parent'");
+        }
+        boolean ignoresFlush = options.common().cache() == CacheMode.UNSAFE;
+        return () ->
+                LibraryDevice.open(() -> RbdImage.open(place, encryption, readOnly, create), readOnly, ignoresFlush);
     }
 
     private static String textOrNone(NodeOptions options, String key) throws BlockException {
