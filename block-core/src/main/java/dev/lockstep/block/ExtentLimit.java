@@ -1,10 +1,13 @@
 package dev.lockstep.block;
 
 /// Limits the work of [BlockDevice#extents] when the caller needs only the first extent, as an NBD
-/// client does that sets `NBD_CMD_FLAG_REQ_ONE`. Internal to Lockstep.
+/// client does that sets `NBD_CMD_FLAG_REQ_ONE`.
 ///
 /// The limit is a scoped value, so it reaches the driver through any filter on the calling thread.
 /// It is only a hint: `extents` may always stop early, and a driver may ignore it.
+///
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
 public final class ExtentLimit {
     /// The first extent and its successor, which proves where the first one ends.
     private static final int FIRST_AND_NEXT = 2;

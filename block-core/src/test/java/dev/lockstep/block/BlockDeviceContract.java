@@ -193,6 +193,12 @@ public abstract class BlockDeviceContract {
         while (at < offset + length) {
             List<Extent> extents = gate.extents(at, offset + length - at);
             assertFalse(extents.isEmpty());
+            Extent first = ExtentLimit.first(gate, at, offset + length - at);
+            assertEquals(at, first.offset());
+            assertTrue(first.end() <= offset + length);
+            if (first.kind() != Extent.Kind.DATA) {
+                model.check("first extent", (int) at, new byte[(int) first.length()]);
+            }
             for (Extent extent : extents) {
                 assertEquals(at, extent.offset(), "extents tile the range");
                 at = extent.end();

@@ -370,7 +370,9 @@ final class BlockdevCreate {
 
     private Gate connect(JsonNode reference) throws IOException {
         boolean described = reference.isObject();
-        Node node = described ? nodes.open(JsonOptions.of(reference)) : names.node(null, reference.asText());
+        Node node = described
+                ? nodes.open(JsonOptions.of(reference))
+                : names.node(null, names.nodeNameOf(reference.asText()));
         return connect(node, described);
     }
 

@@ -319,14 +319,22 @@ final class ChainCommands {
 
     /// A base that is shorter than what is committed becomes as long.
     private Node grown(Node base, Node disk) throws BlockException {
-        if (base.device().size() < disk.device().size()) {
+        // The overlay's view of a volume that was extended still ends where the volume did.
+        long before = graph.nodes().stream()
+                .map(node -> node.children().get("backing"))
+                .filter(backing -> backing != null && base.equals(graph.target(backing)))
+                .mapToLong(Gate::size)
+                .reduce(base.device().size(), Math::min);
+        if (before < disk.device().size()) {
             Gate edge = graph.connect(base, "block-commit", Access.shared(false));
             try (Change change = graph.change(Daemon.PATIENCE, base)) {
-                long before = edge.size();
-                edge.resize(disk.device().size());
+                if (edge.remeasure() < disk.device().size()) {
+                    edge.resize(disk.device().size());
+                }
                 if (edge.growsWithStaleData()) {
                     // The overlay reads zeroes past the end of its base, and must continue to.
-                    edge.zero(before, disk.device().size() - before, WriteFlag.NONE);
+                    Gate extended = change.gate(base);
+                    extended.zero(before, disk.device().size() - before, WriteFlag.NONE);
                 }
                 change.remeasure();
                 change.commit();

@@ -23,6 +23,7 @@ final class CopyCommands {
 
     private final Names names;
     private final JobCommands jobs;
+    private final NodeCommands nodes;
     private final TargetImages images;
 
     /// What of a disk is copied.
@@ -161,6 +162,7 @@ final class CopyCommands {
     CopyCommands(Names names, NodeCommands nodes, JobCommands jobs) {
         this.names = names;
         this.jobs = jobs;
+        this.nodes = nodes;
         this.images = new TargetImages(names, nodes);
     }
 
@@ -201,6 +203,9 @@ final class CopyCommands {
             Node found = names.device(target);
             if (!found.equals(disk)) {
                 checkTarget(found);
+                if (found.device().size() < disk.device().size()) {
+                    nodes.adoptExtension(found);
+                }
             }
             return new Target(found, (_, node) -> node);
         };

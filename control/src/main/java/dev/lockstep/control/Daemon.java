@@ -7,10 +7,13 @@ import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.QuorumOpener;
+import dev.lockstep.block.open.Registry;
 import dev.lockstep.image.DiskAgent;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.UserObjects;
 import dev.lockstep.nbd.Export;
+import dev.lockstep.nbd.client.NbdOpener;
+import dev.lockstep.nbd.server.NbdServer;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
 import java.io.Closeable;
@@ -69,7 +72,11 @@ public final class Daemon implements Closeable {
                 graph, id -> monitor.event(ExportCommands.DELETED, Json.object().put("id", id)), descriptors::take);
         Names names = new Names(graph, server, devices);
         jobs = new JobCommands(monitor::event);
-        nodes = new NodeCommands(names, Drivers.all(objects).with("quorum", new QuorumOpener(quorums::tell)), jobs);
+        Registry drivers = Drivers.all(objects)
+                .with("quorum", new QuorumOpener(quorums::tell))
+                .with("nbd", new NbdOpener(objects::findCredentials).withDescriptors(descriptors::take))
+                .withNodeAliases(names::nodeNameOf);
+        nodes = new NodeCommands(names, drivers, jobs, new CorruptionEvents(monitor, names)::watch);
         exports = new ExportCommands(names, objects);
         SnapshotCommands snapshots = new SnapshotCommands(names, nodes);
         CopyCommands copies = new CopyCommands(names, nodes, jobs);
@@ -110,6 +117,7 @@ public final class Daemon implements Closeable {
         commands.values().forEach(command -> command.register(monitor));
         List.of(
                         SHUTDOWN,
+                        CorruptionEvents.CORRUPTED,
                         DeviceCommands.DELETED,
                         MediumCommands.MOVED,
                         ExportCommands.DELETED,
@@ -212,9 +220,11 @@ public final class Daemon implements Closeable {
         try {
             jobs.close();
             replication.close();
-            exports.close();
-            devices.all().forEach(device -> devices.remove(device.id()));
-            graph.leaveAllToUsers();
+            // Scripts open an image right after they signal the daemon, so the nodes close first.
+            try (NbdServer _ = server.shutDown()) {
+                devices.all().forEach(device -> devices.remove(device.id()));
+                graph.leaveAllToUsers();
+            }
         } finally {
             closed.countDown();
         }

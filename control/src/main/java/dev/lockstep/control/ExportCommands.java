@@ -168,10 +168,6 @@ final class ExportCommands {
         return server.mentions(object);
     }
 
-    void close() throws IOException {
-        server.close();
-    }
-
     /// Ends what was exported by a device's name: its disk leaves it.
     void end(String device) throws IOException, InterruptedException {
         for (Map.Entry<String, String> export : devices.entrySet()) {
@@ -199,7 +195,7 @@ final class ExportCommands {
     }
 
     private void add(Addition asked) throws IOException {
-        Node node = names.node(null, asked.nodeName());
+        Node node = names.node(null, names.nodeNameOf(asked.nodeName()));
         if (asked.writable() && node.device().capabilities().readOnly()) {
             throw new QmpException("Block node is read-only");
         }

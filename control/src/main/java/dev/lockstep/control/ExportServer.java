@@ -283,6 +283,11 @@ final class ExportServer implements Exports {
 
     /// Answers what is in flight, removes all exports and stops listening.
     void stop() throws QmpException {
+        detach().close();
+    }
+
+    /// Removes all exports, and returns the server for the caller to close.
+    private NbdServer detach() throws QmpException {
         NbdServer server;
         lock.lock();
         try {
@@ -296,20 +301,24 @@ final class ExportServer implements Exports {
         } finally {
             lock.unlock();
         }
-        server.close();
+        server.finishConnections();
         for (Entry entry : entries) {
             forget(entry);
         }
+        return server;
     }
 
-    /// Does the same where the process ends. Its socket's file stays, as qemu-storage-daemon's
-    /// does.
-    void close() throws QmpException {
+    /// Removes all exports at shutdown. The socket file stays, as qemu-storage-daemon's does.
+    ///
+    /// @return the server, whose threads end when the caller closes it; null if none was running
+    @Nullable
+    NbdServer shutDown() throws QmpException {
         NbdServer server = running;
-        if (server != null) {
-            server.leaveSocketFiles();
-            stop();
+        if (server == null) {
+            return null;
         }
+        server.leaveSocketFiles();
+        return detach();
     }
 
     private void forget(Entry entry) {

@@ -82,7 +82,7 @@ final class GraphCommands {
                     .formatted(parent.name()));
         }
         if (asked.node() != null) {
-            add(parent, quorum, names.node(asked.node()));
+            add(parent, quorum, names.node(names.nodeNameOf(asked.node())));
         } else if (asked.child() != null) {
             remove(parent, quorum, asked.child());
         }

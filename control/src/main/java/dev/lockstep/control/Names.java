@@ -35,6 +35,12 @@ record Names(Graph graph, ExportServer exports, Devices devices) {
         return found;
     }
 
+    /// Returns the name of the node that a reference means, or the reference if there is none.
+    String nodeNameOf(String reference) {
+        Node found = graph.node(reference) == null ? deviceOrNull(reference) : null;
+        return found == null ? reference : found.name();
+    }
+
     /// The node below an export or a device, or the node of this name.
     Node device(String device) throws QmpException {
         return node(device, device);

@@ -18,6 +18,7 @@ import dev.lockstep.block.open.Opened;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.Registry;
+import dev.lockstep.image.ImageText;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.qmp.QmpException;
 import java.util.ArrayList;
@@ -25,6 +26,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Consumer;
 import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -43,6 +45,7 @@ final class NodeCommands {
     private final Graph graph;
     private final Registry drivers;
     private final JobCommands jobs;
+    private final Consumer<Node> onOpen;
 
     /// By name, how nodes were opened.
     private final Map<String, Options> opened = new ConcurrentHashMap<>();
@@ -77,7 +80,8 @@ final class NodeCommands {
             @Argument(value = "Taken and without effect.", otherwise = "false")
             boolean force) {}
 
-    NodeCommands(Names names, Registry drivers, JobCommands jobs) {
+    NodeCommands(Names names, Registry drivers, JobCommands jobs, Consumer<Node> onOpen) {
+        this.onOpen = onOpen;
         this.jobs = jobs;
         this.names = names;
         this.graph = names.graph();
@@ -193,8 +197,17 @@ final class NodeCommands {
         if (graph.node(name) != null) {
             throw new QmpException("Duplicate nodes with node-name='%s'".formatted(name));
         }
-        Node _ = open(description.all());
+        Node _ = open(withFileNames(description.all()));
         owned.add(name);
+    }
+
+    /// Expands children that are given by a file name, such as `blkdebug:rules:disk.raw`.
+    private static Options withFileNames(Options options) throws QmpException {
+        try {
+            return ImageText.completed(options);
+        } catch (IllegalArgumentException e) {
+            throw new QmpException(String.valueOf(e.getMessage()));
+        }
     }
 
     /// Fails unless people may call a node so: with up to 31 letters, digits, '-', '.' and '_', a
@@ -219,6 +232,7 @@ final class NodeCommands {
     /// Notes how a node could be opened.
     void describe(Node node, Options options) {
         opened.put(node.name(), options);
+        onOpen.accept(node);
     }
 
     private void delete(Deletion deletion) throws QmpException, BlockException {
@@ -242,13 +256,14 @@ final class NodeCommands {
                 throw new QmpException("node-name not specified");
             }
             Node node = names.node(description.nodeName());
-            plan.add(node, present(node), description.all());
+            plan.add(node, present(node), withFileNames(description.all()));
         }
         try (Change change = graph.change(Daemon.PATIENCE, plan.nodes())) {
             plan.keepNamed(change);
             List<Change.Reopening> steps = new ArrayList<>();
             for (ReopenPlan.Step step : plan.steps()) {
                 Options before = present(step.node(), plan.kept());
+                requireReopenable(step.node(), before);
                 steps.add(new Change.Reopening(step.node(), () -> open(step.wanted()), () -> open(before)));
             }
             List<Node> again = change.reopen(steps);
@@ -273,9 +288,26 @@ final class NodeCommands {
 
     /// Opens a node with other options, as a step of a change.
     Node reopen(Change change, Node node, Options before, Options options) throws BlockException {
+        requireReopenable(node, before);
         keepNamed(change, before);
         keepNamed(change, options);
         return change.reopen(node, () -> open(options), () -> open(before));
+    }
+
+    /// Reopening closes the node first, and a socket that was passed in cannot be connected again.
+    private static void requireReopenable(Node node, Options options) throws BlockException {
+        if (new Option.Text("fd").equals(options.find("server.type"))) {
+            throw new BlockException(
+                    Kind.UNSUPPORTED,
+                    "cannot reopen node '%s': its NBD connection was passed as a descriptor".formatted(node.name()));
+        }
+        for (Option value : options.values().values()) {
+            for (Option each : value instanceof Option.Items(var items) ? items : List.of(value)) {
+                if (each instanceof Options child) {
+                    requireReopenable(node, child);
+                }
+            }
+        }
     }
 
     /// A child that options name may be left to its users, and there is a moment without one.
@@ -340,6 +372,18 @@ final class NodeCommands {
                 BitmapActions.store(node);
             } finally {
                 graph.disconnect(edge);
+            }
+        }
+    }
+
+    /// Measures a node on a host block device again, since the volume may have been extended.
+    void adoptExtension(Node node) throws BlockException {
+        if (node.device() instanceof Resizable device && device.growsWithStaleData()) {
+            try (Change change = graph.change(Daemon.PATIENCE, node)) {
+                checkLengthFree(node);
+                long _ = device.remeasure();
+                change.remeasure();
+                change.commit();
             }
         }
     }

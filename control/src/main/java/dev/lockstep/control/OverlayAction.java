@@ -51,7 +51,7 @@ final class OverlayAction implements TransactionAction {
 
     @Override
     public void apply(Change change) throws QmpException, BlockException {
-        Node overlay = names.node(asked.overlay());
+        Node overlay = names.node(asked.overlay(), asked.overlay());
         Node base = names.node(asked.node(), asked.node());
         covered = base;
         Options _ = insert(nodes, change, base, overlay, nodes.options(overlay));

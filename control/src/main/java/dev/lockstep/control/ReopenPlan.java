@@ -140,7 +140,10 @@ final class ReopenPlan {
         for (Map.Entry<String, Option> each : asked.values().entrySet()) {
             String role = each.getKey();
             if (CHILDREN.contains(role)) {
-                wanted = wanted.with(role, child(node, each.getValue(), path, role, named));
+                Option value = each.getValue() instanceof Option.Text(String name)
+                        ? new Option.Text(names.nodeNameOf(name))
+                        : each.getValue();
+                wanted = wanted.with(role, child(node, value, path, role, named));
             }
         }
         return wanted;

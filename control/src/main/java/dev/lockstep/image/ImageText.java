@@ -1,5 +1,6 @@
 package dev.lockstep.image;
 
+import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
@@ -14,10 +15,13 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.Set;
 
 /// Reads what people write for a disk.
 public final class ImageText {
     private static final String JSON = "json:";
+
+    private static final Set<String> NAMED_BY_PROTOCOL = Set.of("blkdebug", "blkverify", "nbd", "quorum");
 
     private static final String MODE = "unix:mode";
     private static final int TYPE_MASK = 0170000;
@@ -48,15 +52,50 @@ public final class ImageText {
     /// name means.
     public static Options completed(Options tree) {
         Map<String, Option> values = new LinkedHashMap<>();
-        tree.values().forEach((key, value) -> values.put(key, completedChild(value)));
+        tree.values()
+                .forEach((key, value) -> values.put(
+                        key,
+                        ImageName.isImageRole(key) && value instanceof Options image
+                                ? completed(image)
+                                : completedChild(value)));
         Options completed = new Options(values);
         if (completed.find("driver") == null && completed.find("filename") instanceof Option.Text(String name)) {
             return completed.without("filename").with("file", protocol(name));
         }
-        return completed;
+        return withNameExpanded(completed);
+    }
+
+    /// Expands the `filename` of a driver that has no such option. Unless the name begins with the
+    /// driver's own protocol, it names the child that holds the data.
+    private static Options withNameExpanded(Options tree) {
+        if (!(tree.find("driver") instanceof Option.Text(String driver))
+                || !(tree.find("filename") instanceof Option.Text(String name))) {
+            return tree;
+        }
+        Options rest = tree.without("filename");
+        if (NAMED_BY_PROTOCOL.contains(driver)
+                && new Option.Text(driver).equals(protocol(name).find("driver"))) {
+            Map<String, Option> merged = new LinkedHashMap<>(protocol(name).values());
+            merged.putAll(rest.values());
+            return new Options(merged);
+        }
+        boolean isFormat = driver.equals("raw") || Formats.isFormat(driver);
+        String role = switch (driver) {
+            case "blkdebug" -> "image";
+            case "blkverify" -> "test";
+            default -> isFormat ? "file" : "";
+        };
+        Option child = role.isEmpty() ? null : rest.values().getOrDefault(role, Options.EMPTY);
+        return child instanceof Options given && given.find("filename") == null && given.find("file") == null
+                ? completed(rest.with(role, given.with("filename", name)))
+                : tree;
     }
 
     private static Option completedChild(Option value) {
+        if (value instanceof Option.Items(var items)) {
+            return new Option.Items(
+                    items.stream().map(ImageText::completedChild).toList());
+        }
         if (!(value instanceof Options tree)) {
             return value;
         }

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.NeedsRoot;
 import java.io.IOException;
 import java.nio.file.Files;
+import java.nio.file.Path;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.MethodOrderer;
 import org.junit.jupiter.api.Order;
@@ -38,6 +39,28 @@ class CephIT extends StoredDisks {
         ours("io", "-f", "raw", "-r", "-c", "read -P 9 6M 1M", name("customer/disk@then"));
     }
 
+    private static String[] rbd(String arguments) {
+        return "rbd -c %s/ceph.conf %s".formatted(folder, arguments).split(" ", -1);
+    }
+
+    @Test
+    void an_image_cannot_be_removed_while_it_is_read() {
+        net.run(rbd("create --size 1M rbd/watched")).expectSuccess();
+        Path socket = folder.resolve("reader");
+        String[] reader = net.lockstep("nbd", "-t", "-r", "-f", "raw", "-k", socket.toString(), name("watched"));
+        try (PeerServer _ = PeerServer.start(socket, reader)) {
+            String refusal = net.run(rbd("rm --no-progress rbd/watched")).errors();
+            assertTrue(refusal.contains("still has watchers"), refusal);
+        }
+    }
+
+    @Test
+    void the_last_partial_sector_is_written_whole() {
+        net.run(rbd("create --size 1000B rbd/odd")).expectSuccess();
+        ours("io", "-f", "raw", "-c", "write -P 4 512 512", name("odd"));
+        ours("io", "-f", "raw", "-c", "read -P 4 512 512", name("odd"));
+    }
+
     /// Ceph encrypts it, and QEMU's tools read it with the same options.
     @Test
     void an_image_that_the_cluster_encrypts_is_unlocked() throws IOException {
@@ -52,6 +75,21 @@ class CephIT extends StoredDisks {
                 .formatted(conf);
         ours("io", "--object", object, "-c", "write -P 7 1M 1M", "--image-opts", image);
         ours("io", "--object", object, "-c", "read -P 7 1M 1M", "--image-opts", image);
+        ours(
+                "io",
+                "--object",
+                object,
+                "-c",
+                "write -P 8 47M 1M",
+                "-c",
+                "truncate 49M",
+                "-c",
+                "read -P 8 47M 1M",
+                "-c",
+                "write -P 9 48M 1M",
+                "--image-opts",
+                image);
+        ours("io", "--object", object, "-c", "read -P 9 48M 1M", "--image-opts", image);
         String[] peer = {"qemu-io", "--object", object, "-c", "read -P 7 1M 1M", "--image-opts", image};
         String said = net.run(peer).expectSuccess().output();
         assertFalse(said.contains("failed"), said);

@@ -14,7 +14,14 @@ import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Random;
+import java.util.concurrent.Callable;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import java.util.stream.IntStream;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 
@@ -105,6 +112,58 @@ class GlusterIT extends StoredDisks {
                         Extent.Kind.DATA, device.extents(at, 4096).getFirst().kind());
             }
         }
+    }
+
+    @Test
+    void data_is_not_reported_as_a_hole_while_other_requests_run() throws Exception {
+        byte[] noise = new byte[8 << 20];
+        new Random(5).nextBytes(noise);
+        String disk = uri("v1", "full.raw");
+        ours(
+                "img",
+                "convert",
+                "-f",
+                "raw",
+                "-O",
+                "raw",
+                Files.write(folder.resolve("full"), noise).toString(),
+                disk);
+        try (PeerServer server = serve(disk);
+                RemoteDevice device = connect(server);
+                ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
+            List<Callable<Boolean>> clients = IntStream.range(0, 8)
+                    .<Callable<Boolean>>mapToObj(client -> () -> {
+                        long offset = (long) client << 20;
+                        for (int round = 0; round < 300; round++) {
+                            device.read(offset, ByteBuffer.allocate(4096));
+                            assertEquals(
+                                    List.of(Extent.of(offset, 1 << 20, Extent.Kind.DATA)),
+                                    device.extents(offset, 1 << 20));
+                        }
+                        return true;
+                    })
+                    .toList();
+            for (Future<Boolean> client : threads.invokeAll(clients)) {
+                assertTrue(client.get());
+            }
+        }
+    }
+
+    @Test
+    void a_file_opens_when_standard_error_is_a_socket_and_debug_selects_what_is_logged() throws IOException {
+        ours("img", "create", "-q", "-f", "raw", uri("v1", "log.raw"), "1M");
+        String withSocket = "import socket, subprocess, sys; a, b = socket.socketpair();"
+                + " sys.exit(subprocess.call(sys.argv[1:], stderr=a))";
+        List<String> command = new ArrayList<>(List.of("python3", "-c", withSocket));
+        command.addAll(List.of(net.lockstep("img", "info", uri("v1", "log.raw"))));
+        Peer.run(command.toArray(String[]::new)).expectSuccess();
+
+        Path log = folder.resolve("client.log");
+        String image = "driver=gluster,filename=%s,debug=8,logfile=%s".formatted(uri("v1", "log.raw"), log);
+        ours("io", "-c", "write 0 4k", "--image-opts", image);
+        assertTrue(Files.readString(log)
+                .lines()
+                .anyMatch(line -> line.contains("] D [") && line.contains("write-behind") && line.contains("WRITE")));
     }
 
     @Test

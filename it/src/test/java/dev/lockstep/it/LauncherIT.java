@@ -144,6 +144,25 @@ class LauncherIT {
     }
 
     @Test
+    void a_daemon_started_through_a_link_has_qemus_process_name_and_version() throws IOException {
+        Path link = Files.createSymbolicLink(folder.resolve("qemu-storage-daemon"), LAUNCHER);
+        String options = " --daemonize --pidfile pid --chardev socket,id=c,path=qmp,server=on,wait=off --monitor c";
+        run(folder, Map.of(), (link + options).split(" ", -1)).expectSuccess();
+        String pid = Files.readString(folder.resolve("pid")).strip();
+        ProcessHandle daemon = ProcessHandle.of(Long.parseLong(pid)).orElseThrow();
+        try (Monitor monitor = new Monitor("unix:" + folder.resolve("qmp"))) {
+            assertEquals("qemu-storage-da\n", Files.readString(Path.of("/proc", pid, "comm")));
+            assertTrue(Files.readString(Path.of("/proc", pid, "cmdline")).startsWith(link + "\0"));
+            assertEquals(
+                    7, monitor.execute("query-version", "{}").at("/qemu/major").asInt());
+        } finally {
+            daemon.destroy();
+        }
+        await().until(() -> !Files.exists(folder.resolve("pid")));
+        Files.delete(link);
+    }
+
+    @Test
     void a_link_by_the_name_of_one_of_qemus_programs_is_that_program() throws IOException {
         Path link = Files.createSymbolicLink(folder.resolve("qemu-img"), LAUNCHER);
         List<String> words = commandLine(link.toString(), "check", "disk.raw");

@@ -78,6 +78,15 @@ abstract class StoredDisks {
     }
 
     @Test
+    void unaligned_writes_are_stored_in_every_cache_mode() {
+        String disk = name("cached.raw");
+        ours("img", "create", "-q", "-f", "raw", disk, "1M");
+        ours("io", "-f", "raw", "-t", "none", "-c", "write -P 1 100 1000", "-c", "read -P 1 100 1000", disk);
+        ours("io", "-f", "raw", "-t", "unsafe", "-c", "write -P 2 5000 1000", disk);
+        ours("io", "-f", "raw", "-c", "read -P 1 100 1000", "-c", "read -P 2 5000 1000", disk);
+    }
+
+    @Test
     void of_a_copy_that_fails_nothing_stays() throws IOException {
         String source =
                 "driver=blkdebug,image.filename=%s,inject-error.0.event=none,inject-error.0.iotype=read,inject-error.0.sector=8192"

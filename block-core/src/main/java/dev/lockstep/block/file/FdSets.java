@@ -94,11 +94,17 @@ public final class FdSets {
         LOCK.lock();
         try {
             long id = Long.parseLong(name.substring(PREFIX.length()));
-            return SETS.getOrDefault(id, List.of()).stream()
-                    .mapToInt(member -> copy(member.fd, flags))
-                    .filter(copy -> copy >= 0)
-                    .findFirst()
-                    .orElse(Errno.EACCES.result());
+            List<Member> members = SETS.get(id);
+            if (members == null) {
+                return Errno.ENOENT.result();
+            }
+            for (Member member : members) {
+                int copy = copy(member.fd, flags);
+                if (!Errno.EACCES.is(copy)) {
+                    return copy;
+                }
+            }
+            return Errno.EACCES.result();
         } catch (NumberFormatException _) {
             return Errno.ENOENT.result();
         } finally {
@@ -114,8 +120,17 @@ public final class FdSets {
         if ((opened & ACCESS_MASK) != (flags & ACCESS_MASK)) {
             return Errno.EACCES.result();
         }
+        // A duplicate shares its locks and O_DIRECT with every other node that uses this descriptor,
+        // so it is only the fallback for a file that this process may not open.
+        int reopened = Posix.open("/proc/self/fd/" + fd, flags, 0);
+        if (reopened >= 0) {
+            return reopened;
+        }
         int copy = copy(fd);
-        int _ = Libc.call("fcntl", copy, F_SETFL, flags & Posix.O_DIRECT);
+        if (copy >= 0 && Libc.call("fcntl", copy, F_SETFL, flags & Posix.O_DIRECT) < 0) {
+            int _ = Posix.close(copy);
+            return Errno.EINVAL.result();
+        }
         return copy;
     }
 

@@ -114,6 +114,8 @@ final class FileOpener {
         String advice = "";
         if (Errno.EINVAL.is(result) && options.cache().direct()) {
             advice = "; its file system cannot bypass the page cache, so choose cache=writeback";
+        } else if (Errno.EACCES.is(result) && FdSets.contains(path.toString())) {
+            advice = "; add a descriptor that was opened with %s to the set".formatted(writing ? "O_RDWR" : "O_RDONLY");
         } else if (writing && (Errno.EROFS.is(result) || Errno.EACCES.is(result))) {
             advice = "; open it read-only, or make it writable";
         }

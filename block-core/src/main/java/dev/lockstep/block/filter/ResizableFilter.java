@@ -3,6 +3,7 @@ package dev.lockstep.block.filter;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Resizable;
 
 /// A filter that knows nothing of its device's length, and so may pass on changes of it.
@@ -28,6 +29,11 @@ public abstract class ResizableFilter extends FilterDevice implements Resizable 
     @Override
     public final boolean growsWithStaleData() {
         return child instanceof Resizable resizable && resizable.growsWithStaleData();
+    }
+
+    @Override
+    public final boolean growsByResize() {
+        return !(child instanceof Gate) && child instanceof Resizable resizable && resizable.growsByResize();
     }
 
     @Override

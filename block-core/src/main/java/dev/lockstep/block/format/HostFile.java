@@ -216,6 +216,7 @@ public final class HostFile {
     /// A failure that says what is wrong with the image, which is remembered.
     public BlockException corrupt(String what) {
         damage = what;
+        file.reportCorruption(what);
         return new BlockException(
                 Kind.CORRUPT,
                 "%s: the image is damaged: %s; 'lockstep img check -r all' may repair it"

@@ -373,7 +373,7 @@ public final class Change extends Graph.Drain {
             if (!edge.awaitQuiet(deadline)) {
                 throw new BlockException(Kind.TIMEOUT, "node '%s' did not come to rest".formatted(node.name()));
             }
-            if (edge.size() != node.device().size()) {
+            if (!edge.accepts(node.device())) {
                 throw new BlockException(
                         Kind.INVALID,
                         "node '%s' has %d bytes, and what it is to replace has %d"

@@ -14,6 +14,9 @@ import dev.lockstep.block.WriteFlag;
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Set;
+import java.util.concurrent.atomic.AtomicReference;
+import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /// One edge of the block graph: the only way to reach a device.
@@ -22,9 +25,16 @@ import org.jspecify.annotations.Nullable;
 /// lacks, and otherwise passes the request on unchanged. While it is shut, blocking requests wait
 /// and the `now` requests answer false.
 public final class Gate implements BlockDevice, Resizable, CompressedTarget, Placing {
+    private static final long SECTOR_BYTES = 512;
+
+    /// Serializes [#growDrained], so that a late caller cannot shrink the device.
+    private final ReentrantLock growing = new ReentrantLock();
+
     private final Turnstile turnstile = new Turnstile();
     private volatile Child target;
     private volatile @Nullable BlockException failure;
+
+    private final AtomicReference<@Nullable Consumer<String>> corruptionListener = new AtomicReference<>();
 
     /// An open gate to a device, through which it can be written to if the device allows that.
     public Gate(BlockDevice device) {
@@ -305,8 +315,28 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         if (!(target.device() instanceof Resizable resizable)) {
             throw new BlockException(Kind.NO_SPACE, "%s: it cannot become longer".formatted(description()));
         }
-        resizable.grow(bytes);
+        if (resizable.growsByResize()) {
+            growDrained(bytes);
+        } else {
+            resizable.grow(bytes);
+        }
         remeasure();
+    }
+
+    /// Grows an image that serves as the file of another image.
+    private void growDrained(long bytes) throws BlockException {
+        growing.lock();
+        try {
+            if (bytes > size()) {
+                resize(Math.ceilDiv(bytes, SECTOR_BYTES) * SECTOR_BYTES);
+            }
+        } catch (BlockException e) {
+            throw e.kind() == Kind.UNSUPPORTED
+                    ? new BlockException(Kind.NO_SPACE, String.valueOf(e.getMessage()), e)
+                    : e;
+        } finally {
+            growing.unlock();
+        }
     }
 
     /// Does nothing: who opened the device behind the gate closes it.
@@ -361,6 +391,15 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         replace(node.device(), node.writes());
     }
 
+    /// Whether a device has the right size to replace the present one. The successor of a host block
+    /// device may be larger, because the volume may have been extended; the gate keeps its size
+    /// until [#remeasure].
+    boolean accepts(BlockDevice device) {
+        return device.size() == size()
+                || (device.size() > size() && device.size() == device().size())
+                || (device.size() > size() && growsWithStaleData());
+    }
+
     private void replace(BlockDevice device, WriteMark writes) {
         turnstile.lock.lock();
         try {
@@ -369,11 +408,11 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
             if (!awaitQuiet()) {
                 throw new IllegalStateException("a gate is drained before its device is replaced");
             }
-            if (device.size() != target.size()) {
+            if (!accepts(device)) {
                 throw new IllegalArgumentException("%s has %d bytes, %s has %d"
                         .formatted(description(), size(), device.description(), device.size()));
             }
-            target = Child.of(device, writes, target.frozen());
+            target = Child.of(device, writes, target.frozen()).withSize(target.size());
             failure = null;
         } finally {
             turnstile.lock.unlock();
@@ -395,6 +434,20 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         }
         if (target.device() instanceof Abortable abortable) {
             abortable.abort(first);
+        }
+    }
+
+    /// Sets the listener for the next [#reportCorruption]. It runs on a request's thread and must
+    /// not block.
+    public void onCorruption(Consumer<String> listener) {
+        corruptionListener.set(listener);
+    }
+
+    /// Called by the image format above this gate when it finds its metadata corrupt.
+    public void reportCorruption(String message) {
+        Consumer<String> listener = corruptionListener.getAndSet(null);
+        if (listener != null) {
+            listener.accept(message);
         }
     }
 

@@ -29,6 +29,12 @@ public interface Resizable {
                 "the device below cannot become longer than it is: make it %d bytes long first".formatted(bytes));
     }
 
+    /// Whether the device can grow only through [#resize], with no request in flight. An image
+    /// format does; a gate then drains itself for [#grow].
+    default boolean growsByResize() {
+        return false;
+    }
+
     /// Whether the device takes more space than it is asked for when it grows, so that who asks
     /// need not.
     default boolean growsAhead() {

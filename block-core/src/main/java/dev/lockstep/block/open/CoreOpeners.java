@@ -57,8 +57,8 @@ final class CoreOpeners {
         // What becomes of the page cache when a guest moves to another host; none does.
         boolean _ = options.truth("drop-cache", true);
         boolean _ = options.truth("x-check-cache-dropped", false);
-        // Read-only if the host allows no more: what QEMU adds where it would otherwise fail.
-        boolean orReadOnly = options.truth("auto-read-only", false);
+        // Requests are submitted one at a time, which satisfies any maximum.
+        long _ = options.number("aio-max-batch", 0, Long.MAX_VALUE, 0);
         FileOptions asked = FileOptions.of(path)
                 .with(common.cache())
                 .with(locking)
@@ -70,7 +70,7 @@ final class CoreOpeners {
             }
             return () -> FileDevice.open(asked.sharedWithWriters());
         }
-        return common.readOnly() ? () -> FileDevice.open(asked.asReadOnly()) : () -> openToWrite(asked, orReadOnly);
+        return () -> FileDevice.open(common.readOnly() ? asked.asReadOnly() : asked);
     }
 
     private static Path path(NodeOptions options) throws BlockException {
@@ -78,18 +78,6 @@ final class CoreOpeners {
             return Path.of(options.text("filename"));
         } catch (InvalidPathException e) {
             throw options.invalid("'%s': %s".formatted(options.whole("filename"), e.getReason()));
-        }
-    }
-
-    private static FileDevice openToWrite(FileOptions asked, boolean orReadOnly) throws BlockException {
-        try {
-            return FileDevice.open(asked);
-        } catch (BlockException e) {
-            boolean refused = e.kind() == BlockException.Kind.READ_ONLY || e.kind() == BlockException.Kind.DENIED;
-            if (!orReadOnly || !refused) {
-                throw e;
-            }
-            return FileDevice.open(asked.asReadOnly());
         }
     }
 

@@ -34,6 +34,12 @@ public final class ImageName {
         return PROTOCOL.matcher(name).matches();
     }
 
+    /// Whether a child in this role is an image, whose format is probed if only its file name is
+    /// given. In other roles a file name means the file's bytes.
+    public static boolean isImageRole(String role) {
+        return role.equals("backing") || role.equals("test");
+    }
+
     /// Whether it means the same wherever it is read.
     static boolean isAbsolute(String name) {
         return name.startsWith("/") || hasProtocol(name);

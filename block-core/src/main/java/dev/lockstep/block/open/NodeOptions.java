@@ -183,7 +183,7 @@ public final class NodeOptions extends OptionReader {
     private Edge edge(Option value, String role, Inherited inherited, Sharing sharing) throws BlockException {
         String path = whole(role);
         Edge.Target target = switch (value) {
-            case Option.Text(String name) -> new Edge.Named(name);
+            case Option.Text(String name) -> reading.reference(name, role, path + ".", inherited);
             case Options options -> new Edge.Described(reading.node(options, path + ".", inherited));
             default -> throw invalid("'%s' is a device: write its options or a node's name".formatted(path));
         };
@@ -194,6 +194,8 @@ public final class NodeOptions extends OptionReader {
 
     private Common readCommon(Inherited inherited) throws BlockException {
         String nodeName = textOrNull("node-name");
+        // The registry implements this option for all drivers.
+        boolean _ = truth("auto-read-only", false);
         OptionReader cache = group("cache");
         boolean unmap = switch (textOrNull("discard")) {
             case null -> inherited.unmap();

@@ -139,7 +139,26 @@ public final class Opened implements AutoCloseable {
         return switch (plan) {
             case Plan.Known known -> noted(addKnown(known), known.options());
             case Plan.Guessed guessed -> noted(addGuessed(guessed), guessed.options());
+            case Plan.OrReadOnly either -> addOrReadOnly(either);
         };
+    }
+
+    private Node addOrReadOnly(Plan.OrReadOnly plan) throws BlockException {
+        int nodesBefore = nodes.size();
+        int guessesBefore = guessedRaw.size();
+        try {
+            return add(plan.writable());
+        } catch (BlockException e) {
+            if (e.kind() != Kind.READ_ONLY && e.kind() != Kind.DENIED) {
+                throw e;
+            }
+            while (nodes.size() > nodesBefore) {
+                graph.remove(nodes.getLast());
+                options.remove(nodes.removeLast());
+            }
+            guessedRaw.subList(guessesBefore, guessedRaw.size()).clear();
+            return add(plan.readOnly().read());
+        }
     }
 
     private Node noted(Node node, Options with) {

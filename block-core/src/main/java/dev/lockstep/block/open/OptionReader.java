@@ -106,7 +106,9 @@ public class OptionReader {
         }
         E[] constants = type.getEnumConstants();
         for (E constant : constants) {
-            if (label(constant).equals(text)) {
+            // A few QAPI names have an underscore: io_uring.
+            if (label(constant).equals(text)
+                    || constant.name().toLowerCase(Locale.ROOT).equals(text)) {
                 return constant;
             }
         }

@@ -34,6 +34,20 @@ sealed interface Plan {
     /// @param read reads the options of the image, which has the format and the file of these names
     record Guessed(Options options, String filename, boolean readOnly, Edge file, ReadAs read) implements Plan {}
 
+    /// A node with `auto-read-only`: it is opened read-only if it cannot be opened for writing.
+    record OrReadOnly(Plan writable, Deferred readOnly) implements Plan {
+        @Override
+        public String filename() {
+            return writable.filename();
+        }
+    }
+
+    /// A plan that is read only if it is needed.
+    @FunctionalInterface
+    interface Deferred {
+        Plan read() throws BlockException;
+    }
+
     /// Reads options as those of a driver.
     @FunctionalInterface
     interface ReadAs {

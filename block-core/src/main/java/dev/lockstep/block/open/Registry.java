@@ -14,6 +14,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.TreeMap;
+import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
 
 /// The drivers that a process has, by name, and how it reads the names of images. Immutable.
@@ -28,7 +29,10 @@ public final class Registry {
     private final Map<String, Opener> openers;
     private final ImageName.Reader names;
 
-    private Registry(Map<String, Opener> openers, ImageName.Reader names) {
+    private final UnaryOperator<String> aliases;
+
+    private Registry(Map<String, Opener> openers, ImageName.Reader names, UnaryOperator<String> aliases) {
+        this.aliases = aliases;
         this.openers = Map.copyOf(openers);
         this.names = names;
     }
@@ -41,19 +45,26 @@ public final class Registry {
 
     /// The same with passwords that options may name.
     public static Registry ofCore(Secrets secrets) {
-        return new Registry(CoreOpeners.all(secrets), ImageName::path);
+        return new Registry(CoreOpeners.all(secrets), ImageName::path, UnaryOperator.identity());
     }
 
     /// The same with one more driver, or another one in its place.
     public Registry with(String driver, Opener opener) {
         Map<String, Opener> more = new TreeMap<>(openers);
         more.put(driver, opener);
-        return new Registry(more, names);
+        return new Registry(more, names, aliases);
     }
 
     /// The same with another way of reading the names that are in images.
     public Registry with(ImageName.Reader reader) {
-        return new Registry(openers, reader);
+        return new Registry(openers, reader, aliases);
+    }
+
+    /// Returns a registry in which options may refer to an open node by another name.
+    ///
+    /// @param nodeName maps a reference, such as a device ID, to a node name
+    public Registry withNodeAliases(UnaryOperator<String> nodeName) {
+        return new Registry(openers, names, nodeName);
     }
 
     /// The names of the drivers.
@@ -87,7 +98,25 @@ public final class Registry {
             this.imagesAbove = imagesAbove;
         }
 
+        /// Resolves a child that is given as text: an open node, or a file name with a protocol.
+        Edge.Target reference(String name, String role, String prefix, Inherited inherited) throws BlockException {
+            return ImageName.hasProtocol(name)
+                    ? new Edge.Described(node(
+                            named(ImageName.isImageRole(role) ? Role.BACKING : Role.DATA, name, ""), prefix, inherited))
+                    : new Edge.Named(aliases.apply(name));
+        }
+
         Plan node(Options tree, String prefix, Inherited inherited) throws BlockException {
+            Plan plan = node(tree, tree, prefix, inherited);
+            OptionReader common = new OptionReader("the node", prefix, tree);
+            if (!common.truth("auto-read-only", false) || common.truth("read-only", inherited.readOnly())) {
+                return plan;
+            }
+            return new Plan.OrReadOnly(plan, () -> node(tree.with("read-only", "on"), tree, prefix, inherited));
+        }
+
+        /// @param recorded the options with which the node is reopened
+        private Plan node(Options tree, Options recorded, String prefix, Inherited inherited) throws BlockException {
             if (depth == DEPTH_MAX) {
                 throw new BlockException(Kind.INVALID, "the devices are more than %d deep".formatted(DEPTH_MAX));
             }
@@ -96,7 +125,7 @@ public final class Registry {
                 NodeOptions options = new NodeOptions(tree, prefix, "raw", inherited, below);
                 Edge file = options.child("file");
                 return new Plan.Guessed(
-                        inherited.completed(tree),
+                        inherited.completed(recorded),
                         filename(tree, List.of(file)),
                         options.common().readOnly(),
                         file,
@@ -107,7 +136,7 @@ public final class Registry {
             Opener.Opening opening = opener(driver).read(options);
             options.finish();
             return new Plan.Known(
-                    inherited.completed(tree),
+                    inherited.completed(recorded),
                     options.common().nodeName(),
                     driver,
                     filename(tree, options.edges()),

@@ -348,6 +348,11 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
     }
 
     @Override
+    public boolean growsByResize() {
+        return true;
+    }
+
+    @Override
     public long remeasure() {
         return size;
     }

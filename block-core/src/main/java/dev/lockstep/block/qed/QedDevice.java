@@ -53,6 +53,11 @@ public final class QedDevice extends TableDevice implements Resizable, Layer {
     }
 
     @Override
+    public boolean growsByResize() {
+        return true;
+    }
+
+    @Override
     public long remeasure() {
         return size();
     }

@@ -40,7 +40,14 @@ class LoneRequestsTest {
     }
 
     @SuppressWarnings("restricted")
-    private long call(String name, Object @Nullable [] given) {
+    private Object call(String name, Object @Nullable [] given) {
+        if (name.equals("alignment")) {
+            return 1;
+        }
+        if (name.equals("flush") && given != null) {
+            Answer.give((long) given[0], 0);
+            return 0L;
+        }
         if (given == null || name.equals("close")) {
             return disk.byteSize();
         }
@@ -56,7 +63,7 @@ class LoneRequestsTest {
         } else {
             request.run();
         }
-        return 0;
+        return 0L;
     }
 
     @Test

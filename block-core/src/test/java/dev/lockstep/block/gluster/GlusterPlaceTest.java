@@ -18,6 +18,7 @@ final class GlusterPlaceTest {
         "gluster+tcp://1.2.3.4/v/dir/a.img, tcp, 1.2.3.4, 24007, dir/a.img",
         "gluster+tcp://h:24008/v/a%20b, tcp, h, 24008, a b",
         "gluster://[1:2::8]:24009/v/a, tcp, 1:2::8, 24009, a",
+        "gluster://node_1/v/a, tcp, node_1, 24007, a",
         "gluster:///v/a, tcp, localhost, 24007, a",
         "gluster+unix:///v/dir/a?socket=/run/g.socket, unix, /run/g.socket, 0, dir/a"
     })
@@ -34,7 +35,9 @@ final class GlusterPlaceTest {
         "gluster://h/v/a?socket=/s, gluster+unix",
         "gluster+unix://h/v/a?socket=/s, write gluster",
         "gluster+unix:///v/a, write gluster",
-        "gluster://h:x/v/a, is no server",
+        "gluster://h:x/v/a, is not a valid server",
+        "gluster://h:65536/v/a, is not a valid server",
+        "gluster://h/v/a#b, as %23",
         "gluster://h/v/a b, write gluster"
     })
     void what_is_wrong_is_said(String uri, String part) {

@@ -2,8 +2,10 @@ package dev.lockstep.cli.common;
 
 import dev.lockstep.colo.Release;
 import dev.lockstep.image.Drivers;
+import dev.lockstep.qmp.QmpServer;
 import java.io.FileDescriptor;
 import java.io.FileOutputStream;
+import java.io.IOException;
 import java.io.PrintStream;
 import java.nio.charset.StandardCharsets;
 import java.util.TreeSet;
@@ -26,7 +28,7 @@ public record CalledAs(String name) {
     private static final String QEMU = "qemu-";
 
     /// The QEMU version whose options and output are imitated. Programs select features by it.
-    private static final String QEMU_RELEASE = "7.2.0";
+    private static final QmpServer.Version QEMU_RELEASE = new QmpServer.Version(7, 2, 0);
 
     private static final String COMMAND = "lockstep (nbd|img|io|storage-daemon)\\b";
     private static final Pattern MESSAGE_PREFIX = Pattern.compile("^" + COMMAND + "( [a-z]+)?: ");
@@ -67,7 +69,23 @@ public record CalledAs(String name) {
             return new String[] {"lockstep " + Release.VERSION, java};
         }
         String word = name.equals("qemu-nbd") ? "" : "version ";
-        return new String[] {"%s %s%s (Lockstep %s)".formatted(name, word, QEMU_RELEASE, Release.VERSION), java};
+        return new String[] {
+            "%s %s%d.%d.%d (Lockstep %s)"
+                    .formatted(
+                            name,
+                            word,
+                            QEMU_RELEASE.major(),
+                            QEMU_RELEASE.minor(),
+                            QEMU_RELEASE.micro(),
+                            Release.VERSION),
+            java
+        };
+    }
+
+    /// The version that the monitor reports. It matches `--version`, since clients choose features
+    /// by it.
+    public QmpServer.Version qmpVersion() {
+        return isQemuName() ? QEMU_RELEASE : Release.qmpVersion();
     }
 
     /// Returns the output of `--help`. Programs parse it to find the options and formats that
@@ -110,6 +128,16 @@ public record CalledAs(String name) {
     public void speak() {
         if (isQemuName()) {
             System.setErr(new TranslatingStream(this));
+            nameProcess();
+        }
+    }
+
+    /// Sets the name that `ps` and `pidof` show. The launcher sets `argv[0]`.
+    private void nameProcess() {
+        try (FileOutputStream comm = new FileOutputStream("/proc/self/comm")) {
+            comm.write(name.getBytes(StandardCharsets.UTF_8));
+        } catch (IOException _) {
+            // The process keeps the name "java".
         }
     }
 

@@ -1,12 +1,12 @@
 package dev.lockstep.cli.daemon;
 
 import dev.lockstep.block.open.Options;
+import dev.lockstep.cli.common.CalledAs;
 import dev.lockstep.cli.server.Detached;
 import dev.lockstep.cli.server.EarlyEnd;
 import dev.lockstep.cli.server.MetricsOption;
 import dev.lockstep.cli.server.PidFile;
 import dev.lockstep.cli.server.ServerProcess;
-import dev.lockstep.colo.Release;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.control.Monitors;
 import dev.lockstep.image.JsonOptions;
@@ -198,7 +198,7 @@ public final class DaemonCommand implements Callable<Integer> {
     }
 
     private ServerProcess.Server start() throws IOException, InterruptedException {
-        QmpServer monitor = new QmpServer(Release.qmpVersion(), InstantSource.system());
+        QmpServer monitor = new QmpServer(CalledAs.PROCESS.qmpVersion(), InstantSource.system());
         Daemon daemon = new Daemon(monitor, Agent::start);
         Running running = new Running(monitor, daemon, new Monitors(monitor, daemon, new StandardChannel(), insecure));
         boolean done = false;

@@ -336,9 +336,11 @@ public final class NbdCommand implements Callable<Integer> {
             throws IOException {
         try (pid;
                 monitor;
+                server;
+                // Scripts open the image right after they signal the server, so its locks go early.
                 opened;
                 Closeable _ = listening.keepSocketFile();
-                server;
+                Closeable _ = server == null ? null : server::finishConnections;
                 attached;
                 captive) {
             // Closed from the last to the first, as far as there are any.

@@ -2,10 +2,10 @@ package dev.lockstep.cli.nbd;
 
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
+import dev.lockstep.cli.common.CalledAs;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.MetricsOption;
 import dev.lockstep.cli.server.ServerProcess;
-import dev.lockstep.colo.Release;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.nbd.Address;
@@ -52,7 +52,7 @@ final class NbdMonitor implements Closeable {
         if (address == null && !metrics.isGiven()) {
             return new Graph();
         }
-        QmpServer server = new QmpServer(Release.qmpVersion(), InstantSource.system());
+        QmpServer server = new QmpServer(CalledAs.PROCESS.qmpVersion(), InstantSource.system());
         Running started = new Running(server, new Daemon(server));
         running = started;
         return started.daemon().graph();

@@ -1,6 +1,7 @@
 package dev.lockstep.cli.server;
 
 import dev.lockstep.block.posix.Libc;
+import dev.lockstep.cli.common.CalledAs;
 import java.io.BufferedReader;
 import java.io.File;
 import java.io.IOException;
@@ -8,6 +9,7 @@ import java.lang.foreign.Arena;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.ArrayList;
 import java.util.List;
 
 /// Runs a server in the background, for `--fork` and `--daemonize`.
@@ -55,7 +57,15 @@ public final class Detached {
     private static List<String> commandLine() throws IOException {
         String all = new String(Files.readAllBytes(COMMAND_LINE), StandardCharsets.UTF_8);
         List<String> arguments = List.of(all.split("\0", -1));
-        return arguments.subList(0, arguments.size() - 1);
+        List<String> command = new ArrayList<>();
+        if (CalledAs.PROCESS.name().startsWith("qemu-")) {
+            // The launcher has replaced argv[0] with the name of QEMU's program.
+            String java =
+                    Path.of(System.getProperty("java.home"), "bin", "java").toString();
+            command.addAll(List.of("bash", "-c", "exec -a \"$1\" \"$0\" \"${@:2}\"", java));
+        }
+        command.addAll(arguments.subList(0, arguments.size() - 1));
+        return command;
     }
 
     /// Starts a new session. Called in the child.

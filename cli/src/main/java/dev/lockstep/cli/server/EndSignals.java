@@ -3,6 +3,7 @@ package dev.lockstep.cli.server;
 import dev.lockstep.block.posix.Signals;
 import java.util.List;
 import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
 
 /// Handles the signals that stop a server. The launcher blocks them and disables the JVM's
 /// handlers, which would print a thread dump on SIGQUIT and keep ignoring the signals that a shell
@@ -13,6 +14,7 @@ public final class EndSignals {
 
     private static volatile boolean quit;
     private static volatile boolean haltOnSignal;
+    private static volatile @Nullable Runnable shutdown;
 
     private EndSignals() {}
 
@@ -33,8 +35,18 @@ public final class EndSignals {
                 Runtime.getRuntime().halt(STATUS_BASE + signal);
             }
             quit |= signal == Signals.QUIT;
-            Thread _ = Thread.ofPlatform().daemon().name("end").start(() -> System.exit(STATUS_BASE + signal));
+            Runnable direct = shutdown;
+            Thread _ = Thread.ofPlatform()
+                    .daemon()
+                    .name("end")
+                    .start(direct == null ? () -> System.exit(STATUS_BASE + signal) : direct);
         }
+    }
+
+    /// Sets what a signal runs in place of `System.exit`, which searches all jars for a logger
+    /// while the images stay locked.
+    static void onSignal(Runnable action) {
+        shutdown = action;
     }
 
     /// Makes the next signal end the process immediately, without closing anything.

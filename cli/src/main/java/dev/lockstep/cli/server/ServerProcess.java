@@ -74,6 +74,7 @@ public final class ServerProcess {
         ServerProcess process = new ServerProcess(command);
         Runtime.getRuntime()
                 .addShutdownHook(Thread.ofPlatform().name("shutdown").unstarted(process::end));
+        EndSignals.onSignal(process::end);
         EarlyEnd.over();
         try {
             Server server = process.start(starting);

@@ -104,6 +104,10 @@ final class Connecting {
     }
 
     private static SocketChannel connect(RemoteOptions options, Duration time) throws BlockException {
+        SocketChannel passed = ConnectedSocket.take();
+        if (passed != null) {
+            return passed;
+        }
         Address address = options.address();
         try {
             SocketChannel socket = options.dialer().connect(address, time);

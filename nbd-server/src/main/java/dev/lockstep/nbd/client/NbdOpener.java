@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.open.NodeOptions;
 import dev.lockstep.block.open.Opener;
 import dev.lockstep.block.open.OptionReader;
+import dev.lockstep.block.posix.Libc;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Dialer;
 import dev.lockstep.nbd.NbdProtocol;
@@ -14,6 +15,7 @@ import java.net.InetAddress;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.function.Function;
+import java.util.function.ToIntFunction;
 import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
 
@@ -21,13 +23,14 @@ import org.jspecify.annotations.Nullable;
 ///
 /// | option | meaning |
 /// |---|---|
-/// | `server.type` | `inet` or `unix`; optional |
+/// | `server.type` | `inet`, `unix` or `fd`; optional |
 /// | `server.host`, `server.port` | the address of an inet server; the default port is 10809 |
 /// | `server.ipv4`, `server.ipv6` | on or off: the address families to try; both by default |
 /// | `server.numeric` | on: the host is an IP address and is not resolved |
 /// | `server.keep-alive` | off: disables the detection of a dead host |
 /// | `server.to` | the last port of a listening range; ignored by a client |
 /// | `server.path` | the socket of a unix server |
+/// | `server.str` | for `fd`: the name or number of a connected socket |
 /// | `export` | the export name; empty by default |
 /// | `tls-creds` | the ID of a credentials object; makes TLS mandatory |
 /// | `tls-hostname` | the name to expect in the server's certificate |
@@ -50,7 +53,8 @@ public record NbdOpener(Function<String, @Nullable TlsCredentials> credentials, 
 
     private enum Type {
         INET,
-        UNIX
+        UNIX,
+        FD
     }
 
     /// With one connection to each server.
@@ -60,14 +64,51 @@ public record NbdOpener(Function<String, @Nullable TlsCredentials> credentials, 
 
     @Override
     public Opening read(NodeOptions options) throws BlockException {
-        RemoteOptions usual = preset.apply(options.has("uri") ? byUri(options) : byServer(options));
+        return read(options, _ -> -1);
+    }
+
+    /// Returns this driver with support for sockets that were passed by name.
+    ///
+    /// @param named hands over the descriptor of a name, or returns -1
+    public Opener withDescriptors(ToIntFunction<String> named) {
+        return options -> read(options, named);
+    }
+
+    private Opening read(NodeOptions options, ToIntFunction<String> named) throws BlockException {
+        OptionReader server = options.has("server") && !options.has("uri") ? options.group("server") : options;
+        RemoteOptions usual = preset.apply(options.has("uri") ? byUri(options) : byServer(options, server));
         RemoteOptions remote = usual.withConnections(
                         (int) options.number("connections", 1, RemoteOptions.CONNECTIONS_MAX, usual.connections()))
                 .withOpenTimeout(seconds(options, "open-timeout"))
                 .withReconnectDelay(seconds(options, "reconnect-delay"));
         String context = options.textOrNull("x-dirty-bitmap");
         RemoteOptions told = context == null ? remote : remote.withAllocation(context);
-        return () -> RemoteDevice.open(told);
+        if (options.has("uri") || type(server) != Type.FD) {
+            return () -> RemoteDevice.open(told);
+        }
+        if (!told.patience().reconnectDelay().isZero()
+                || !told.patience().openTimeout().isZero()
+                || (options.has("connections") && told.connections() > 1)) {
+            throw options.invalid(
+                    "a socket passed as a descriptor cannot be connected again: remove reconnect-delay, open-timeout and connections");
+        }
+        String name = server.text("str");
+        return () -> openDescriptor(name, named.applyAsInt(name), told.withConnections(1));
+    }
+
+    /// @param taken the descriptor of that name, which is closed here; -1 if the name is a number
+    private static RemoteDevice openDescriptor(String name, int taken, RemoteOptions remote) throws BlockException {
+        if (taken < 0 && !name.matches("[0-9]{1,9}")) {
+            throw new BlockException(
+                    BlockException.Kind.INVALID, "File descriptor named '%s' has not been found".formatted(name));
+        }
+        try {
+            return ConnectedSocket.open(taken < 0 ? Integer.parseInt(name) : taken, remote);
+        } finally {
+            if (taken >= 0) {
+                int _ = Libc.call("close", taken);
+            }
+        }
     }
 
     private static RemoteOptions byUri(NodeOptions options) throws BlockException {
@@ -78,8 +119,7 @@ public record NbdOpener(Function<String, @Nullable TlsCredentials> credentials, 
         }
     }
 
-    private RemoteOptions byServer(NodeOptions options) throws BlockException {
-        OptionReader server = options.has("server") ? options.group("server") : options;
+    private RemoteOptions byServer(NodeOptions options, OptionReader server) throws BlockException {
         String export = options.textOrNull("export");
         String id = options.textOrNull("tls-creds");
         String hostname = options.textOrNull("tls-hostname");
@@ -100,9 +140,14 @@ public record NbdOpener(Function<String, @Nullable TlsCredentials> credentials, 
         return ClientTls.required(found);
     }
 
+    private static Type type(OptionReader server) throws BlockException {
+        return server.choice("type", Type.class, server.has("path") ? Type.UNIX : Type.INET);
+    }
+
     private static Address address(OptionReader server) throws BlockException {
-        Type type = server.choice("type", Type.class, server.has("path") ? Type.UNIX : Type.INET);
-        return switch (type) {
+        return switch (type(server)) {
+            // Only names the socket in messages. A connection to this path always fails.
+            case FD -> new Address.Unix(Path.of("/dev/fd", server.text("str").replace('/', '_')));
             case UNIX -> new Address.Unix(Path.of(server.text("path")));
             case INET -> inet(server);
         };

@@ -263,9 +263,16 @@ public final class NbdServer implements AutoCloseable {
     /// reconnects can send the others again. A client has ten seconds to read its last replies.
     @Override
     public void close() {
+        finishConnections();
+        awaitEnd();
+    }
+
+    /// Does the first part of [#close]: when it returns, the server no longer uses its exports. The
+    /// caller can close their images before [#close] waits for the server's threads.
+    public void finishConnections() {
         stopListening();
         connections.forEach(Connection::finish);
-        awaitEnd();
+        awaitConnections();
     }
 
     /// Stops listening and disconnects all clients. Requests in flight continue but get no reply, so the disk's
@@ -346,6 +353,11 @@ public final class NbdServer implements AutoCloseable {
     }
 
     private void awaitEnd() {
+        awaitConnections();
+        transport.loops().shutdownGracefully(0, 5, TimeUnit.SECONDS).awaitUninterruptibly();
+    }
+
+    private void awaitConnections() {
         try {
             for (Connection connection : connections) {
                 connection.awaitEnd();
@@ -354,7 +366,6 @@ public final class NbdServer implements AutoCloseable {
             connections.forEach(Connection::close);
             Thread.currentThread().interrupt();
         }
-        transport.loops().shutdownGracefully(0, 5, TimeUnit.SECONDS).awaitUninterruptibly();
     }
 
     private static Address actual(Address asked, Channel channel) {

@@ -1,10 +1,10 @@
 package dev.lockstep.repagent.hub;
 
-import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.WriteFlag;
 import java.io.IOException;
 import java.nio.ByteBuffer;

@@ -110,10 +110,16 @@ final class InlineIo {
         if (!gate.readNow(header.offset, room.view(at, length))) {
             return Outcome.DECLINED;
         }
-        if (inPieces && ZeroRuns.has(out, at, length)) {
-            if (length > ZeroRuns.PIECE_BYTES) {
-                return Outcome.DECLINED;
-            }
+        if (inPieces && length > ZeroRuns.PIECE_BYTES && ZeroRuns.has(out, at, length)) {
+            return Outcome.DECLINED;
+        }
+        int run = inPieces && length <= ZeroRuns.PIECE_BYTES
+                ? ZeroRuns.firstSmallRun(gate, header.offset, 1, out, at, length)
+                : length;
+        if (Math.abs(run) < length) {
+            return Outcome.DECLINED;
+        }
+        if (run < 0) {
             hole(out, header, length);
         } else {
             int flags = flags(header, length);

@@ -253,7 +253,7 @@ final class Request implements Runnable {
         int start = READ_AT - replies.readHeaderBytes;
         reply.setIndex(start, start);
         if (replies.chunked && (flags & CMD_FLAG_DF) == 0) {
-            buffer = ZeroRuns.reply(replies, this, reply);
+            buffer = ZeroRuns.reply(replies, this, gate, owner.blockBytes(), reply);
         } else {
             replies.data(reply, NbdProtocol.REPLY_FLAG_DONE, cookie, origin, offset, bytes);
             reply.writerIndex(READ_AT + bytes);

@@ -1,11 +1,15 @@
 package dev.lockstep.nbd.server.transmission;
 
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.NbdProtocol;
 import io.netty.buffer.ByteBuf;
 import io.netty.buffer.ByteBufAllocator;
 import io.netty.buffer.CompositeByteBuf;
 import io.netty.buffer.Unpooled;
 import java.nio.ByteBuffer;
+import java.util.ArrayList;
+import java.util.List;
 
 /// Finds zeroes in the data of a read, and replies with holes in their place.
 ///
@@ -16,6 +20,9 @@ public final class ZeroRuns {
     /// A hole is a multiple of this in a read, but for the end: large enough that its header is
     /// nothing beside the bytes saved, and that a reply has few chunks.
     public static final int PIECE_BYTES = 64 << 10;
+
+    /// The unit of holes within a read of at most one piece.
+    private static final int SECTOR_BYTES = 512;
 
     private static final ByteBuffer ZEROES =
             ByteBuffer.allocateDirect(PIECE_BYTES).asReadOnlyBuffer();
@@ -33,6 +40,38 @@ public final class ZeroRuns {
         return false;
     }
 
+    /// Returns the length of the first run of data or holes in a read of at most one piece, negated
+    /// for a hole.
+    ///
+    /// Only what the device itself knows as a hole splits such a read. Blocks that merely end in
+    /// zeroes are common, and are cheaper to send whole.
+    ///
+    /// @param offset the device offset of the byte at index `at`
+    /// @param blockBytes the export's minimum block size
+    static int firstSmallRun(Gate gate, long offset, int blockBytes, ByteBuf read, int at, int length)
+            throws BlockException {
+        if (isZero(read, at, at + length)) {
+            return -length;
+        }
+        int unit = Math.max(SECTOR_BYTES, blockBytes);
+        if (length <= unit || offset % unit != 0) {
+            return length;
+        }
+        boolean hole = isHole(gate, offset, read, at, unit);
+        int run = unit;
+        while (run < length && isHole(gate, offset + run, read, at + run, Math.min(unit, length - run)) == hole) {
+            run += unit;
+        }
+        return hole ? -Math.min(run, length) : Math.min(run, length);
+    }
+
+    private static boolean isHole(Gate gate, long offset, ByteBuf read, int at, int length) throws BlockException {
+        return length > NbdProtocol.OFFSET_HOLE_BYTES
+                && read.getLong(at) == 0
+                && gate.readsAsZeroNow(offset, length)
+                && isZero(read, at, at + length);
+    }
+
     /// Whether the bytes of a buffer, at most a piece, are all zeroes.
     static boolean isZero(ByteBuffer bytes) {
         return bytes.equals(ZEROES.slice(0, bytes.remaining()));
@@ -42,18 +81,27 @@ public final class ZeroRuns {
     ///
     /// @param read the bytes read, at [Request#READ_AT]; its indices are where their header begins.
     ///     It becomes a part of the result
-    static ByteBuf reply(Replies replies, Request request, ByteBuf read) {
+    static ByteBuf reply(Replies replies, Request request, Gate gate, int blockBytes, ByteBuf read)
+            throws BlockException {
         int at = Request.READ_AT;
         int end = at + (int) request.length;
-        int runEnd = runEnd(read, at, end);
-        boolean zero = isZero(read, at, end);
-        if (runEnd == end && !zero) {
+        List<Integer> runs = new ArrayList<>();
+        for (int run = at; run < end; run += Math.abs(runs.getLast())) {
+            runs.add(
+                    request.length <= PIECE_BYTES
+                            ? firstSmallRun(gate, request.offset + (run - at), blockBytes, read, run, end - run)
+                            : firstRun(read, run, end));
+        }
+        if (runs.isEmpty() || runs.getFirst() == end - at) {
             put(replies, request, read, false, at, end);
             return read.writerIndex(end);
         }
         CompositeByteBuf reply = new CompositeByteBuf(ByteBufAllocator.DEFAULT, true, 1024);
-        for (int run = at; run < end; run = runEnd, runEnd = runEnd(read, run, end)) {
-            zero = isZero(read, run, end);
+        int runEnd = at;
+        for (int length : runs) {
+            int run = runEnd;
+            runEnd += Math.abs(length);
+            boolean zero = length < 0;
             ByteBuf header = Unpooled.directBuffer(replies.holeBytes());
             put(replies, request, header, zero, run, runEnd);
             reply.addComponent(true, header);
@@ -77,14 +125,14 @@ public final class ZeroRuns {
         }
     }
 
-    /// Where the pieces from `at` on cease to be alike.
-    private static int runEnd(ByteBuf read, int at, int end) {
+    /// Returns the length of the run of like pieces at `at`, negated if they are zeroes.
+    private static int firstRun(ByteBuf read, int at, int end) {
         boolean zero = isZero(read, at, end);
         int next = at + PIECE_BYTES;
         while (next < end && isZero(read, next, end) == zero) {
             next += PIECE_BYTES;
         }
-        return Math.min(next, end);
+        return zero ? at - Math.min(next, end) : Math.min(next, end) - at;
     }
 
     /// Whether the piece at `at` holds only zeroes, and a hole in its place would be shorter.
