@@ -3,6 +3,7 @@ package dev.lockstep.control;
 import dev.lockstep.block.format.Layer;
 import dev.lockstep.block.graph.Change;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.open.ChainLimit;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.control.SnapshotCommands.NewImageMode;
@@ -44,6 +45,7 @@ final class NewOverlayAction implements TransactionAction {
         if (name != null && names.graph().node(name) != null) {
             throw new QmpException("New overlay node-name already in use");
         }
+        ChainLimit.checkAbove(names.graph(), base);
         Options file = ImageText.parse(asked.snapshotFile());
         if (asked.mode() == NewImageMode.ABSOLUTE_PATHS) {
             NewOverlayImage.make(

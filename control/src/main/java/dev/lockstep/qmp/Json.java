@@ -4,6 +4,7 @@ import com.fasterxml.jackson.core.JsonFactoryBuilder;
 import com.fasterxml.jackson.core.JsonProcessingException;
 import com.fasterxml.jackson.core.StreamReadConstraints;
 import com.fasterxml.jackson.core.StreamReadFeature;
+import com.fasterxml.jackson.core.StreamWriteConstraints;
 import com.fasterxml.jackson.core.json.JsonReadFeature;
 import com.fasterxml.jackson.core.json.JsonWriteFeature;
 import com.fasterxml.jackson.databind.DeserializationFeature;
@@ -19,14 +20,17 @@ import java.util.Map;
 /// The JSON dialect of QMP: single quotes are understood, keys are unique, output is ASCII and ends
 /// with CRLF.
 public final class Json {
-    /// Objects and arrays within each other; the schema needs fewer than ten, QEMU allows as many.
-    static final int NESTING_MAX = 1024;
+    /// The deepest nesting that is parsed. Replies nest one level for each image of a backing chain.
+    static final int NESTING_MAX = 1024 + 64;
 
     /// Apart, because a mapper takes 30 ms to make, and whoever only builds a tree needs none.
     private static final class Mapper {
         static final JsonMapper MAPPER = JsonMapper.builder(new JsonFactoryBuilder()
                         .streamReadConstraints(StreamReadConstraints.builder()
                                 .maxNestingDepth(NESTING_MAX)
+                                .build())
+                        .streamWriteConstraints(StreamWriteConstraints.builder()
+                                .maxNestingDepth(Integer.MAX_VALUE)
                                 .build())
                         .enable(StreamReadFeature.STRICT_DUPLICATE_DETECTION)
                         .enable(JsonReadFeature.ALLOW_SINGLE_QUOTES)

@@ -176,7 +176,11 @@ public final class Opened implements AutoCloseable {
                 String user = plan.name().isEmpty()
                         ? "a new %s node".formatted(plan.driver())
                         : "node '%s'".formatted(plan.name());
-                Gate gate = graph.connect(target(edge), user, edge.role(), edge.access());
+                Node target = target(edge);
+                if (edge.role().equals("backing")) {
+                    ChainLimit.checkAbove(graph, target);
+                }
+                Gate gate = graph.connect(target, user, edge.role(), edge.access());
                 gates.put(edge.role(), gate);
                 edge.connect(gate, graph);
             }

@@ -22,10 +22,6 @@ public final class Registry {
     /// Far more than any sensible graph is deep, and little enough stack.
     private static final int DEPTH_MAX = 64;
 
-    /// Long chains are slow, but people have chains of a snapshot a day. Opening takes some eight
-    /// frames of stack an image, about 1 KiB.
-    private static final int CHAIN_MAX = 200;
-
     private final Map<String, Opener> openers;
     private final ImageName.Reader names;
 
@@ -152,16 +148,17 @@ public final class Registry {
         /// @param more what the options of the parent add
         Plan implied(Role role, String parentFile, String name, String format, Options more, Inherited inherited)
                 throws BlockException {
-            if (imagesAbove == CHAIN_MAX) {
-                throw new BlockException(Kind.INVALID, "the chain has more than %d images".formatted(CHAIN_MAX));
-            }
+            // The lowest image of a full chain may still have a data file or extents.
+            ChainLimit.check(imagesAbove + (role.isData() ? 1 : 2));
             Options tree = completed(named(role, name, format), more);
             Set<Object> files = new HashSet<>(filesAbove);
             Object parent = fileKey(parentFile);
             if (parent != null) {
                 files.add(parent);
             }
-            Plan plan = new Reading(0, files, imagesAbove + 1).node(tree, role.key() + ".", inherited);
+            // Nodes nested in a json: name use stack as well.
+            int images = imagesAbove + (imagesAbove == 0 ? 1 : depth);
+            Plan plan = new Reading(0, files, images).node(tree, role.key() + ".", inherited);
             Object child = fileKey(plan.filename());
             if (child != null && files.contains(child)) {
                 throw new BlockException(

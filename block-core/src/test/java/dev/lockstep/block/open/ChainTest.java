@@ -156,19 +156,22 @@ class ChainTest {
     }
 
     @Test
-    void a_chain_has_an_end_long_before_the_stack_has() throws Exception {
+    void the_chain_limit_applies_when_a_chain_is_opened_and_when_it_grows() throws Exception {
         FileDevice.create(FileOptions.of(folder.resolve("0")), 512).close();
-        for (int number = 1; number <= 201; number++) {
+        for (int number = 1; number <= ChainLimit.IMAGES_MAX; number++) {
             try (FileDevice file = FileDevice.create(FileOptions.of(folder.resolve("" + number)), 512)) {
                 CreateOptions small = CreateOptions.of(512);
                 Qcow2Creator.create(new Gate(file), null, small);
             }
             record("" + number, "" + (number - 1), number == 1 ? "raw" : "qcow2");
         }
-        try (Opened opened = open(image("200"))) {
+        try (Opened opened = open(image("255"))) {
             assertEquals(0, bytes(opened, 0).getFirst());
+            assertRefused(
+                    "limited to 256 images",
+                    image("256").with("backing", opened.root().name()));
         }
-        assertRefused("the chain has more than 200 images", image("201"));
+        assertRefused("limited to 256 images", image("256"));
     }
 
     @Test

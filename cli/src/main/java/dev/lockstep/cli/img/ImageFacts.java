@@ -4,6 +4,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.format.DiskFormat;
+import dev.lockstep.block.open.ChainLimit;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
@@ -36,9 +37,6 @@ public record ImageFacts(
         @Nullable FormatFacts known) {
     private static final String JSON_NAME = "json:";
     private static final String FILE = "file:";
-
-    /// Longer chains exist only in hostile images: no file can be opened so often.
-    private static final int CHAIN_MAX = 1024;
 
     /// Looks at an image.
     ///
@@ -74,10 +72,11 @@ public record ImageFacts(
         for (@Nullable ImageSpec next = top;
                 next != null;
                 next = images.getLast().backing()) {
-            if (names.contains(next.text()) || images.size() == CHAIN_MAX) {
+            if (names.contains(next.text())) {
                 throw new BlockException(
                         Kind.INVALID, "the backing files of %s lead back to %s".formatted(top.text(), next.text()));
             }
+            ChainLimit.check(images.size() + 1);
             images.add(of(next, forceShare));
             names.add(next.text());
         }

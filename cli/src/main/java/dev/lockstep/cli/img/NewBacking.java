@@ -1,5 +1,6 @@
 package dev.lockstep.cli.img;
 
+import dev.lockstep.block.open.ChainLimit;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.image.ImageSpec;
@@ -48,6 +49,7 @@ record NewBacking(String file, boolean unsafe, UserObjects objects) {
                 throw options.invalid("the backing file's format is missing: say -F %s, if that is what %s is"
                         .formatted(Images.format(opened.image()), backing));
             }
+            ChainLimit.checkAbove(opened.graph(), opened.image());
             return bytes >= 0 ? bytes : opened.connect(true).size();
         }
     }

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.img;
 
+import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Gate;
@@ -7,7 +8,6 @@ import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Opened;
-import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.OpenImage;
@@ -15,27 +15,28 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.InvalidPathException;
 import java.nio.file.Path;
+import java.util.ArrayDeque;
+import java.util.Deque;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /// An image and the images below it, open so that one of those can be written to.
 final class OpenChain implements AutoCloseable {
-    private static final String BASE_NODE = "base";
-
     private final Graph graph;
-    private final Opened base;
-    private final Opened top;
+
+    /// From the top image down to the base.
+    private final Deque<Opened> images;
+
     private final Gate topGate;
     private final Gate baseGate;
     private final int layers;
 
-    private OpenChain(Graph graph, Opened base, Opened top, int layers) {
+    private OpenChain(Graph graph, Deque<Opened> images) {
         this.graph = graph;
-        this.base = base;
-        this.top = top;
-        this.layers = layers;
-        topGate = graph.connect(top.root(), true);
-        baseGate = graph.connect(base.root(), false);
+        this.images = images;
+        layers = images.size() - 1;
+        topGate = graph.connect(images.getFirst().root(), true);
+        baseGate = graph.connect(images.getLast().root(), false);
     }
 
     /// Opens a chain.
@@ -56,23 +57,31 @@ final class OpenChain implements AutoCloseable {
         }
         Inherited writable = Images.inherited(false, cache, false);
         Graph graph = new Graph();
-        Options below = chain.get(layers).spec().tree().with("node-name", BASE_NODE);
-        Opened base = Images.drivers(spec).open(graph, below, writable);
+        Deque<Opened> images = new ArrayDeque<>();
         boolean done = false;
         try {
-            Option child = new Option.Text(BASE_NODE);
-            for (int index = layers - 1; index > 0; index--) {
-                child = chain.get(index).spec().tree().with("backing", child);
+            // One at a time, because a tree of options cannot be as deep as a chain.
+            for (int index = layers; index >= 0; index--) {
+                Options tree = chain.get(index).spec().tree();
+                if (index < layers) {
+                    tree = tree.with("backing", images.getFirst().root().name());
+                }
+                boolean readOnly = index < layers && (index > 0 || topReadOnly);
+                images.push(Images.drivers(spec).open(graph, tree, writable.withReadOnly(readOnly)));
             }
-            Options tree = spec.tree().with("backing", child);
-            Opened top = Images.drivers(spec).open(graph, tree, writable.withReadOnly(topReadOnly));
             done = true;
-            return new OpenChain(graph, base, top, layers);
+            return new OpenChain(graph, images);
         } finally {
             if (!done) {
-                base.close();
+                closeAll(images);
             }
         }
+    }
+
+    private static void closeAll(Deque<Opened> images) throws BlockException {
+        Attempts<BlockException> attempts = new Attempts<>(BlockException.class);
+        images.forEach(image -> attempts.make(image::close));
+        attempts.finish();
     }
 
     /// The place of an image below the top that goes by this name, or -1. A relative name may be
@@ -101,7 +110,7 @@ final class OpenChain implements AutoCloseable {
 
     /// The image at the top.
     Node top() {
-        return top.root();
+        return images.getFirst().root();
     }
 
     /// A way to the top, to read it.
@@ -121,18 +130,13 @@ final class OpenChain implements AutoCloseable {
 
     /// Tells the user which files were guessed to be raw and are written to.
     void warnOfGuesses() {
-        OpenImage.warnOfGuesses(base);
-        OpenImage.warnOfGuesses(top);
+        images.reversed().forEach(OpenImage::warnOfGuesses);
     }
 
     @Override
     public void close() throws BlockException {
-        try {
-            graph.disconnect(topGate);
-            top.close();
-        } finally {
-            graph.disconnect(baseGate);
-            base.close();
-        }
+        graph.disconnect(topGate);
+        graph.disconnect(baseGate);
+        closeAll(images);
     }
 }

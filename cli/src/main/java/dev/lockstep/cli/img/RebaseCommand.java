@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.format.Layer;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.job.RebaseJob;
+import dev.lockstep.block.open.ChainLimit;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.image.ImageSpec;
@@ -130,6 +131,7 @@ final class RebaseCommand implements Callable<Integer> {
         ImageSpec below =
                 new ImageSpec(ImageName.relativeTo(image.name(), name), backingFormat, false, image.objects());
         try (OpenImage opened = Images.openToRead(below, sourceCache, forceShare)) {
+            ChainLimit.checkAbove(opened.graph(), opened.image());
             JobRun.run(new RebaseJob(gate, opened.connect(true)), telling.progress());
         }
     }
