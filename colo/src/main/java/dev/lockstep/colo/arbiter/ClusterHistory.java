@@ -5,6 +5,7 @@ import dev.lockstep.colo.machine.Claim.Grant;
 import dev.lockstep.colo.machine.Nonce;
 import java.util.Optional;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -52,37 +53,50 @@ final class ClusterHistory {
     /// The result of a read. A later read is compared only with one that ended before it began.
     record Observation(Nonce pair, Position position, PairKeys keys) {}
 
+    private final ReentrantLock lock = new ReentrantLock();
+
     private @Nullable Observation latest;
     private Optional<Grant> newestGrant = Optional.empty();
     private @Nullable String loss;
     private long lossNanos;
 
     /// Returns the observation to pass to [#record] for a read that begins now.
-    synchronized @Nullable Observation latest() {
-        return latest;
+    @Nullable
+    Observation latest() {
+        lock.lock();
+        try {
+            return latest;
+        } finally {
+            lock.unlock();
+        }
     }
 
     /// Records a read.
     ///
     /// @param before what [#latest] returned before the read began
     /// @return the newest grant known for the pair, which etcd may have lost
-    synchronized Optional<Grant> record(@Nullable Observation before, Observation now) {
-        if (latest != null && !latest.pair().equals(now.pair())) {
-            newestGrant = Optional.empty();
+    Optional<Grant> record(@Nullable Observation before, Observation now) {
+        lock.lock();
+        try {
+            if (latest != null && !latest.pair().equals(now.pair())) {
+                newestGrant = Optional.empty();
+            }
+            latest = now;
+            String reason = before == null || !before.pair().equals(now.pair()) ? null : lossBetween(before, now);
+            if (reason != null) {
+                loss = "etcd was restored or has lost data (%s)".formatted(reason);
+                lossNanos = System.nanoTime();
+                LOG.warn("{}", loss);
+            }
+            now.keys()
+                    .grant()
+                    .filter(stored -> newestGrant.isEmpty()
+                            || stored.epoch() >= newestGrant.get().epoch())
+                    .ifPresent(stored -> newestGrant = Optional.of(stored));
+            return newestGrant;
+        } finally {
+            lock.unlock();
         }
-        latest = now;
-        String reason = before == null || !before.pair().equals(now.pair()) ? null : lossBetween(before, now);
-        if (reason != null) {
-            loss = "etcd was restored or has lost data (%s)".formatted(reason);
-            lossNanos = System.nanoTime();
-            LOG.warn("{}", loss);
-        }
-        now.keys()
-                .grant()
-                .filter(stored -> newestGrant.isEmpty()
-                        || stored.epoch() >= newestGrant.get().epoch())
-                .ifPresent(stored -> newestGrant = Optional.of(stored));
-        return newestGrant;
     }
 
     private static @Nullable String lossBetween(Observation before, Observation now) {
@@ -93,22 +107,39 @@ final class ClusterHistory {
     }
 
     /// Records that etcd has stored a grant for this node, which supersedes any that were lost.
-    synchronized void granted(Grant grant) {
-        newestGrant = Optional.of(grant);
-        loss = null;
+    void granted(Grant grant) {
+        lock.lock();
+        try {
+            newestGrant = Optional.of(grant);
+            loss = null;
+        } finally {
+            lock.unlock();
+        }
     }
 
     /// Records that the peer was in sync at a [System#nanoTime]. If that was after a loss, neither node
     /// had been granted a claim that still matters.
-    synchronized void peerInSync(long nanos) {
-        if (loss != null && nanos - lossNanos > CONFIRMATION_NANOS) {
-            loss = null;
-            LOG.info("the pair is in sync, so etcd has lost no grant that matters; automatic failover is available");
+    void peerInSync(long nanos) {
+        lock.lock();
+        try {
+            if (loss != null && nanos - lossNanos > CONFIRMATION_NANOS) {
+                loss = null;
+                LOG.info(
+                        "the pair is in sync, so etcd has lost no grant that matters; automatic failover is available");
+            }
+        } finally {
+            lock.unlock();
         }
     }
 
     /// Describes the loss that makes etcd's contents unreliable; null if there is none.
-    synchronized @Nullable String loss() {
-        return loss;
+    @Nullable
+    String loss() {
+        lock.lock();
+        try {
+            return loss;
+        } finally {
+            lock.unlock();
+        }
     }
 }
