@@ -34,7 +34,7 @@ import org.slf4j.LoggerFactory;
 /// | it leads | it follows | what it is |
 /// |---|---|---|
 /// | the pair's name | `active-disk` | what this side's guest sees |
-/// | | `hidden-disk` | what the peer has overwritten since the checkpoint; nobody can read it |
+/// | | `hidden-disk` | the disk as it was at the current checkpoint |
 /// | `local` | `secondary-disk` | this side's disk |
 /// | `remote` | | the peer's disk, while there is one |
 ///

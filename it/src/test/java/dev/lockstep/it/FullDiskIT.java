@@ -125,6 +125,9 @@ class FullDiskIT {
 
     @Test
     void a_secondary_whose_durable_buffers_are_full_can_be_taken_back() {
+        // Before-images of holes would take no space.
+        Guest.run(pair.primaryDisk.toString(), "write -P 9 0 4M");
+        Guest.run(pair.secondaryDisk.toString(), "write -P 9 0 4M");
         pair.startSecondary("--buffers", small.toString(), "--durable");
         Lockstep primary = pair.startPrimary("--sync", "none");
         Guest.run(primary.uri(), "write -P 1 0 4M");

@@ -9,6 +9,7 @@ import dev.lockstep.block.NeedsPeers;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
+import java.util.Map;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -80,8 +81,17 @@ class PairMonitorIT {
             backUp(ours, primary.uri(), 1, 2);
             assertHolds(2, copy);
             assertHolds(1, standby);
+            Map<String, Integer> views = Map.of("secondary-disk", 2, "hidden-disk", 1, "active-disk", 1);
+            views.forEach((node, value) -> {
+                theirs.execute("nbd-server-add", "{\"device\": \"%s\"}".formatted(node));
+                assertHolds(value, standby.replace("reader", node));
+            });
             pair.checkpoint();
             assertHolds(2, standby);
+            for (String node : views.keySet()) {
+                assertHolds(2, standby.replace("reader", node));
+                theirs.execute("nbd-server-remove", "{\"name\": \"%s\", \"mode\": \"hard\"}".formatted(node));
+            }
 
             primary.kill9();
             pair.failover().expectSuccess();

@@ -183,15 +183,30 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
         try {
             for (long at = start; at < end; ) {
                 long missing = endOfRun(at, end, true);
-                at = Math.min(endOfRun(missing, end, false), missing + CopyBuffers.BYTES);
+                at = endOfRun(missing, end, false);
                 if (missing < at) {
-                    copyUp(missing, at);
+                    at = copyUpSome(missing, at);
                     charge -= hold(missing, at);
                 }
             }
         } finally {
             budget.release(charge);
         }
+    }
+
+    /// Copies the first clusters of a range to the store, and returns where it stopped. A hole of at least
+    /// 256 KiB is stored as a hole, without being read.
+    private long copyUpSome(long start, long end) throws BlockException {
+        if (end - start >= CopyBuffers.BYTES) {
+            Extent first = backing.extents(start, CopyBuffers.BYTES).getFirst();
+            if (first.kind() != Extent.Kind.DATA && first.length() == CopyBuffers.BYTES) {
+                store.zero(start, CopyBuffers.BYTES, WriteFlag.UNMAP);
+                return first.end();
+            }
+        }
+        long stop = Math.min(end, start + CopyBuffers.BYTES);
+        copyUp(start, stop);
+        return stop;
     }
 
     /// Holds no longer the clusters that lie wholly in the range: the backing device shows there.

@@ -26,22 +26,22 @@ public interface BufferStore {
     /// Stores that are sparse files without a name on the file system of `folder`, which is created
     /// if it is missing. They are never synced.
     static BufferStore inFolder(Path folder) {
-        return (name, size) -> {
+        return (name, size) -> SplitFile.open(size, (_, bytes) -> {
             // Others may make one of the same name in this folder at the same time.
             Path path = folder.resolve("%s.%s.buffer".formatted(name, UUID.randomUUID()));
             try {
                 Files.createDirectories(folder);
                 FileOptions options =
                         FileOptions.of(path).with(CacheMode.UNSAFE).with(FileOptions.Locking.OFF);
-                FileDevice store = FileDevice.create(options, size);
+                FileDevice store = FileDevice.create(options, bytes);
                 Files.delete(path);
                 return store;
             } catch (BlockException e) {
                 throw e;
             } catch (IOException e) {
                 throw new BlockException(
-                        Kind.IO, "folder %s cannot hold buffers: %s".formatted(folder, FileErrors.reason(e)), e);
+                        Kind.IO, "directory %s cannot hold buffers: %s".formatted(folder, FileErrors.reason(e)), e);
             }
-        };
+        });
     }
 }

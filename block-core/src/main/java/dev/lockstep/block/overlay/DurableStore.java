@@ -76,6 +76,15 @@ public final class DurableStore implements ClusterStore {
         data.resize(0);
         data.resize(Math.ceilDiv(header.size(), (long) MapSector.BYTES) * MapSector.BYTES);
         data.flush();
+        createMap(map, header);
+    }
+
+    /// Creates an empty map for a data file that the caller has sized. The old map is lost.
+    public static void createMap(Gate map, MapHeader header) throws BlockException {
+        if (map.size() > 0) {
+            map.resize(0);
+            map.flush();
+        }
         map.resize(mapBytes(header));
         map.flush();
         map.write(header.slotOffset(), header.encode(), WriteFlag.NONE);

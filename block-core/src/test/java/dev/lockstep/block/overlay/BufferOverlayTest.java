@@ -13,6 +13,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.filter.fault.Fault;
 import dev.lockstep.block.filter.fault.Fault.Operation;
 import dev.lockstep.block.filter.fault.FaultDevice;
@@ -46,6 +47,20 @@ class BufferOverlayTest extends BlockDeviceContract {
         disk.write(0, ByteBuffer.wrap(base), WriteFlag.NONE);
         overlay = new BufferOverlay("buffer", disk, store, CLUSTER, budget);
         gate = new Gate(overlay);
+    }
+
+    @Test
+    void preserving_a_hole_neither_reads_it_nor_takes_space() throws BlockException {
+        int size = 16 << 20;
+        FaultDevice sparse = new FaultDevice(new Gate(new MemoryDevice(size)));
+        sparse.add(Fault.error(Kind.IO).on(Fault.Operation.READ));
+        try (FileDevice place = FileDevice.inMemory("store", size)) {
+            BufferOverlay before =
+                    new BufferOverlay("before", new Gate(sparse), place, CLUSTER, ByteBudget.unlimited());
+            before.preserve(0, size);
+            assertEquals(size, before.heldBytes());
+            assertEquals(0, place.allocatedBytes());
+        }
     }
 
     @Override

@@ -11,14 +11,14 @@ import java.io.IOException;
 import java.nio.file.DirectoryStream;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.util.ArrayList;
-import java.util.List;
+import java.util.HashMap;
+import java.util.Map;
 
-/// The files of durable buffers in a folder, which is made if it is missing. They are locked, so
-/// that two sides never use the same.
+/// The directory of durable buffers, which is created if it is missing. Open files are locked, so two
+/// nodes cannot share them. Not thread-safe.
 final class BufferFolder implements DurableBuffers.Files {
     private final Path folder;
-    private final List<FileDevice> opened = new ArrayList<>();
+    private final Map<String, FileDevice> opened = new HashMap<>();
 
     BufferFolder(Path folder) {
         this.folder = folder;
@@ -26,6 +26,10 @@ final class BufferFolder implements DurableBuffers.Files {
 
     @Override
     public BlockDevice open(String name) throws BlockException {
+        FileDevice device = opened.get(name);
+        if (device != null) {
+            return device;
+        }
         Path file = folder.resolve(name);
         try {
             Files.createDirectories(folder);
@@ -34,19 +38,43 @@ final class BufferFolder implements DurableBuffers.Files {
                 FolderSync.around(file);
             }
         } catch (IOException e) {
-            throw new BlockException(
-                    Kind.IO, "folder %s cannot hold buffers: %s".formatted(folder, FileErrors.reason(e)), e);
+            throw failure(e);
         }
-        FileDevice device = FileDevice.open(FileOptions.of(file));
-        opened.add(device);
+        device = FileDevice.open(FileOptions.of(file));
+        opened.put(name, device);
         return device;
     }
 
-    /// Takes away what says that anything is in them. Nobody has them open.
+    @Override
+    public boolean exists(String name) {
+        return Files.exists(folder.resolve(name));
+    }
+
+    @Override
+    public void delete(String name) throws BlockException {
+        FileDevice device = opened.remove(name);
+        if (device != null) {
+            device.close();
+        }
+        try {
+            if (Files.deleteIfExists(folder.resolve(name))) {
+                FolderSync.around(folder.resolve(name));
+            }
+        } catch (IOException e) {
+            throw failure(e);
+        }
+    }
+
+    private BlockException failure(IOException cause) {
+        return new BlockException(
+                Kind.IO, "directory %s cannot hold buffers: %s".formatted(folder, FileErrors.reason(cause)), cause);
+    }
+
+    /// Deletes the files that tie the buffers in a directory to a checkpoint. They must not be open.
     static void forget(Path folder) throws IOException {
-        try (DirectoryStream<Path> maps = Files.newDirectoryStream(folder, "*.map")) {
-            for (Path map : maps) {
-                Files.delete(map);
+        try (DirectoryStream<Path> files = Files.newDirectoryStream(folder, "[ab].hidden.{map,blocks}")) {
+            for (Path file : files) {
+                Files.delete(file);
             }
         }
         FolderSync.around(folder.resolve("maps"));
@@ -54,7 +82,7 @@ final class BufferFolder implements DurableBuffers.Files {
 
     @Override
     public void close() {
-        opened.forEach(FileDevice::close);
+        opened.values().forEach(FileDevice::close);
         opened.clear();
     }
 }

@@ -168,23 +168,42 @@ final class CommitDevice implements BlockDevice {
         return progress;
     }
 
-    /// Brings what is buffered of a stretch of clusters onto the disk; `scratch` has room for it.
+    /// Writes the buffered parts of a range to the disk and drops them from the buffers.
+    ///
+    /// @param scratch at least one cluster long
     void commit(long offset, long length, ByteBuffer scratch) throws BlockException {
         try (var _ = locks.exclusive(offset, length)) {
-            long end = offset + length;
-            for (Extent run = layers.nextHeld(offset, length);
-                    run != null && run.offset() < end;
-                    run = layers.nextHeld(run.end(), length)) {
-                commitRun(run.offset(), Math.min(end, run.end()), scratch);
-            }
+            commitLocked(offset, offset + length, scratch);
         }
     }
 
-    private void commitRun(long start, long end, ByteBuffer scratch) throws BlockException {
-        ByteBuffer bytes = scratch.slice(0, (int) (end - start));
-        layers.readMerged(start, bytes);
-        disk.write(start, bytes.flip(), WriteFlag.NONE);
-        layers.drop(start, end - start);
+    private void commitLocked(long start, long end, ByteBuffer scratch) throws BlockException {
+        for (long at = start; at < end; ) {
+            Extent run = layers.nextHeld(at, end - at + Layers.CLUSTER_BYTES);
+            if (run == null || run.offset() >= end) {
+                return;
+            }
+            at = Math.min(end, run.end());
+            copyToDisk(run.offset(), at, scratch);
+            layers.drop(run.offset(), at - run.offset());
+        }
+    }
+
+    /// Zeroes are restored as holes, so that rolling back a discard does not allocate the range.
+    private void copyToDisk(long start, long end, ByteBuffer scratch) throws BlockException {
+        for (long at = start; at < end; ) {
+            Extent extent = layers.extents(at, end - at).getFirst();
+            if (extent.kind() != Extent.Kind.DATA) {
+                disk.zero(at, extent.length(), WriteFlag.UNMAP);
+                at = extent.end();
+            }
+            while (at < extent.end()) {
+                ByteBuffer bytes = scratch.slice(0, (int) Math.min(scratch.capacity(), extent.end() - at));
+                layers.readMerged(at, bytes);
+                disk.write(at, bytes.flip(), WriteFlag.NONE);
+                at += bytes.capacity();
+            }
+        }
     }
 
     /// A write covers its first and last cluster in part only: the rest of them goes to the disk
@@ -203,7 +222,12 @@ final class CommitDevice implements BlockDevice {
 
     private void commitEdge(long start) throws BlockException {
         if (layers.holdsAny(start, clusterEnd(start) - start)) {
-            commitRun(start, clusterEnd(start), CopyBuffers.allocate((int) (clusterEnd(start) - start)));
+            ByteBuffer scratch = CopyBuffers.take();
+            try {
+                commitLocked(start, clusterEnd(start), scratch);
+            } finally {
+                CopyBuffers.giveBack(scratch);
+            }
         }
     }
 

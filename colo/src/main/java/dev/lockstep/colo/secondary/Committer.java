@@ -51,7 +51,7 @@ final class Committer {
     ///
     /// @throws BlockException if something could not be written; the rest has been
     void run() throws BlockException {
-        boolean last = !layers.isDurable() && layers.nextHeld(0, 1) == null;
+        boolean last = !layers.isDurable() && layers.isEmpty();
         try {
             round();
             disk.flush();
@@ -79,7 +79,7 @@ final class Committer {
         } finally {
             lock.unlock();
         }
-        if (layers.nextHeld(0, 1) != null) {
+        if (!layers.isEmpty()) {
             throw new BlockException(Kind.IO, "the commit ended before the buffers were empty");
         }
     }
@@ -100,7 +100,7 @@ final class Committer {
     private @Nullable Extent nextStep() {
         lock.lock();
         try {
-            Extent step = layers.nextHeld(cursor, STEP_BYTES);
+            Extent step = layers.nextCommitStep(cursor, STEP_BYTES);
             cursor = step == null ? device.size() : step.end();
             return step;
         } finally {

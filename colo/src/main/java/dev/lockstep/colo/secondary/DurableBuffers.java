@@ -5,11 +5,8 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.overlay.ByteBudget;
-import dev.lockstep.block.overlay.DurableStore;
-import dev.lockstep.block.overlay.MapHeader;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Identity;
-import dev.lockstep.colo.machine.Nonce;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
@@ -18,47 +15,52 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Buffers in files, in the overlay format, which a restart finds again.
+/// Checkpoint buffers in files that survive a restart and a power failure. Thread-safe.
 ///
-/// There are two sets of files, used in turn. The hidden buffer's map has the name of the
-/// checkpoint that the set is for: its generation and its epoch. The name is on stable storage
-/// before the side's record of that checkpoint is stored, and nothing is written to the set before
-/// the record is. So the record names its buffers by what it is, and whichever record a power cut
-/// leaves, the set that it names holds what belongs to it.
+/// Two [BufferSet]s are used in turn. A set is durably named after its checkpoint (generation and
+/// epoch) before the state file records that checkpoint, and is written to only afterwards. Whichever
+/// record a power failure leaves, the set of that name holds exactly its data.
 final class DurableBuffers implements BufferSource {
     private static final Logger LOG = LoggerFactory.getLogger(DurableBuffers.class);
     private static final List<String> SETS = List.of("a", "b");
 
-    /// Makes and opens files.
+    /// The directory that holds the files.
     interface Files extends AutoCloseable {
-        /// Opens a file, which is made if it is missing and is found again by a later process.
+        /// Returns a file, which is durably created if it is missing. It stays open until it is deleted or
+        /// the directory is closed.
         BlockDevice open(String name) throws BlockException;
+
+        boolean exists(String name);
+
+        /// Durably deletes a file, if it exists.
+        void delete(String name) throws BlockException;
 
         @Override
         void close();
     }
 
     private final Files files;
+
+    /// Empty after closing.
     private final List<BufferSet> sets;
 
-    /// Guards: turn, sets, which is empty after closing, and every set.
+    /// Guards `nextSet`, `sets` and every set.
     private final ReentrantLock lock = new ReentrantLock();
 
-    /// The number of the set that is used next.
-    private int turn;
+    private int nextSet;
 
     private DurableBuffers(Files files, List<BufferSet> sets) {
         this.files = files;
         this.sets = sets;
     }
 
-    /// Opens the files, which are closed with this.
+    /// Opens the buffers in a directory, which is closed with them.
     static DurableBuffers open(Files files) throws BlockException {
         boolean opened = false;
         try {
             List<BufferSet> sets = new ArrayList<>();
             for (String set : SETS) {
-                sets.add(BufferSet.open(files, set));
+                sets.add(new BufferSet(files, set));
             }
             opened = true;
             return new DurableBuffers(files, sets);
@@ -69,7 +71,7 @@ final class DurableBuffers implements BufferSource {
         }
     }
 
-    /// Whether the buffers are there that a record names.
+    /// Returns whether the buffers of a record's checkpoint exist.
     boolean has(DurableRecord record) {
         lock.lock();
         try {
@@ -79,10 +81,10 @@ final class DurableBuffers implements BufferSource {
         }
     }
 
-    /// The buffers that a record names, with what they hold; null if there are none. Those of a
-    /// clean stop are for nothing once the disk has been made longer.
+    /// Opens the buffers of a record's checkpoint. Returns null if there are none, or if the disk has been
+    /// resized after a clean shutdown.
     ///
-    /// @throws BlockException if they are there and damaged
+    /// @throws BlockException if they are damaged
     @Nullable
     Layers find(DurableRecord record, Gate disk, ByteBudget budget) throws BlockException {
         lock.lock();
@@ -91,8 +93,8 @@ final class DurableBuffers implements BufferSource {
             if (set.isEmpty() || (!record.open() && !set.get().fits(disk))) {
                 return null;
             }
-            turn = sets.indexOf(set.get()) + 1;
-            return set.get().found(disk, budget);
+            nextSet = (sets.indexOf(set.get()) + 1) % sets.size();
+            return set.get().adopt(disk, budget);
         } finally {
             lock.unlock();
         }
@@ -102,29 +104,20 @@ final class DurableBuffers implements BufferSource {
         return record.buffersAmong(sets, BufferSet::checkpoint);
     }
 
-    private static MapHeader.Name name(Identity checkpoint) {
-        Nonce generation = checkpoint.generation();
-        return new MapHeader.Name(generation.high(), generation.low(), checkpoint.epoch());
-    }
-
     @Override
     public Layers fresh(Gate disk, ByteBudget budget) throws BlockException {
         lock.lock();
         try {
-            checkOpen();
-            Layers made = sets.get(turn % sets.size()).fresh(disk, budget);
-            turn++;
-            // While there is space: the buffers that come next must not need what these take.
-            sets.get(turn % sets.size()).prepare(disk.size());
+            if (sets.isEmpty()) {
+                throw new BlockException(Kind.GONE, "the buffers are closed");
+            }
+            Layers made = sets.get(nextSet).fresh(disk, budget);
+            nextSet = (nextSet + 1) % sets.size();
+            // Allocate now: the next checkpoint must succeed even if these buffers fill the file system.
+            sets.get(nextSet).prepare(disk);
             return made;
         } finally {
             lock.unlock();
-        }
-    }
-
-    private void checkOpen() throws BlockException {
-        if (sets.isEmpty()) {
-            throw new BlockException(Kind.GONE, "the buffers are closed");
         }
     }
 
@@ -134,7 +127,7 @@ final class DurableBuffers implements BufferSource {
         try {
             for (BufferSet set : sets) {
                 if (set.isUsedBy(fresh)) {
-                    set.name(name(checkpoint));
+                    set.name(checkpoint);
                     return;
                 }
             }
@@ -144,18 +137,18 @@ final class DurableBuffers implements BufferSource {
         }
     }
 
-    /// Gives their space back, unless the files serve another checkpoint by now.
+    /// Frees the space of old buffers, unless their files already serve another checkpoint.
     @Override
     public void release(Layers old) {
         lock.lock();
         try {
             for (BufferSet set : sets) {
                 if (set.isUsedBy(old)) {
-                    set.release();
+                    set.release(old.disk());
                 }
             }
         } catch (BlockException e) {
-            LOG.warn("the space of old buffers was not released: {}", e.getMessage());
+            LOG.warn("cannot free the space of old checkpoint buffers: {}", e.getMessage());
         } finally {
             lock.unlock();
         }
@@ -166,8 +159,8 @@ final class DurableBuffers implements BufferSource {
         return true;
     }
 
-    /// Nothing is in flight. Old buffers that nobody released by then keep their space until their
-    /// files are used again.
+    /// Closes the files. No request may be in flight. Buffers that were not released keep their space
+    /// until their files are reused.
     @Override
     public void close() {
         lock.lock();
@@ -176,123 +169,6 @@ final class DurableBuffers implements BufferSource {
             files.close();
         } finally {
             lock.unlock();
-        }
-    }
-
-    /// The files of one checkpoint's buffers.
-    private static final class BufferSet {
-        private final Gate hiddenMap;
-        private final Gate hiddenData;
-        private final Gate activeMap;
-        private final Gate activeData;
-        private @Nullable DurableStore hidden;
-        private @Nullable DurableStore active;
-        private @Nullable Layers user;
-
-        private BufferSet(Gate hiddenMap, Gate hiddenData, Gate activeMap, Gate activeData) {
-            this.hiddenMap = hiddenMap;
-            this.hiddenData = hiddenData;
-            this.activeMap = activeMap;
-            this.activeData = activeData;
-        }
-
-        static BufferSet open(Files files, String name) throws BlockException {
-            return new BufferSet(
-                    new Gate(files.open(name + ".hidden.map")),
-                    new Gate(files.open(name + ".hidden.data")),
-                    new Gate(files.open(name + ".active.map")),
-                    new Gate(files.open(name + ".active.data")));
-        }
-
-        boolean isUsedBy(Layers layers) {
-            return layers.equals(user);
-        }
-
-        /// What they are named after.
-        Identity checkpoint() {
-            MapHeader.Name name;
-            try {
-                name = DurableStore.header(hiddenMap).name();
-            } catch (BlockException _) {
-                name = MapHeader.Name.NONE;
-            }
-            return Identity.first(new Nonce(name.high(), name.low())).at(name.number());
-        }
-
-        boolean fits(Gate disk) throws BlockException {
-            return DurableStore.header(hiddenMap).size() == disk.size();
-        }
-
-        Layers found(Gate disk, ByteBudget budget) throws BlockException {
-            DurableStore below = DurableStore.open(hiddenMap, hiddenData);
-            DurableStore above = DurableStore.open(activeMap, activeData);
-            if (below.header().size() != disk.size() || above.header().size() != disk.size()) {
-                throw new BlockException(
-                        Kind.CORRUPT,
-                        "%s: these buffers are for a disk of %d bytes, and this one has %d"
-                                .formatted(
-                                        hiddenMap.description(), below.header().size(), disk.size()));
-            }
-            return use(below, above, disk, budget);
-        }
-
-        Layers fresh(Gate disk, ByteBudget budget) throws BlockException {
-            DurableStore below = emptied(hidden, hiddenMap, hiddenData, disk.size());
-            DurableStore above = emptied(active, activeMap, activeData, disk.size());
-            return use(below, above, disk, budget);
-        }
-
-        /// Makes the files, unless they are in use already.
-        void prepare(long bytes) throws BlockException {
-            if (hidden == null) {
-                hidden = made(hiddenMap, hiddenData, bytes);
-                active = made(activeMap, activeData, bytes);
-            }
-        }
-
-        private Layers use(DurableStore below, DurableStore above, Gate disk, ByteBudget budget) {
-            hidden = below;
-            active = above;
-            Layers made = Layers.over(disk, below, above, budget);
-            user = made;
-            return made;
-        }
-
-        /// The hidden buffer is nobody's before the active one is empty.
-        private static DurableStore emptied(@Nullable DurableStore open, Gate map, Gate data, long bytes)
-                throws BlockException {
-            if (open != null) {
-                open.empty(MapHeader.Name.NONE);
-                return open;
-            }
-            return made(map, data, bytes);
-        }
-
-        private static DurableStore made(Gate map, Gate data, long bytes) throws BlockException {
-            DurableStore.create(map, data, MapHeader.create(bytes, Layers.CLUSTER_BYTES, "", "", "data"));
-            DurableStore store = DurableStore.open(map, data);
-            store.reserve();
-            return store;
-        }
-
-        void name(MapHeader.Name name) throws BlockException {
-            DurableStore named = hidden;
-            if (named != null) {
-                named.empty(name);
-            }
-        }
-
-        /// What holds something is nobody's first, so that nothing leads to what is given back.
-        void release() throws BlockException {
-            user = null;
-            for (DurableStore store : new DurableStore[] {active, hidden}) {
-                if (store != null) {
-                    if (store.held().count() > 0) {
-                        store.empty(MapHeader.Name.NONE);
-                    }
-                    store.data().discard(0, store.size());
-                }
-            }
         }
     }
 }

@@ -3,8 +3,9 @@ package dev.lockstep.colo.secondary;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
-import dev.lockstep.block.filter.copybeforewrite.CopyBeforeWrite;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.overlay.BeforeImageLog;
+import dev.lockstep.block.overlay.BeforeImages;
 import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.block.overlay.ByteBudget;
@@ -15,25 +16,26 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// The two buffers of one checkpoint over the disk: *hidden* holds the clusters that the primary
-/// has overwritten since, *active* above it those that the guest has written.
+/// The two buffers of one checkpoint. The hidden disk holds the before-images of the primary's writes
+/// since the checkpoint. The active disk, above it, holds the writes of the secondary's guest.
 final class Layers {
-    /// What is held or not held at once: QEMU's cluster too. A smaller one would save less on a
-    /// first write and cost more of them.
+    /// The cluster size of the active disk, as in QEMU. A multiple of the hidden disk's block size.
     static final int CLUSTER_BYTES = 64 << 10;
 
-    private static final long STRETCH_BYTES = 1L << 30;
-    private static final String HIDDEN = "hidden buffer";
+    /// The longest range of zeroes that is committed in one step.
+    private static final long ZERO_STEP_BYTES = 256L << 20;
+
+    private static final long RANGE_BYTES_MAX = 1L << 30;
     private static final String ACTIVE = "active buffer";
     private static final Logger LOG = LoggerFactory.getLogger(Layers.class);
 
     private final Gate disk;
-    private final BufferOverlay hidden;
+    private final BeforeImages hidden;
     private final BufferOverlay active;
     private final ByteBudget budget;
     private final boolean durable;
 
-    private Layers(Gate disk, BufferOverlay hidden, BufferOverlay active, ByteBudget budget, boolean durable) {
+    private Layers(Gate disk, BeforeImages hidden, BufferOverlay active, ByteBudget budget, boolean durable) {
         this.disk = disk;
         this.hidden = hidden;
         this.active = active;
@@ -41,10 +43,9 @@ final class Layers {
         this.durable = durable;
     }
 
-    /// Empty buffers, which are gone with their process.
+    /// Creates empty volatile buffers.
     static Layers create(Gate disk, BufferStore stores, ByteBudget budget) throws BlockException {
-        BufferOverlay hidden =
-                new BufferOverlay(HIDDEN, disk, stores.create("hidden", disk.size()), CLUSTER_BYTES, budget);
+        BeforeImages hidden = BeforeImageLog.createVolatile(disk, stores, budget);
         try {
             BufferOverlay active = new BufferOverlay(
                     ACTIVE, new Gate(hidden), stores.create("active", disk.size()), CLUSTER_BYTES, budget);
@@ -55,41 +56,54 @@ final class Layers {
         }
     }
 
-    /// Durable buffers, with what they hold.
-    static Layers over(Gate disk, DurableStore hiddenStore, DurableStore activeStore, ByteBudget budget) {
-        BufferOverlay hidden = BufferOverlay.open(HIDDEN, disk, hiddenStore, budget);
+    /// Assembles durable buffers from their stores.
+    static Layers over(Gate disk, BeforeImages hidden, DurableStore activeStore, ByteBudget budget) {
         BufferOverlay active = BufferOverlay.open(ACTIVE, new Gate(hidden), activeStore, budget);
         return new Layers(disk, hidden, active, budget, true);
     }
 
-    /// Whether what they hold outlives the process and a power cut.
+    Gate disk() {
+        return disk;
+    }
+
+    /// Returns whether the buffers survive a restart and a power failure.
     boolean isDurable() {
         return durable;
     }
 
-    /// Makes durable, if these buffers can, what they hold and what they do not any more.
+    /// Flushes durable buffers, including the record of what was dropped from them.
     void flush() throws BlockException {
         active.flush();
         hidden.flush();
     }
 
-    /// The same when there is nobody left to fail.
-    void flushAtTheEnd() {
+    /// Flushes at shutdown, where a failure can only be logged.
+    void flushOrWarn() {
         try {
             flush();
         } catch (BlockException e) {
-            LOG.warn("what this side's guest did not flush may be lost: {}", e.getMessage());
+            LOG.warn("unflushed writes of this node's guest may be lost: {}", e.getMessage());
         }
     }
 
-    /// What the primary writes to.
-    BlockDevice target() {
-        return new Brake(new CopyBeforeWrite(disk, hidden), budget);
+    /// Returns the device that the primary writes to.
+    BlockDevice target(DeferredWrites deferred) {
+        return new BackpressureFilter(new SavingFilter(disk, hidden, deferred), budget);
     }
 
-    /// What the guest reads and writes.
+    /// Returns the active disk, which the secondary's guest reads and writes.
     BlockDevice guest() {
         return active;
+    }
+
+    /// Returns the hidden disk, which shows the checkpoint.
+    BlockDevice hidden() {
+        return hidden;
+    }
+
+    /// Returns the bytes that count against the buffer limit.
+    long usedBytes() {
+        return active.heldBytes() + hidden.usedBytes();
     }
 
     long activeBytes() {
@@ -100,38 +114,62 @@ final class Layers {
         return hidden.heldBytes();
     }
 
-    /// Whether a buffer holds anything of a range.
+    /// Returns whether either buffer holds any part of a range.
     boolean holdsAny(long offset, long length) {
-        return holdsAny(active, offset, length) || holdsAny(hidden, offset, length);
+        return startsBefore(active.nextHeld(offset), offset + length)
+                || startsBefore(hidden.nextHeld(offset), offset + length);
     }
 
-    /// The first stretch at or after `offset` that is held by one buffer or the other, at most
-    /// `limit` bytes of it; null if there is none.
+    /// Returns the first range at or after `offset` that the buffers hold between them; null if there is
+    /// none. It ends at or before the last cluster boundary within `limit` bytes of its start.
+    ///
+    /// @param limit at least [#CLUSTER_BYTES]
     @Nullable
     Extent nextHeld(long offset, long limit) {
-        Extent first = earlier(active.nextHeld(offset), hidden.nextHeld(offset));
+        Extent written = active.nextHeld(offset);
+        Extent first = earlier(written, hidden.nextHeld(offset));
         if (first == null) {
             return null;
         }
+        long stop = (first.offset() + limit) & -CLUSTER_BYTES;
         long end = first.end();
-        long stop = first.offset() + limit;
-        for (boolean grown = true; grown && end < stop; ) {
-            Extent next = earlier(active.nextHeld(end), hidden.nextHeld(end));
-            grown = next != null && next.offset() == end;
-            end = grown && next != null ? next.end() : end;
+        while (end < stop) {
+            if (written != null && written.end() <= end) {
+                written = active.nextHeld(end);
+            }
+            Extent next = earlier(written, hidden.nextHeld(end));
+            if (next == null || next.offset() > end) {
+                break;
+            }
+            end = next.end();
         }
-        return Extent.of(first.offset(), Math.min(end, stop) - first.offset(), first.kind());
+        return Extent.of(first.offset(), Math.min(end, stop) - first.offset(), Extent.Kind.DATA);
     }
 
-    /// Is told of ranges.
+    /// Returns the next range to commit: like [#nextHeld], but longer within a run of saved zeroes.
+    @Nullable
+    Extent nextCommitStep(long offset, long limit) {
+        Extent step = nextHeld(offset, limit);
+        Extent saved = step == null ? null : hidden.nextHeld(step.offset());
+        if (step == null || saved == null || saved.kind() != Extent.Kind.HOLE || saved.offset() > step.offset()) {
+            return step;
+        }
+        return nextHeld(offset, Math.clamp(saved.length(), limit, ZERO_STEP_BYTES));
+    }
+
+    boolean isEmpty() {
+        return activeBytes() == 0 && hiddenBytes() == 0;
+    }
+
+    /// Receives ranges of the disk.
     interface Ranges {
-        /// Of one of them.
+        /// Receives one range.
         void accept(long offset, long length) throws BlockException;
     }
 
-    /// Tells of all that is held by one buffer or the other.
-    void tellHeld(Ranges ranges) throws BlockException {
-        for (Extent held = nextHeld(0, STRETCH_BYTES); held != null; held = nextHeld(held.end(), STRETCH_BYTES)) {
+    /// Passes every range that the buffers hold to `ranges`.
+    void forEachHeld(Ranges ranges) throws BlockException {
+        for (Extent held = nextHeld(0, RANGE_BYTES_MAX); held != null; held = nextHeld(held.end(), RANGE_BYTES_MAX)) {
             ranges.accept(held.offset(), held.length());
         }
     }
@@ -141,29 +179,28 @@ final class Layers {
         active.read(offset, target);
     }
 
-    /// What the guest sees is made of.
+    /// Returns the extents of what the guest sees.
     List<Extent> extents(long offset, long length) throws BlockException {
         return active.extents(offset, length);
     }
 
-    /// Lets the disk show in the clusters that lie wholly in a range. From below: the hidden buffer
-    /// must not show where the active one holds nothing any more, nor after a power cut. A flush at
-    /// the same time writes the active map as it was before the hidden one as it was a moment
-    /// later.
+    /// Removes the blocks and clusters that lie wholly in a range, so that the disk shows there.
+    ///
+    /// The hidden disk drops first, and a flush stores it first. A before-image can therefore never
+    /// show where the active disk has dropped newer data, not even after a power failure.
     void drop(long offset, long length) {
         hidden.drop(offset, length);
         active.drop(offset, length);
     }
 
-    /// Gives everything back, but what is durable. Nothing is in flight.
+    /// Frees volatile buffers. No request may be in flight.
     void close() {
         release(active);
         release(hidden);
     }
 
-    private static boolean holdsAny(BufferOverlay overlay, long offset, long length) {
-        Extent held = overlay.nextHeld(offset);
-        return held != null && held.offset() < offset + length;
+    private static boolean startsBefore(@Nullable Extent extent, long end) {
+        return extent != null && extent.offset() < end;
     }
 
     private static @Nullable Extent earlier(@Nullable Extent one, @Nullable Extent other) {
@@ -177,7 +214,7 @@ final class Layers {
         try {
             device.close();
         } catch (BlockException e) {
-            LOG.warn("a buffer was not released: {}", e.getMessage());
+            LOG.warn("cannot release a checkpoint buffer: {}", e.getMessage());
         }
     }
 }

@@ -2,7 +2,6 @@ package dev.lockstep.colo.secondary;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.overlay.BufferStore;
@@ -230,10 +229,7 @@ public final class SecondaryNode implements Side {
     }
 
     private GuestServer serveGuest() throws IOException {
-        Gate disk = nodes.disk();
-        BlockDevice hidden = new RefusingDevice(
-                "hidden buffer", disk.size(), disk.capabilities(), "it can only be read through the node above it");
-        Gate guest = nodes.serve(new GuestSteps(stack.guest()), hidden, options.buffers());
+        Gate guest = nodes.serve(new GuestSteps(stack.guest()), stack.hiddenView(), options.buffers());
         GuestServer server = new GuestServer(
                 monitor.daemon(), nodes, guest, null, options.tls(), options.export(), this::admitsGuests);
         resources.add(monitor.daemon());

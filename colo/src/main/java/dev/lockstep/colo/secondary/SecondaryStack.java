@@ -13,6 +13,7 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -63,6 +64,7 @@ public final class SecondaryStack implements AutoCloseable {
     private final Listener listener;
     private final TargetObserver primary;
     private final Gate guest;
+    private final DeferredWrites deferred;
 
     /// Guards: the making of fresh buffers, one at a time. Taken before [#lock].
     private final ReentrantLock making = new ReentrantLock();
@@ -77,7 +79,7 @@ public final class SecondaryStack implements AutoCloseable {
     private volatile @Nullable Layers fresh;
 
     /// Whether there will be no swap any more.
-    private boolean over;
+    private volatile boolean over;
 
     /// What the guest's device stands on after a failover.
     private @Nullable Gate below;
@@ -94,12 +96,37 @@ public final class SecondaryStack implements AutoCloseable {
         this.limitBytes = limitBytes;
         this.listener = listener;
         this.primary = new TargetObserver(listener);
+        this.deferred = new DeferredWrites(disk, listener::targetFailed);
         this.guest = new Gate(refusing("there is no checkpoint to show yet"));
     }
 
     /// The guest's edge: what its export serves.
     public Gate guest() {
         return guest;
+    }
+
+    /// Returns a read-only view of the NBD target: the disk with every acknowledged write of the primary.
+    public BlockDevice targetView() {
+        return Gate.readOnly(new DrainingFilter(disk, deferred));
+    }
+
+    /// Returns a read-only view of the hidden disk: the disk as it was at the current checkpoint. It stays
+    /// valid across checkpoints. Reads fail while there is no checkpoint, and after a failover.
+    public BlockDevice hiddenView() {
+        return view("hidden disk", Layers::hidden);
+    }
+
+    /// Returns a read-only view of the active disk: the current checkpoint with the writes of this node's
+    /// guest. It stays valid across checkpoints. Reads fail while there is no checkpoint, and after a failover.
+    public BlockDevice activeView() {
+        return view("active disk", Layers::guest);
+    }
+
+    private BlockDevice view(String name, Function<Layers, BlockDevice> layer) {
+        return new CheckpointView(name, disk.size(), () -> {
+            Layers now = layers;
+            return now == null || over ? null : layer.apply(now);
+        });
     }
 
     /// Holds the guest's new requests.
@@ -150,6 +177,7 @@ public final class SecondaryStack implements AutoCloseable {
         if (!guest.awaitQuiet() || (session != null && !session.awaitQuiet())) {
             throw new BlockException(Kind.GONE, "the guest was let through again before it was quiet");
         }
+        deferred.drain();
         if (primary.isUnflushed()) {
             disk.flush();
         }
@@ -168,6 +196,7 @@ public final class SecondaryStack implements AutoCloseable {
         try {
             Gate session = target;
             target = null;
+            deferred.setInSession(false);
             if (session != null) {
                 session.fail(new BlockException(Kind.GONE, reason));
                 if (!targetShut) {
@@ -186,6 +215,7 @@ public final class SecondaryStack implements AutoCloseable {
         if (session != null && !session.awaitQuiet()) {
             throw new IllegalStateException("a fenced edge stays shut");
         }
+        deferred.finishSession();
         disk.flush();
     }
 
@@ -206,6 +236,7 @@ public final class SecondaryStack implements AutoCloseable {
             if (saved == null) {
                 exchange(null);
             }
+            deferred.setInSession(true);
             target = new Gate(targetDevice(saved));
             targetShut = false;
             return target;
@@ -318,7 +349,7 @@ public final class SecondaryStack implements AutoCloseable {
         CommitDevice device = commit;
         Layers committed = layers;
         if (device != null && committed != null) {
-            committed.tellHeld(changes);
+            committed.forEachHeld(changes);
             new Committer(device, committed, disk).run();
         }
     }
@@ -359,7 +390,7 @@ public final class SecondaryStack implements AutoCloseable {
     /// Bytes that the buffers hold.
     public long bufferedBytes() {
         Layers now = layers;
-        return now == null ? 0 : now.activeBytes() + now.hiddenBytes();
+        return now == null ? 0 : now.usedBytes();
     }
 
     /// Bytes of the disk that the primary has overwritten since the checkpoint: what a failover to
@@ -422,6 +453,11 @@ public final class SecondaryStack implements AutoCloseable {
     /// or not. Nothing is in flight.
     @Override
     public void close() {
+        try {
+            deferred.finishSession();
+        } catch (BlockException e) {
+            LOG.warn("unflushed writes of the primary did not reach the disk: {}", e.getMessage());
+        }
         Layers kept = layers;
         lock.lock();
         try {
@@ -438,7 +474,7 @@ public final class SecondaryStack implements AutoCloseable {
         }
         if (buffers.isDurable()) {
             if (kept != null) {
-                kept.flushAtTheEnd();
+                kept.flushOrWarn();
             }
             buffers.close();
         }
@@ -461,7 +497,7 @@ public final class SecondaryStack implements AutoCloseable {
     }
 
     private BlockDevice targetDevice(@Nullable Layers saving) {
-        return new ObservedDevice(saving == null ? disk : saving.target(), primary);
+        return new ObservedDevice(saving == null ? disk : saving.target(deferred), primary);
     }
 
     private void openShutTarget() {

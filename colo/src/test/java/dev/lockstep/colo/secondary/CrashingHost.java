@@ -1,5 +1,7 @@
 package dev.lockstep.colo.secondary;
 
+import static org.junit.jupiter.api.Assertions.assertFalse;
+
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
@@ -23,14 +25,7 @@ import java.util.Optional;
 /// buffers. They lose power together, and each by itself loses what was not synced of it.
 final class CrashingHost {
     private static final List<String> NAMES = List.of(
-            "a.hidden.map",
-            "a.hidden.data",
-            "a.active.map",
-            "a.active.data",
-            "b.hidden.map",
-            "b.hidden.data",
-            "b.active.map",
-            "b.active.data");
+            "a.hidden.blocks", "a.active.map", "a.active.data", "b.hidden.blocks", "b.active.map", "b.active.data");
 
     private static final Nonce GENERATION = new Nonce(7, 7);
     private static final Nonce NEXT_GENERATION = new Nonce(8, 8);
@@ -113,7 +108,9 @@ final class CrashingHost {
     boolean hasNothingBuffered() {
         for (int index = 0; index < NAMES.size(); index++) {
             ByteBuffer contents = ByteBuffer.wrap(buffers.get(index).contents());
-            if (NAMES.get(index).endsWith("data") && !Zeroes.fill(contents)) {
+            String name = NAMES.get(index);
+            if ((name.endsWith("data") && !Zeroes.fill(contents))
+                    || (name.endsWith("blocks") && contents.limit() > 4096)) {
                 return false;
             }
         }
@@ -125,6 +122,16 @@ final class CrashingHost {
             @Override
             public BlockDevice open(String name) {
                 return Objects.requireNonNull(buffers.get(NAMES.indexOf(name)));
+            }
+
+            @Override
+            public boolean exists(String name) {
+                return NAMES.contains(name);
+            }
+
+            @Override
+            public void delete(String name) {
+                assertFalse(exists(name), name);
             }
 
             @Override

@@ -9,6 +9,8 @@ import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
+import dev.lockstep.block.overlay.BeforeImages;
+import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.ByteBudget;
 import dev.lockstep.block.overlay.DurableStore;
 import dev.lockstep.block.overlay.MapHeader;
@@ -66,7 +68,11 @@ class DropOrderTest {
             active.hold(CLUSTERS - 1, CLUSTERS);
             hidden.hold(0, CLUSTERS);
             hidden.kept().set(0, CLUSTERS);
-            Layers layers = Layers.over(disk, hidden, active, ByteBudget.unlimited());
+            Layers layers = Layers.over(
+                    disk,
+                    BeforeImages.of(BufferOverlay.open("hidden", disk, hidden, ByteBudget.unlimited())),
+                    active,
+                    ByteBudget.unlimited());
             layers.flush();
             dropAndFlush(layers, activeMap, activeData);
         }

@@ -242,9 +242,8 @@ class SecondaryStackTest {
         MemoryDevice disk = new MemoryDevice(StackHistory.SIZE);
         StackHistory run = new StackHistory(disk, MemoryDevice::new, NO_LIMIT, 1);
         ByteBuffer page = ByteBuffer.wrap(new byte[4096]);
-        assertFalse(run.target().writeNow(0, page.clear()), "the old bytes are not saved yet");
-        run.target().write(0, page.clear(), WriteFlag.NONE);
-        assertTrue(run.target().writeNow(8192, page.clear()));
+        assertTrue(run.target().writeNow(0, page.clear()), "a first write");
+        assertTrue(run.target().writeNow(0, page.clear()), "a rewrite");
         assertTrue(run.target().readNow(0, page.clear()));
         Gate guest = run.stack.guest();
         assertTrue(guest.readNow(0, page.clear()), "from the hidden buffer");

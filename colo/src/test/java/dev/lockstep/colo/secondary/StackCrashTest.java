@@ -23,7 +23,6 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.Random;
-import java.util.Set;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
@@ -83,7 +82,7 @@ class StackCrashTest implements SecondaryStack.Listener {
         Gate target = stack.openTarget(true);
         for (long epoch = 1; epoch < 4; epoch++) {
             for (int step = random.nextInt(6); step >= 0; step--) {
-                write(target, random, WriteFlag.NONE);
+                primaryStep(target, random);
                 if (!alone) {
                     guestSteps(host, stack, epoch, random, 2);
                 }
@@ -134,10 +133,15 @@ class StackCrashTest implements SecondaryStack.Listener {
         guestSteps(host, stack, 3, random, 4);
     }
 
-    private static int write(Gate gate, Random random, Set<WriteFlag> flags) throws BlockException {
+    /// A small write is deferred; the other requests drain the deferred ones.
+    private static void primaryStep(Gate target, Random random) throws BlockException {
         int offset = random.nextInt(SIZE / SECTOR) * SECTOR;
-        gate.write(offset, ByteBuffer.wrap(sector(random)), flags);
-        return offset;
+        switch (random.nextInt(8)) {
+            case 0 -> target.zero(offset, Math.min(SIZE - offset, 20 * SECTOR), WriteFlag.UNMAP);
+            case 1 -> target.flush();
+            case 2 -> target.write(offset, ByteBuffer.wrap(sector(random)), WriteFlag.DURABLE);
+            default -> target.write(offset, ByteBuffer.wrap(sector(random)), WriteFlag.NONE);
+        }
     }
 
     private static byte[] sector(Random random) {

@@ -1,0 +1,58 @@
+package dev.lockstep.colo.secondary;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.overlay.BeforeImages;
+import java.nio.ByteBuffer;
+import java.util.Set;
+
+/// The primary's path to the secondary's disk while there is a checkpoint: saves the before-images of
+/// each range, and changes the disk only once they are as durable as their store.
+final class SavingFilter extends DrainingFilter {
+    private final BeforeImages images;
+
+    SavingFilter(Gate disk, BeforeImages images, DeferredWrites deferred) {
+        super(disk, deferred);
+        this.images = images;
+    }
+
+    @Override
+    public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+        images.save(offset, source.remaining(), false);
+        if (!mayWriteThrough() && flags.isEmpty() && deferred.offer(images, offset, source)) {
+            return;
+        }
+        awaitBeforeImages();
+        child.write(offset, source, flags);
+    }
+
+    @Override
+    public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
+        return images.saveNow(offset, source.remaining())
+                && (mayWriteThrough() ? child.writeNow(offset, source) : deferred.offer(images, offset, source));
+    }
+
+    @Override
+    public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
+        images.save(offset, length, true);
+        awaitBeforeImages();
+        child.zero(offset, length, flags);
+    }
+
+    @Override
+    public void discard(long offset, long length) throws BlockException {
+        images.save(offset, length, true);
+        awaitBeforeImages();
+        child.discard(offset, length);
+    }
+
+    private boolean mayWriteThrough() {
+        return images.isSynced() && deferred.isEmpty();
+    }
+
+    private void awaitBeforeImages() throws BlockException {
+        images.flush();
+        deferred.drain();
+    }
+}
