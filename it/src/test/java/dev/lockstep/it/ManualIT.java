@@ -42,6 +42,7 @@ class ManualIT {
                 "backup",
                 "hub",
                 "monitoring",
+                "configuration",
                 "testing",
                 "glossary"
             })
