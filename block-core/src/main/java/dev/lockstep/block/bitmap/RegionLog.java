@@ -19,6 +19,8 @@ import java.util.UUID;
 import java.util.stream.IntStream;
 import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// Which regions of a disk may differ from its copy elsewhere, on stable storage. After a crash or
 /// a power cut only these have to be compared.
@@ -32,8 +34,10 @@ import org.jspecify.annotations.Nullable;
 ///
 /// **The file.** A header of 4 KiB: "LSREGION", a version, the disk's bytes, the baseline (16
 /// bytes), a CRC-32C of the other fields, and where each further disk begins if several follow each
-/// other, little-endian. Then a bit for each region, lowest first. A
-/// torn write leaves each bit old or new, and nobody has relied on the new one yet.
+/// other, little-endian. Then sectors of 512 bytes, each with the bits of 4032 regions, lowest
+/// first, and 8 bytes with a CRC-32C of those bits and the sector's index. All regions of a sector
+/// whose checksum fails, after a torn write or damage, count as marked. Version 1 had no sectors and
+/// no checksums there; it is converted when it is opened.
 public final class RegionLog implements Closeable {
     /// How much of the disk a mark covers.
     public static final int REGION_BYTES = 4 << 20;
@@ -42,12 +46,17 @@ public final class RegionLog implements Closeable {
     public static final UUID NOTHING = new UUID(0, 0);
 
     private static final long MAGIC = 0x4e4f_4947_4552_534cL;
-    private static final long VERSION = 1;
+    private static final long VERSION = 2;
+    private static final long VERSION_WITHOUT_CHECKSUMS = 1;
     private static final int PAGE_BYTES = 4096;
-    private static final int PAGE_BITS = PAGE_BYTES * Byte.SIZE;
+    private static final int SECTOR_BYTES = 512;
+    private static final int SECTOR_BITS = (SECTOR_BYTES - Long.BYTES) * Byte.SIZE;
+    private static final int PAGE_BITS = PAGE_BYTES / SECTOR_BYTES * SECTOR_BITS;
     private static final int CHECKED_BYTES = 5 * Long.BYTES;
     private static final int SIZE_AT = 2 * Long.BYTES;
     private static final int STARTS_AT = CHECKED_BYTES + Long.BYTES;
+
+    private static final Logger LOG = LoggerFactory.getLogger(RegionLog.class);
 
     private final Gate file;
     private final long diskBytes;
@@ -113,9 +122,17 @@ public final class RegionLog implements Closeable {
             log.rebase(NOTHING);
             return log;
         }
-        log.load();
-        if (header.getLong(SIZE_AT) < diskBytes) {
+        UUID copy = log.baseline;
+        long regions = Math.ceilDiv(header.getLong(SIZE_AT), (long) REGION_BYTES);
+        boolean converts = header.getLong(Long.BYTES) == VERSION_WITHOUT_CHECKSUMS;
+        log.load(regions, !converts);
+        if (converts) {
+            // A crash while the pages change their layout leaves a log without a baseline.
+            log.disown();
+        }
+        if (converts || header.getLong(SIZE_AT) < diskBytes) {
             log.grow(log.bounds(header));
+            log.name(copy);
         }
         return log;
     }
@@ -139,7 +156,6 @@ public final class RegionLog implements Closeable {
         changed.set(0, changed.size());
         flush();
         durable.setAll(marked);
-        name(baseline);
     }
 
     private void note(long offset, long end) {
@@ -282,8 +298,12 @@ public final class RegionLog implements Closeable {
             for (long page = changed.nextSet(0); page < changed.size(); page = changed.nextSet(page + 1)) {
                 changed.clear(page);
                 ByteBuffer bits = page();
-                for (long at = page * PAGE_BITS; bits.hasRemaining(); at += Long.SIZE) {
-                    bits.putLong(marked.word64(at));
+                for (long first = page * PAGE_BITS; bits.hasRemaining(); first += SECTOR_BITS) {
+                    ByteBuffer sector = bits.slice(bits.position(), SECTOR_BITS / Byte.SIZE);
+                    for (long at = first; at < first + SECTOR_BITS; at += Long.SIZE) {
+                        bits.putLong(marked.word64(at));
+                    }
+                    bits.putLong(checksum(sector, first));
                 }
                 file.write((page + 1) * PAGE_BYTES, bits.flip(), WriteFlag.NONE);
             }
@@ -297,19 +317,43 @@ public final class RegionLog implements Closeable {
         }
     }
 
-    private void load() throws BlockException {
-        for (long page = 0; page < changed.size(); page++) {
-            ByteBuffer bits = page();
-            file.read((page + 1) * PAGE_BYTES, bits);
-            BitSet found = BitSet.valueOf(bits.flip());
-            for (int bit = found.nextSetBit(0); bit >= 0; bit = found.nextSetBit(bit + 1)) {
-                long region = page * PAGE_BITS + bit;
-                if (region < marked.size()) {
-                    marked.set(region);
-                    durable.set(region);
-                }
+    /// Reads the marks of the first `regions` regions.
+    private void load(long regions, boolean checksums) throws BlockException {
+        int sectorBits = checksums ? SECTOR_BITS : SECTOR_BYTES * Byte.SIZE;
+        ByteBuffer page = page().limit(0);
+        long damaged = 0;
+        for (long first = 0, offset = PAGE_BYTES; first < regions; first += sectorBits, offset += SECTOR_BYTES) {
+            if (!page.hasRemaining()) {
+                file.read(offset, page.clear());
+                page.flip();
+            }
+            ByteBuffer bits = page.slice(page.position(), sectorBits / Byte.SIZE);
+            page.position(page.position() + bits.remaining());
+            long end = Math.min(regions, first + sectorBits);
+            BitSet found = BitSet.valueOf(bits);
+            if (checksums && page.getLong() != checksum(bits, first)) {
+                found.set(0, sectorBits);
+                damaged += end - first;
+            }
+            for (int bit = found.nextSetBit(0); bit >= 0 && first + bit < end; bit = found.nextSetBit(bit + 1)) {
+                marked.set(first + bit);
             }
         }
+        durable.setAll(marked);
+        if (damaged > 0) {
+            LOG.warn(
+                    "{}: checksum mismatch in the write-intent bitmap; {} regions of 4 MiB will be resynchronised",
+                    file.description(),
+                    damaged);
+        }
+    }
+
+    private static long checksum(ByteBuffer bits, long firstRegion) {
+        CRC32C crc = new CRC32C();
+        crc.update(bits.duplicate());
+        crc.update(
+                ByteBuffer.allocate(Long.BYTES).order(ByteOrder.LITTLE_ENDIAN).putLong(0, firstRegion / SECTOR_BITS));
+        return crc.getValue();
     }
 
     private ByteBuffer header(UUID copy) {
@@ -323,8 +367,14 @@ public final class RegionLog implements Closeable {
     private UUID baseline(ByteBuffer header) {
         long[] before = bounds(header);
         long[] now = bounds(header(NOTHING));
-        boolean fits = header.getLong(CHECKED_BYTES) == checksum(header)
-                && header.getLong() == VERSION
+        boolean intact = header.getLong(CHECKED_BYTES) == checksum(header);
+        if (!intact && header.getLong(0) == MAGIC) {
+            LOG.warn(
+                    "{}: the header of the write-intent bitmap is damaged or is for other disks; all regions will be resynchronised",
+                    file.description());
+        }
+        boolean fits = intact
+                && (header.getLong(Long.BYTES) == VERSION || header.getLong(Long.BYTES) == VERSION_WITHOUT_CHECKSUMS)
                 && IntStream.range(1, now.length).allMatch(at -> before[at] - before[at - 1] <= now[at] - now[at - 1]);
         return fits ? new UUID(header.position(SIZE_AT + Long.BYTES).getLong(), header.getLong()) : NOTHING;
     }

@@ -9,10 +9,14 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Folder;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.fault.CrashDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.ByteOrder;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.BitSet;
@@ -20,6 +24,7 @@ import java.util.List;
 import java.util.Random;
 import java.util.UUID;
 import java.util.stream.LongStream;
+import java.util.zip.CRC32C;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -149,5 +154,46 @@ class RegionLogTest {
         log.mark(0, 512);
         assertFalse(log.rests(0));
         assertTrue(log.rests(0));
+    }
+
+    @Test
+    void a_flipped_bit_never_clears_a_mark() throws IOException {
+        long region = RegionLog.REGION_BYTES;
+        for (int at : new int[] {8, 16, 30, 40, 4096, 4096 + 504, 4096 + 512 + 121}) {
+            Gate file = new Gate(new MemoryDevice(RegionLog.fileBytes(DISK_BYTES)));
+            RegionLog log = RegionLog.open(file, DISK_BYTES);
+            log.settle(COPY);
+            log.mark(0, 1);
+            log.mark(5000 * region, 1);
+            ByteBuffer bytes = ByteBuffer.allocate(1);
+            file.read(at, bytes);
+            file.write(at, bytes.put(0, (byte) (bytes.get(0) ^ 1)).flip(), WriteFlag.NONE);
+
+            RegionLog damaged = RegionLog.open(file, DISK_BYTES);
+            assertEquals(0, damaged.nextMarked(0));
+            assertEquals(5000, damaged.nextMarked(5000));
+            assertEquals(at < 4096 ? 9000 : REGIONS, damaged.nextMarked(9000));
+        }
+    }
+
+    @Test
+    void a_version_1_file_keeps_its_marks_and_baseline() throws IOException {
+        ByteBuffer bytes = ByteBuffer.allocate(3 * 4096).order(ByteOrder.LITTLE_ENDIAN);
+        bytes.put("LSREGION".getBytes(StandardCharsets.US_ASCII))
+                .putLong(1)
+                .putLong(DISK_BYTES)
+                .putLong(3)
+                .putLong(4);
+        CRC32C crc = new CRC32C();
+        crc.update(bytes.slice(0, 40));
+        bytes.putLong(crc.getValue()).put(4096 + 35_000 / 8, (byte) 1);
+        Gate file = new Gate(new MemoryDevice(bytes.capacity()));
+        file.write(0, bytes.clear(), WriteFlag.NONE);
+        for (int opened = 0; opened < 2; opened++) {
+            RegionLog log = RegionLog.open(file, DISK_BYTES);
+            assertEquals(COPY, log.baseline());
+            assertEquals(35_000, log.nextMarked(0));
+            assertEquals(REGIONS, log.nextMarked(35_001));
+        }
     }
 }
