@@ -4,6 +4,7 @@ import java.lang.invoke.MethodHandles;
 import java.lang.invoke.VarHandle;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicReferenceArray;
+import java.util.stream.LongStream;
 import org.jspecify.annotations.Nullable;
 
 /// A sparse row of bits that many threads use at once.
@@ -11,14 +12,18 @@ import org.jspecify.annotations.Nullable;
 /// Every bit is changed atomically; a call that concerns several is not atomic as a whole. What was
 /// written before a bit was set is visible to whoever finds it set.
 ///
-/// Memory comes in pieces of 64 Ki bits (8 KiB) when a bit of one is first set, and a table of 4 to
-/// 8 bytes a piece: 16 TiB in clusters of 64 KiB are 4096 pieces, 32 KiB while nothing is set and
-/// 32 MiB when everything is.
+/// Memory is allocated in pieces of 64 Ki bits (8 KiB), plus a table of 4 to 8 bytes a piece. A piece
+/// that was never set, or that one call set entirely, takes no memory and is skipped in one step.
+/// 16 TiB in clusters of 64 KiB take from 32 KiB to 32 MiB.
 public final class ClusterBitmap {
     private static final int PIECE_BITS_LOG2 = 16;
     private static final long PIECE_BITS = 1L << PIECE_BITS_LOG2;
     private static final int PIECE_WORDS = 1 << (PIECE_BITS_LOG2 - 6);
     private static final VarHandle WORD = MethodHandles.arrayElementVarHandle(long[].class);
+
+    /// Shared by all pieces that one call set entirely. Copied before a bit of it is cleared.
+    private static final long[] FULL =
+            LongStream.generate(() -> -1).limit(PIECE_WORDS).toArray();
 
     private final long size;
     private final AtomicLong count = new AtomicLong();
@@ -62,16 +67,28 @@ public final class ClusterBitmap {
     public long set(long from, long to) {
         checkRange(from, to);
         long changed = 0;
-        for (long at = from; at < to; at = nextWord(at)) {
+        for (long at = from; at < to; at = nextPiece(at)) {
+            if (coversPiece(at, to) && pieces.compareAndSet(pieceIndex(at), null, FULL)) {
+                changed += PIECE_BITS;
+            } else {
+                changed += setInPiece(at, Math.min(to, nextPiece(at)));
+            }
+        }
+        add(changed);
+        return changed;
+    }
+
+    private long setInPiece(long from, long to) {
+        long[] piece = allocatedPiece(from);
+        long changed = 0;
+        for (long at = from; at < to && !isFull(piece); at = nextWord(at)) {
             long mask = mask(at, to);
-            long[] piece = pieceForWriting(at);
-            // Most bits that are set were set before, and looking is cheaper than an atomic change.
+            // Most bits were set before, and a read is cheaper than an atomic update.
             if (((long) WORD.getVolatile(piece, wordIndex(at)) & mask) != mask) {
                 long before = (long) WORD.getAndBitwiseOr(piece, wordIndex(at), mask);
                 changed += Long.bitCount(mask & ~before);
             }
         }
-        add(changed);
         return changed;
     }
 
@@ -104,10 +121,16 @@ public final class ClusterBitmap {
     public long clear(long from, long to) {
         checkRange(from, to);
         long changed = 0;
-        for (long at = nextSet(from, to); at < to; at = nextSet(nextWord(at), to)) {
-            long mask = mask(at, to);
-            long before = (long) WORD.getAndBitwiseAnd(pieceForWriting(at), wordIndex(at), ~mask);
-            changed += Long.bitCount(mask & before);
+        for (long at = nextSet(from, to); at < to; at = nextSet(at, to)) {
+            if (coversPiece(at, to) && pieces.compareAndSet(pieceIndex(at), FULL, null)) {
+                changed += PIECE_BITS;
+                at = nextPiece(at);
+            } else {
+                long mask = mask(at, to);
+                long before = (long) WORD.getAndBitwiseAnd(privatePiece(at), wordIndex(at), ~mask);
+                changed += Long.bitCount(mask & before);
+                at = nextWord(at);
+            }
         }
         add(-changed);
         return changed;
@@ -135,18 +158,18 @@ public final class ClusterBitmap {
         return nextSet(from, size);
     }
 
-    /// The same, which looks no further than necessary to know that it is at `end` or after it.
-    private long nextSet(long from, long end) {
+    /// The first set bit from `from` to before `end`, or `end` if there is none.
+    public long nextSet(long from, long end) {
         long at = from;
         while (at < end) {
             long[] piece = pieces.get(pieceIndex(at));
             if (piece == null) {
-                at = (at | (PIECE_BITS - 1)) + 1;
+                at = nextPiece(at);
                 continue;
             }
             long word = (long) WORD.getVolatile(piece, wordIndex(at)) & (-1L << at);
             if (word != 0) {
-                return (at & ~63L) + Long.numberOfTrailingZeros(word);
+                return Math.min(end, (at & ~63L) + Long.numberOfTrailingZeros(word));
             }
             at = nextWord(at);
         }
@@ -158,12 +181,18 @@ public final class ClusterBitmap {
         return nextClear(from, size);
     }
 
-    private long nextClear(long from, long end) {
-        for (long at = from; at < end; at = nextWord(at)) {
+    /// The first clear bit from `from` to before `end`, or `end` if there is none.
+    public long nextClear(long from, long end) {
+        for (long at = from; at < end; ) {
+            if (isFull(pieces.get(pieceIndex(at)))) {
+                at = nextPiece(at);
+                continue;
+            }
             long clear = ~word(at) & (-1L << at);
             if (clear != 0) {
                 return Math.min(end, (at & ~63L) + Long.numberOfTrailingZeros(clear));
             }
+            at = nextWord(at);
         }
         return end;
     }
@@ -200,7 +229,30 @@ public final class ClusterBitmap {
         return piece == null ? 0 : (long) WORD.getVolatile(piece, wordIndex(index));
     }
 
-    private long[] pieceForWriting(long index) {
+    @SuppressWarnings("ReferenceEquality")
+    private static boolean isFull(long @Nullable [] piece) {
+        return piece == FULL;
+    }
+
+    private static boolean coversPiece(long from, long to) {
+        return from % PIECE_BITS == 0 && to - from >= PIECE_BITS;
+    }
+
+    private static long nextPiece(long index) {
+        return (index | (PIECE_BITS - 1)) + 1;
+    }
+
+    /// The piece of a bit, which is not [#FULL] and so may be changed.
+    private long[] privatePiece(long index) {
+        long[] piece = allocatedPiece(index);
+        while (isFull(piece)) {
+            boolean _ = pieces.compareAndSet(pieceIndex(index), FULL, FULL.clone());
+            piece = allocatedPiece(index);
+        }
+        return piece;
+    }
+
+    private long[] allocatedPiece(long index) {
         AtomicReferenceArray<long @Nullable []> table = pieces;
         long[] piece = table.get(pieceIndex(index));
         if (piece != null) {

@@ -7,6 +7,7 @@ import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
 import java.util.ArrayList;
 import java.util.List;
+import org.jspecify.annotations.Nullable;
 
 /// An image that says of what is to be copied that it has it itself (depth 1), and of the rest that
 /// it lies below (depth 2), so that a copy of the top layer alone copies just the former.
@@ -14,7 +15,16 @@ public final class Selection extends FilterDevice {
     /// That it lies below, for what is left out.
     private static final int BELOW = 2;
 
+    /// Marked ranges that lie this close together share one request for extents.
+    private static final long MARKED_WINDOW_BYTES = 32 << 20;
+
     private final Choice choice;
+
+    /// If not null, nothing outside its set bits is selected.
+    private final @Nullable ClusterBitmap candidates;
+
+    /// Bytes per bit of [#candidates].
+    private final long unit;
 
     /// Says what of an extent is to be copied.
     @FunctionalInterface
@@ -34,18 +44,43 @@ public final class Selection extends FilterDevice {
     public static Part marked(Extent extent, ClusterBitmap bits, long unit) {
         long bit = extent.offset() / unit;
         boolean taken = bits.get(bit);
-        long after = taken ? bits.nextClear(bit) : bits.nextSet(bit);
+        long end = Math.ceilDiv(extent.end(), unit);
+        long after = taken ? bits.nextClear(bit, end) : bits.nextSet(bit, end);
         return new Part(Math.min(extent.end(), after * unit) - extent.offset(), taken);
     }
 
     /// An image of which a choice is to be copied.
     public Selection(Gate image, Choice choice) {
+        this(image, choice, null, 1);
+    }
+
+    /// Selects only within the set bits of `candidates`, and skips the rest without asking the image
+    /// for its extents.
+    ///
+    /// @param unit bytes per bit
+    public Selection(Gate image, Choice choice, @Nullable ClusterBitmap candidates, long unit) {
         super(image);
         this.choice = choice;
+        this.candidates = candidates;
+        this.unit = unit;
     }
 
     @Override
     public List<Extent> extents(long offset, long length) throws BlockException {
+        if (candidates == null) {
+            return select(offset, length);
+        }
+        long end = offset + length;
+        long endBit = Math.ceilDiv(end, unit);
+        long first = candidates.nextSet(offset / unit, endBit);
+        if (first > offset / unit) {
+            return List.of(new Extent(offset, Math.min(end, first * unit) - offset, Extent.Kind.DATA, BELOW));
+        }
+        long marked = candidates.nextClear(first, endBit) * unit - offset;
+        return select(offset, Math.min(length, Math.max(marked, MARKED_WINDOW_BYTES)));
+    }
+
+    private List<Extent> select(long offset, long length) throws BlockException {
         List<Extent> shown = new ArrayList<>();
         for (Extent extent : child.extents(offset, length)) {
             for (long at = extent.offset(); at < extent.end(); ) {

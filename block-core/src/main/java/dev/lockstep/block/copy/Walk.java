@@ -100,7 +100,7 @@ final class Walk {
     }
 
     private Piece empty(Extent extent) {
-        long bytes = Math.min(ZERO_BYTES_MAX, alignedEnd(extent) - position);
+        long bytes = Math.min(isLeftOut(extent) ? Long.MAX_VALUE : ZERO_BYTES_MAX, alignedEnd(extent) - position);
         return new Piece(number++, position, bytes, isLeftOut(extent) ? Content.LEFT_OUT : Content.ZERO);
     }
 

@@ -96,4 +96,16 @@ class ClusterBitmapTest {
         assertThrows(IndexOutOfBoundsException.class, () -> bitmap.get(1L << 32));
         assertThrows(IndexOutOfBoundsException.class, () -> bitmap.set(5, 4));
     }
+
+    @Test
+    void a_huge_range_that_is_set_at_once_takes_no_memory_for_its_bits() {
+        long size = 1L << 38;
+        ClusterBitmap bitmap = new ClusterBitmap(size);
+        assertEquals(size, bitmap.set(0, size));
+        assertTrue(bitmap.clear(size / 2));
+        assertEquals(size / 2, bitmap.nextClear(0));
+        assertEquals(size - 3, bitmap.clear(1, size - 1));
+        assertEquals(size - 1, bitmap.nextSet(1));
+        assertEquals(2, bitmap.count());
+    }
 }
