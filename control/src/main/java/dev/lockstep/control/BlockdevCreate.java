@@ -337,7 +337,7 @@ final class BlockdevCreate {
                 LuksVolume _ = LuksVolume.create(file, 0, Objects.requireNonNull(lock));
             } else {
                 Node node = data == null ? null : graph.target(data);
-                String name = node == null ? null : node.filename();
+                String name = node == null ? null : nodes.nodeNames().asDataFile(node);
                 Qcow2Creator.create(file, data, image.qcow2(name, lock));
             }
             file.flush();

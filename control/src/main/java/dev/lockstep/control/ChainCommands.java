@@ -22,6 +22,7 @@ import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.control.JobArguments.Failures;
 import dev.lockstep.image.NewOverlayImage;
+import dev.lockstep.image.NewOverlayImage.Below;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.QmpException;
 import java.util.ArrayList;
@@ -37,6 +38,17 @@ final class ChainCommands {
     private final NodeCommands nodes;
     private final JobCommands jobs;
 
+    /// How the new backing image is recorded in the header of the image above it.
+    record BackingName(
+            @Argument("The backing file name to record. By default it is derived from the base node.") @Nullable
+            String backingFile,
+
+            @Argument(
+                    value =
+                            "Whether a base without a format node is recorded as `raw` rather than as its protocol, such as `file`.",
+                    otherwise = "true")
+            boolean backingMaskProtocol) {}
+
     /// Arguments of `block-stream`.
     record Stream(
             @Base JobArguments job,
@@ -49,12 +61,7 @@ final class ChainCommands {
 
             @Argument("The node to stop above.") @Nullable String baseNode,
 
-            @Argument("What is written into the image as the name of its new backing file.") @Nullable
-            String backingFile,
-
-            @Argument("Taken and without effect: a backing file without a format is always recorded as `raw`.")
-            @Nullable
-            Boolean backingMaskProtocol,
+            @Base BackingName backing,
 
             @Argument("The lowest node to copy.") @Nullable String bottom,
 
@@ -83,12 +90,7 @@ final class ChainCommands {
             @Argument("The same by its file name.") @Nullable
             String top,
 
-            @Argument("What is written into the image above as the name of its new backing file.") @Nullable
-            String backingFile,
-
-            @Argument("Taken and without effect: a backing file without a format is always recorded as `raw`.")
-            @Nullable
-            Boolean backingMaskProtocol,
+            @Base BackingName backing,
 
             @Argument(value = "What a failure does.", otherwise = "\"report\"")
             OnError onError,
@@ -123,10 +125,10 @@ final class ChainCommands {
         notBoth("base", asked.base(), "base-node", asked.baseNode());
         notBoth("base", asked.base(), "bottom", asked.bottom());
         notBoth("bottom", asked.bottom(), "base-node", asked.baseNode());
-        Node image = names.device(asked.device());
+        Node image = device(asked.device());
         ImageChain chain = ImageChain.of(graph, image);
         Node base = base(asked, chain);
-        if (base == null && asked.backingFile() != null) {
+        if (base == null && asked.backing().backingFile() != null) {
             throw new QmpException(
                     "Nothing stays below '%s' that 'backing-file' could name: leave it out, or give a base"
                             .formatted(asked.device()));
@@ -144,6 +146,9 @@ final class ChainCommands {
             throw new QmpException(
                     "Node '%s' is a '%s' node, which can have no backing file".formatted(image.name(), image.driver()));
         }
+        if (base != null) {
+            Below _ = recorded(image, base, asked.backing());
+        }
         String id = jobs.id(asked.job(), asked.device(), names);
         List<Node> images = new ImageChain(copied).images();
         LiveOptions options = options(id, images.size(), asked.filterNodeName());
@@ -151,18 +156,22 @@ final class ChainCommands {
         String lowest = images.getLast().name();
         String name = image.name();
         Relink freeze = makeWritable(image);
-        Node streamed = names.device(asked.device());
+        Node streamed = device(asked.device());
         ThawedWork<StreamWork> work = ThawedWork.of(
                 freeze,
                 () -> new StreamWork(options, streamed, base != null, () -> {
                     try (Change _ = rested(() -> graph.node(lowest) == null ? name : lowest)) {
-                        relink(name, below(lowest), asked.backingFile());
+                        relink(name, below(lowest), asked.backing());
                         freeze.run();
                     }
                 }));
         List<Node> busy = new ArrayList<>(copied);
         busy.add(work.work().filter());
         jobs.start(id, "stream", asked.job().terms(new Failures(asked.onError(), asked.onError()), null), work, busy);
+    }
+
+    private Node device(String name) throws QmpException {
+        return names.belowTrackers(names.device(name));
     }
 
     private static void notBoth(String one, @Nullable String first, String other, @Nullable String second)
@@ -185,7 +194,7 @@ final class ChainCommands {
         if (asked.baseNode() != null) {
             return chain.named(names.node(null, asked.baseNode()).name());
         } else if (asked.base() != null) {
-            return chain.named(chain.ofFile(asked.base()).name());
+            return chain.named(chain.ofFile(asked.base(), nodes.nodeNames()).name());
         }
         return asked.bottom() == null
                 ? null
@@ -202,17 +211,17 @@ final class ChainCommands {
     /// @param device how the first of the nodes was called
     private void requireFree(List<Node> wanted, String device) throws QmpException {
         for (Node node : wanted) {
-            jobs.requireFree(node.name(), node.equals(names.device(device)) ? device : node.name());
+            jobs.requireFree(node.name(), node.equals(device(device)) ? device : node.name());
         }
     }
 
     private void commit(Commit asked) throws QmpException, BlockException {
         notBoth("base", asked.base(), "base-node", asked.baseNode());
         notBoth("top", asked.top(), "top-node", asked.topNode());
-        Node disk = names.deviceOrNull(asked.device());
-        if (disk == null) {
+        if (names.deviceOrNull(asked.device()) == null) {
             throw new QmpException(ErrorClass.DEVICE_NOT_FOUND, "Device '%s' not found".formatted(asked.device()));
         }
+        Node disk = device(asked.device());
         ImageChain chain = ImageChain.of(graph, disk);
         List<Node> images = chain.images();
         Node top = chain.imageAt(image(chain, asked.topNode(), asked.top(), images.getFirst()));
@@ -226,12 +235,14 @@ final class ChainCommands {
         if (active) {
             checkActive(asked, disk);
         } else {
-            requireFree(List.of(images.get(images.indexOf(top) - 1)), asked.device());
+            Node overlay = images.get(images.indexOf(top) - 1);
+            requireFree(List.of(overlay), asked.device());
+            Below _ = recorded(overlay, bottom, asked.backing());
         }
         String id = jobs.id(asked.job(), asked.device(), names);
         LiveOptions options = options(id, layers, asked.filterNodeName());
         Relink freeze = thaw(bottom);
-        chain = ImageChain.of(graph, names.device(asked.device()));
+        chain = ImageChain.of(graph, device(asked.device()));
         Node base = chain.images().get(images.indexOf(bottom));
         Node highest = chain.images().get(images.indexOf(top));
         List<Node> busy = new ArrayList<>(chain.between(highest, base));
@@ -241,7 +252,7 @@ final class ChainCommands {
         Relink relink = () -> {
             try (Change _ = rested(highest::name)) {
                 for (Node above = above(highest); above != null; above = above(highest)) {
-                    relink(above.name(), base, asked.backingFile());
+                    relink(above.name(), base, asked.backing());
                 }
                 freeze.run();
             }
@@ -260,18 +271,18 @@ final class ChainCommands {
         if (above != null) {
             throw new QmpException("Node '%s' lies below '%s': give it as 'top-node', and the highest image as 'device'"
                     .formatted(disk.name(), above.name()));
-        } else if (asked.backingFile() != null) {
+        } else if (asked.backing().backingFile() != null) {
             throw new QmpException(
                     "No image lies above '%s' that could take 'backing-file': leave it out".formatted(disk.name()));
         }
     }
 
-    private static Node image(ImageChain chain, @Nullable String name, @Nullable String file, Node otherwise)
+    private Node image(ImageChain chain, @Nullable String name, @Nullable String file, Node otherwise)
             throws QmpException {
         if (name != null) {
             return name.equals(chain.nodes().getFirst().name()) ? chain.nodes().getFirst() : chain.named(name);
         }
-        return file == null ? otherwise : chain.ofFile(file);
+        return file == null ? otherwise : chain.ofFile(file, nodes.nodeNames());
     }
 
     /// An image that lies on a node, or null.
@@ -326,7 +337,7 @@ final class ChainCommands {
                 .mapToLong(Gate::size)
                 .reduce(base.device().size(), Math::min);
         if (before < disk.device().size()) {
-            Gate edge = graph.connect(base, "block-commit", Access.shared(false));
+            Gate edge = graph.connect(base, "block-commit", Access.committing());
             try (Change change = graph.change(Daemon.PATIENCE, base)) {
                 if (edge.remeasure() < disk.device().size()) {
                     edge.resize(disk.device().size());
@@ -354,10 +365,10 @@ final class ChainCommands {
     }
 
     /// An image that is only read is opened for writing meanwhile: its header changes.
-    private void relink(String name, @Nullable Node base, @Nullable String backingFile) throws BlockException {
+    private void relink(String name, @Nullable Node base, BackingName backing) throws BlockException {
         Relink freeze = thaw(image(name));
         try {
-            link(image(name), base, backingFile);
+            link(image(name), base, backing);
         } finally {
             freeze.run();
         }
@@ -378,14 +389,28 @@ final class ChainCommands {
         }
     }
 
-    private void link(Node image, @Nullable Node base, @Nullable String backingFile) throws BlockException {
+    /// The name and format under which `image` is to record `base`.
+    ///
+    /// @throws BlockException if no name was given and none can open `base`
+    private Below recorded(Node image, Node base, BackingName asked) throws BlockException {
+        String given = asked.backingFile();
+        NodeNames named = nodes.nodeNames();
+        Below below = given == null
+                ? named.asBackingOf(image, base)
+                : new Below(given, NewOverlayImage.formatOf(graph, base));
+        boolean protocol = !asked.backingMaskProtocol()
+                && base.children().isEmpty()
+                && !below.file().startsWith("json:");
+        return protocol ? new Below(below.file(), base.driver()) : below;
+    }
+
+    private void link(Node image, @Nullable Node base, BackingName backing) throws BlockException {
         try (Change change = rested(image::name)) {
             Options before = nodes.presentAlone(image);
             Option below = base == null ? new Option.Nothing() : new Option.Text(base.name());
             if (image.bare() instanceof Layer layer) {
-                String file = backingFile == null && base != null ? base.filename() : backingFile;
-                String format = base == null ? null : NewOverlayImage.formatOf(graph, base);
-                layer.changeBacking(file, format);
+                Below name = base == null ? null : recorded(image, base, backing);
+                layer.changeBacking(name == null ? null : name.file(), name == null ? null : name.format());
             }
             Node _ = nodes.reopen(change, image, before, before.with("backing", below));
             change.commit();

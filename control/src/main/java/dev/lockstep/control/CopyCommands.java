@@ -238,7 +238,7 @@ final class CopyCommands {
 
     private void start(Mirror mirror, TargetImages.Maker maker, @Nullable String filterName, boolean unmap)
             throws IOException {
-        Node source = names.device(mirror.device());
+        Node source = names.belowTrackers(names.device(mirror.device()));
         String id = jobs.id(mirror.job(), mirror.device(), names);
         jobs.requireFree(source.name(), mirror.device());
         Node replaced = mirror.replaces() == null ? null : names.node(mirror.replaces());

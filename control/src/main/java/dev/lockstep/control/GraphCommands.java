@@ -120,8 +120,8 @@ final class GraphCommands {
             throw new QmpException("Node '%s' does not have child '%s'".formatted(parent.name(), child));
         }
         try (Change change = graph.change(Daemon.PATIENCE, parent)) {
-            quorum.removeChild(node.name());
             Gate _ = change.removeChild(parent, child);
+            quorum.removeChild(node.name());
             change.commit();
         }
         graph.disconnect(edge);

@@ -69,10 +69,12 @@ record ImageChain(List<Node> nodes) {
     }
 
     /// The image of a file name: as it was opened, or as the image above it may have recorded it.
-    Node ofFile(String file) throws QmpException {
+    Node ofFile(String file, NodeNames reported) throws QmpException {
         Node above = null;
         for (Node image : images()) {
-            if (image.filename().equals(file) || (above != null && leadsTo(above, file, image))) {
+            if (image.filename().equals(file)
+                    || reported.of(image).equals(file)
+                    || (above != null && leadsTo(above, file, image))) {
                 return image;
             }
             above = image;

@@ -64,6 +64,18 @@ record Names(Graph graph, ExportServer exports, Devices devices) {
                 : top;
     }
 
+    /// The node that a snapshot, mirror, stream or commit of `top` replaces or changes: the one below
+    /// any replication agent or write log, so that these stay in the guest's write path.
+    Node belowTrackers(Node top) {
+        Node found = top;
+        for (Node node = top; node != null && NodeNames.isFilter(node); ) {
+            boolean tracks = node.driver().equals("repagent") || node.driver().equals("blklogwrites");
+            node = NodeNames.below(graph, node);
+            found = tracks && node != null ? node : found;
+        }
+        return found;
+    }
+
     /// Who changes a node in the name of whoever has it: the device that keeps others from it, or
     /// the monitor.
     String userOf(Node node) {

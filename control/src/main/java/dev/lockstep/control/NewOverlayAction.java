@@ -49,7 +49,10 @@ final class NewOverlayAction implements TransactionAction {
         Options file = ImageText.parse(asked.snapshotFile());
         if (asked.mode() == NewImageMode.ABSOLUTE_PATHS) {
             NewOverlayImage.make(
-                    file, asked.format(), base.device().size(), NewOverlayImage.Below.of(names.graph(), base));
+                    file,
+                    asked.format(),
+                    base.device().size(),
+                    nodes.nodeNames().asBacking(base));
             recorded = base;
         }
         options = file;
@@ -68,7 +71,7 @@ final class NewOverlayAction implements TransactionAction {
         Node above = Objects.requireNonNull(overlay);
         if (recorded != null && !recorded.equals(base) && above.bare() instanceof Layer layer) {
             // An earlier action of the transaction has put an overlay there.
-            NewOverlayImage.Below below = NewOverlayImage.Below.of(names.graph(), base);
+            NewOverlayImage.Below below = nodes.nodeNames().asBacking(base);
             layer.changeBacking(below.file(), below.format());
         }
         options = OverlayAction.insert(nodes, change, base, above, options);
@@ -104,6 +107,6 @@ final class NewOverlayAction implements TransactionAction {
     }
 
     private Node base() throws QmpException {
-        return names.node(asked.device(), asked.nodeName());
+        return names.belowTrackers(names.node(asked.device(), asked.nodeName()));
     }
 }

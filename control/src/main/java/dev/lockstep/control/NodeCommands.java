@@ -167,6 +167,11 @@ final class NodeCommands {
         return opened.getOrDefault(node.name(), Options.EMPTY);
     }
 
+    /// The file names of the nodes as they are now.
+    NodeNames nodeNames() {
+        return new NodeNames(graph, this::described);
+    }
+
     /// What the monitor tells of nodes as they are now.
     NodeReport report() {
         return NodeReport.of(graph, this::described);
@@ -266,7 +271,9 @@ final class NodeCommands {
                 requireReopenable(step.node(), before);
                 steps.add(new Change.Reopening(step.node(), () -> open(step.wanted()), () -> open(before)));
             }
+            Map<String, String> watched = nodeNames().ofWatchedDisks();
             List<Node> again = change.reopen(steps);
+            nodeNames().requireUnchanged(watched);
             for (int at = 0; at < again.size(); at++) {
                 checkFile(again.get(at), plan.steps().get(at).wanted());
             }

@@ -26,7 +26,7 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param options with which a node was opened; empty for one that came with another
 /// @param saved disks whose old contents a filter above them copies
-record NodeReport(Graph graph, Function<Node, Options> options, Map<Node, CopyBeforeWrite> saved) {
+record NodeReport(Graph graph, Function<Node, Options> options, Map<Node, CopyBeforeWrite> saved, NodeNames names) {
     static NodeReport of(Graph graph, Function<Node, Options> options) {
         Map<Node, CopyBeforeWrite> saved = new HashMap<>();
         for (EdgeReport edge : graph.edges()) {
@@ -36,7 +36,7 @@ record NodeReport(Graph graph, Function<Node, Options> options, Map<Node, CopyBe
                 saved.put(edge.target(), filter);
             }
         }
-        return new NodeReport(graph, options, saved);
+        return new NodeReport(graph, options, saved, new NodeNames(graph, options));
     }
 
     /// Tells of one.
@@ -144,7 +144,7 @@ record NodeReport(Graph graph, Function<Node, Options> options, Map<Node, CopyBe
     }
 
     private String filename(Node of) {
-        return new NodeNames(graph, options).of(of);
+        return names.of(of);
     }
 
     private @Nullable Node child(Node of, String role) {

@@ -34,7 +34,7 @@ final class OverlayAction implements TransactionAction {
     @Override
     public List<Node> prepare() throws QmpException {
         Node overlay = names.node(asked.overlay(), asked.overlay());
-        Node base = names.node(asked.node(), asked.node());
+        Node base = names.belowTrackers(names.device(asked.node()));
         nodes.requireFree(base);
         if (isUsed(overlay)) {
             throw new QmpException("The overlay is already in use");
@@ -52,7 +52,7 @@ final class OverlayAction implements TransactionAction {
     @Override
     public void apply(Change change) throws QmpException, BlockException {
         Node overlay = names.node(asked.overlay(), asked.overlay());
-        Node base = names.node(asked.node(), asked.node());
+        Node base = names.belowTrackers(names.device(asked.node()));
         covered = base;
         Options _ = insert(nodes, change, base, overlay, nodes.options(overlay));
     }

@@ -27,7 +27,7 @@ final class ReopenPlan {
             Set.of("filename", "aio", "locking", "force-share", "server", "export", "uri");
 
     /// Drivers whose options, but those that every node has, are fixed.
-    private static final Set<String> FIXED_DRIVERS = Set.of("blkdebug", "null-aio", "null-co");
+    private static final Set<String> FIXED_DRIVERS = Set.of("blkdebug", "null-aio", "null-co", "repagent");
 
     private static final Set<String> NOT_REOPENED = Set.of("blkverify", "quorum", "replication");
 

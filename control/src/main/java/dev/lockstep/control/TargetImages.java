@@ -78,7 +78,7 @@ record TargetImages(Names names, NodeCommands nodes) {
                     file,
                     format,
                     source.device().size(),
-                    below == null ? null : NewOverlayImage.Below.of(names.graph(), below));
+                    below == null ? null : nodes.nodeNames().asBacking(below));
         } else if (format == null) {
             format = NewOverlayImage.formatOf(file);
         }

@@ -36,6 +36,9 @@ public final class NewOverlayImage {
         /// A node of a graph.
         ///
         /// @throws BlockException if no name leads to it
+        /// @deprecated ignores options that change what the node shows, such as an offset; pass a `json:` name to the
+        /// constructor
+        @Deprecated
         public static Below of(Graph graph, Node node) throws BlockException {
             String name = node.filename();
             if (name.isEmpty()) {

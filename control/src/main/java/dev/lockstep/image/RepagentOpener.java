@@ -22,7 +22,7 @@ record RepagentOpener(Function<String, @Nullable DiskAgent> agents) implements O
         String id = options.text("agent");
         String volume = options.text("volume");
         String log = options.textOrNull("log");
-        Edge file = options.watched("file");
+        Edge file = options.guarded("file");
         DiskAgent agent = agents.apply(id);
         if (agent == null) {
             throw options.invalid(

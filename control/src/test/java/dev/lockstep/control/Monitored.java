@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.image.DiskAgent;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
@@ -26,13 +27,18 @@ final class Monitored implements AutoCloseable {
     private static final Duration SOON = Duration.ofMinutes(1);
 
     private final QmpServer server = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
-    private final Daemon daemon = new Daemon(server);
+    private final Daemon daemon;
     private final List<Event> events = new CopyOnWriteArrayList<>();
     private final Path nbd;
     private final QmpClient client;
 
     /// @param folder has its sockets; it is what `%s` stands for in a command's arguments
     Monitored(Path folder) throws IOException, InterruptedException {
+        this(folder, DiskAgent.Maker.NONE);
+    }
+
+    Monitored(Path folder, DiskAgent.Maker agents) throws IOException, InterruptedException {
+        daemon = new Daemon(server, agents);
         nbd = folder.resolve("nbd.sock");
         client = QmpClient.connect(
                 server.listen(new Address.Unix(folder.resolve("qmp.sock"))), SOON, new QmpClient.Listener() {

@@ -291,13 +291,16 @@ class NbdDropInIT {
                 assertEquals(0, qemu.waitFor());
                 long theirs = allocated();
                 makeDisk();
+                long before = allocated();
                 try (Lockstep ours =
                         Lockstep.start("nbd", "-f", "raw", "--discard=" + mode, "-k", socket(), disk.toString())) {
                     Peer.run("qemu-io", "-f", "raw", "-d", "unmap", "-c", request, uri())
                             .expectSuccess();
                     assertEquals(0, ours.await(), ours::errors);
                 }
-                assertEquals(theirs, allocated(), mode + ": " + request);
+                // QEMU 7.2 unmaps here despite discard=ignore; later versions do not.
+                assertEquals(
+                        mode.equals("ignore") ? Math.max(theirs, before) : theirs, allocated(), mode + ": " + request);
             }
         }
     }

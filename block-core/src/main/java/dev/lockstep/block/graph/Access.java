@@ -1,5 +1,6 @@
 package dev.lockstep.block.graph;
 
+import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /// What the user of an edge does to the node that it leads to, and what it lets others do
@@ -33,7 +34,10 @@ public record Access(
         /// until one takes it out.
         INSERTED,
         /// As the users of the parent write, it does, and nobody else may at any time: a quorum.
-        USERS_ALONE
+        USERS_ALONE,
+        /// Like [#INSERTED] for the whole life of the filter, and no [Change] may move the filter's
+        /// users to a path without it: a replication agent.
+        PERMANENT
     }
 
     /// What else may happen to a node that somebody uses.
@@ -59,6 +63,11 @@ public record Access(
     /// Reads, or reads and writes, and lets others do the same.
     public static Access shared(boolean readOnly) {
         return new Access(readOnly, Sharing.ANYBODY);
+    }
+
+    /// Write access for a commit job, which does not change what the overlays of the node show.
+    public static Access committing() {
+        return shared(false).with(new Permissions(Set.of(Permissions.Permission.WRITE_UNCHANGED), Set.of()));
     }
 
     /// The same, served by one thread.

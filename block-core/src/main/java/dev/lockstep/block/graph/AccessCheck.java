@@ -94,7 +94,7 @@ final class AccessCheck {
 
     private static boolean isOfFilter(Use use) {
         Sharing sharing = use.access().sharing();
-        return sharing == Sharing.AS_USERS || sharing == Sharing.EVERY_WRITE || sharing == Sharing.INSERTED;
+        return sharing == Sharing.AS_USERS || sharing == Sharing.EVERY_WRITE || use.isOfInsertedFilter();
     }
 
     /// Whether a user of a node writes to it.
@@ -230,10 +230,18 @@ final class AccessCheck {
         return known;
     }
 
+    /// Whether a node that is in use reads from a filter, as `snapshot-access` does.
+    private boolean isObserved(Node filter) {
+        return usesOf.getOrDefault(filter, List.of()).stream()
+                .anyMatch(use -> use.parent() != null
+                        && use.access().equals(Access.shared(true))
+                        && usesOf.containsKey(use.parent()));
+    }
+
     private boolean shares(Use use) {
         Node parent = use.parent();
         if (use.access().sharing() == Sharing.EVERY_WRITE) {
-            return !writes(use);
+            return !writes(use) && (parent == null || !isObserved(parent));
         }
         if (use.access().sharing() != Sharing.AS_USERS || parent == null) {
             return use.access().sharing() == Sharing.ANYBODY || use.access().sharing() == Sharing.AS_USERS;

@@ -146,6 +146,10 @@ public final class Change extends Graph.Drain {
                 moved.add(use.gate());
             }
         }
+        if (moved.stream().anyMatch(edge -> !edge.capabilities().readOnly())) {
+            BypassCheck bypass = graph.uses().bypass();
+            bypass.requireReached(bypass.filtersBelow(before, false), after);
+        }
         lead(moved, before, after);
         steps.push(() -> lead(moved, after, before));
     }
@@ -172,8 +176,11 @@ public final class Change extends Graph.Drain {
         if (edge == null) {
             throw new BlockException(Kind.INVALID, "node '%s' has no child '%s'".formatted(parent.name(), role));
         }
+        BypassCheck bypass = graph.uses().bypass();
+        Set<String> filters = bypass.filtersBelow(parent, true);
         disown(parent, role, edge);
         steps.push(() -> own(parent, role, edge));
+        bypass.requireReached(filters, parent);
         return edge;
     }
 
@@ -232,6 +239,9 @@ public final class Change extends Graph.Drain {
                     writable && AccessCheck.isWritten(each.node(), graph.uses().all()));
         }
         List<String> order = graph.nodes().stream().map(Node::name).toList();
+        BypassCheck bypass = graph.uses().bypass();
+        Map<Reopening, Set<String>> filters = new HashMap<>();
+        asked.forEach(each -> filters.put(each, bypass.filtersBelow(each.node(), false)));
         List<Reopening> retired = new ArrayList<>();
         Map<Reopening, Node> opened = new HashMap<>();
         try {
@@ -242,6 +252,9 @@ public final class Change extends Graph.Drain {
             }
             for (Reopening each : asked) {
                 opened.put(each, succeed(each.node(), each.again(), written.get(opened.size())));
+            }
+            for (Map.Entry<Reopening, Node> each : opened.entrySet()) {
+                bypass.requireReached(filters.getOrDefault(each.getKey(), Set.of()), each.getValue());
             }
         } catch (BlockException | RuntimeException e) {
             try {

@@ -25,21 +25,36 @@ import java.util.Set;
 /// @param capabilities those of `aligned`, asked once
 /// @param writes hears of every write
 /// @param frozen whether nothing may be written here, though the device might take it
+/// @param keepsAllocation whether zeroing never unmaps (`discard=ignore`)
 record Child(
         BlockDevice device,
         BlockDevice aligned,
         long size,
         Capabilities capabilities,
         WriteMark writes,
-        boolean frozen) {
-    static Child of(BlockDevice device, WriteMark writes, boolean frozen) {
-        BlockDevice aligned = Aligner.of(device);
-        return new Child(device, aligned, device.size(), aligned.capabilities(), writes, frozen);
+        boolean frozen,
+        boolean keepsAllocation) {
+    static Child of(Node node, boolean frozen) {
+        return of(node.device(), node.writes(), frozen, node.keepsAllocation());
     }
 
-    /// The same after its length has changed.
+    static Child of(BlockDevice device, boolean frozen) {
+        return of(device, new WriteMark(), frozen, false);
+    }
+
+    private static Child of(BlockDevice device, WriteMark writes, boolean frozen, boolean keepsAllocation) {
+        BlockDevice aligned = Aligner.of(device);
+        return new Child(device, aligned, device.size(), aligned.capabilities(), writes, frozen, keepsAllocation);
+    }
+
+    /// Returns a copy for another device of the same node.
+    Child with(BlockDevice other) {
+        return of(other, writes, frozen, keepsAllocation);
+    }
+
+    /// Returns a copy with another size.
     Child withSize(long bytes) {
-        return new Child(device, aligned, bytes, capabilities, writes, frozen);
+        return new Child(device, aligned, bytes, capabilities, writes, frozen, keepsAllocation);
     }
 
     boolean readOnly() {
@@ -174,6 +189,7 @@ record Child(
                         && length <= Startable.ZERO_BYTES_MAX
                         && honours(flags)
                         && !flags.contains(WriteFlag.FAST)
+                        && !mustNotUnmap(flags)
                         && aligned instanceof Startable startable
                 ? startable.startZero(offset, length, flags)
                 : () -> zero(offset, length, flags);
@@ -193,6 +209,45 @@ record Child(
             return;
         }
         writes.changes(offset, length);
+        if (mustNotUnmap(flags)) {
+            zeroData(offset, length, flags);
+        } else {
+            zeroRange(offset, length, flags);
+        }
+    }
+
+    private boolean mustNotUnmap(Set<WriteFlag> flags) {
+        return keepsAllocation && flags.contains(WriteFlag.MAY_UNMAP);
+    }
+
+    /// Zeroes the data in a range in place and leaves its holes, so that a preallocated image stays
+    /// allocated and a sparse one stays sparse.
+    private void zeroData(long offset, long length, Set<WriteFlag> flags) throws BlockException {
+        Set<WriteFlag> inPlace = WriteFlag.without(WriteFlag.without(flags, WriteFlag.MAY_UNMAP), WriteFlag.FUA);
+        for (long at = offset; at < offset + length; ) {
+            for (Extent extent : extentsOrData(at, offset + length - at)) {
+                // Zeroes that only a backing image provides would be lost if that image is replaced.
+                if (extent.kind() == Extent.Kind.DATA || extent.depth() > 1) {
+                    zeroRange(extent.offset(), extent.length(), inPlace);
+                }
+                at = extent.end();
+            }
+        }
+        if (flags.contains(WriteFlag.FUA)) {
+            device.flush();
+        }
+    }
+
+    /// A device that cannot report extents, such as a write-only replica, can still be zeroed.
+    private List<Extent> extentsOrData(long offset, long length) {
+        try {
+            return aligned.extents(offset, length);
+        } catch (BlockException _) {
+            return List.of(Extent.of(offset, length, Extent.Kind.DATA));
+        }
+    }
+
+    private void zeroRange(long offset, long length, Set<WriteFlag> flags) throws BlockException {
         if (capabilities.zero() == Support.NATIVE) {
             try {
                 aligned.zero(offset, length, nativeFlags(flags));

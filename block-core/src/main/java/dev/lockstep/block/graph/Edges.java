@@ -29,9 +29,12 @@ final class Edges {
     ///
     /// @throws BlockException if another user of the node does not agree; then it is not added
     void add(Gate edge, Node target, String user, String purpose, Access access) throws BlockException {
-        uses.put(edge, new Use(added++, edge, target, null, user, purpose, access, target));
+        Use use = new Use(added++, edge, target, null, user, purpose, access, target);
+        uses.put(edge, use);
         try {
             AccessCheck.check(uses.values());
+            bypass().checkBackingWrites(uses.values(), List.of(use));
+            bypass().checkBackingWrites(List.of(use), uses.values());
         } catch (BlockException e) {
             uses.remove(edge);
             throw e;
@@ -42,8 +45,10 @@ final class Edges {
     Node entry(Node node, Access access) {
         for (Use use : of(node)) {
             if (use.parent() != null
-                    && use.access().sharing() == Sharing.INSERTED
-                    && access.servedBy(null).equals(Access.shared(false))) {
+                    && use.isOfInsertedFilter()
+                    && !access.readOnly()
+                    && access.sharing() == Sharing.ANYBODY
+                    && access.changes() == Access.Changes.ANY) {
                 return entry(use.parent(), access);
             }
         }
@@ -89,6 +94,11 @@ final class Edges {
         try {
             AccessCheck.check(uses.values());
             AccessCheck.checkReached(uses.values());
+            bypass().checkBackingWrites(
+                            of(from).stream()
+                                    .filter(use -> target.equals(use.parent()))
+                                    .toList(),
+                            uses.values());
         } catch (BlockException e) {
             uses.putAll(before);
             throw e;
@@ -98,6 +108,15 @@ final class Edges {
     /// Has those who asked for one node ask for another.
     void succeed(Node before, Node after) {
         uses.replaceAll((_, use) -> use.asked().equals(before) ? use.askingFor(after) : use);
+    }
+
+    BypassCheck bypass() {
+        return new BypassCheck(this);
+    }
+
+    @Nullable
+    Use use(Gate edge) {
+        return uses.get(edge);
     }
 
     Collection<Use> all() {
@@ -144,7 +163,7 @@ final class Edges {
         return reached(nodes, each -> of(each).stream().flatMap(use -> Stream.ofNullable(use.parent())));
     }
 
-    private static Set<Node> reached(Set<Node> from, Function<Node, Stream<Node>> next) {
+    static Set<Node> reached(Set<Node> from, Function<Node, Stream<Node>> next) {
         Set<Node> found = new HashSet<>(from);
         Deque<Node> open = new ArrayDeque<>(from);
         while (!open.isEmpty()) {

@@ -38,21 +38,21 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
 
     /// An open gate to a device, through which it can be written to if the device allows that.
     public Gate(BlockDevice device) {
-        this(device, new WriteMark(), false);
+        this(Child.of(device, false));
     }
 
     /// An open gate to a node, made by [Graph].
     Gate(Node node, boolean readOnly) {
-        this(node.device(), node.writes(), readOnly);
+        this(Child.of(node, readOnly));
     }
 
-    private Gate(BlockDevice device, WriteMark writes, boolean readOnly) {
-        this.target = Child.of(device, writes, readOnly);
+    private Gate(Child target) {
+        this.target = target;
     }
 
     /// An open gate through which nothing can be written.
     public static Gate readOnly(BlockDevice device) {
-        return new Gate(device, new WriteMark(), true);
+        return new Gate(Child.of(device, true));
     }
 
     /// The device behind the gate.
@@ -383,12 +383,12 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
     ///
     /// @throws IllegalArgumentException if its size is another one
     public void replace(BlockDevice device) {
-        replace(device, target.writes());
+        replace(target.with(device));
     }
 
     /// The same with a node's device.
     void replace(Node node) {
-        replace(node.device(), node.writes());
+        replace(Child.of(node, target.frozen()));
     }
 
     /// Whether a device has the right size to replace the present one. The successor of a host block
@@ -400,7 +400,8 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
                 || (device.size() > size() && growsWithStaleData());
     }
 
-    private void replace(BlockDevice device, WriteMark writes) {
+    private void replace(Child next) {
+        BlockDevice device = next.device();
         turnstile.lock.lock();
         try {
             // A request that comes to a shut gate is counted until it has seen that it is shut, so
@@ -412,7 +413,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
                 throw new IllegalArgumentException("%s has %d bytes, %s has %d"
                         .formatted(description(), size(), device.description(), device.size()));
             }
-            target = Child.of(device, writes, target.frozen()).withSize(target.size());
+            target = next.withSize(target.size());
             failure = null;
         } finally {
             turnstile.lock.unlock();

@@ -8,6 +8,8 @@ import dev.lockstep.block.bitmap.DirtyBitmaps;
 import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.Map;
+import java.util.concurrent.ConcurrentHashMap;
+import org.jspecify.annotations.Nullable;
 
 /// A device in a graph, by the name that people and the monitor call it. Two nodes are equal if
 /// they are the same.
@@ -19,6 +21,14 @@ public final class Node {
     private final BlockDevice bare;
     private volatile Map<String, Gate> children;
     private volatile WriteMark writes = new WriteMark();
+    private volatile boolean keepsAllocation;
+    private final Map<String, Reference> references = new ConcurrentHashMap<>();
+
+    /// A child as an image's own metadata names it.
+    ///
+    /// @param name the file name, resolved against the image's directory if it is relative to that
+    /// @param format empty if none is recorded
+    public record Reference(String name, String format) {}
 
     /// Keeps its own map of the children, in the given order.
     ///
@@ -64,6 +74,27 @@ public final class Node {
     /// The file at the bottom of it, or an empty text.
     public String filename() {
         return filename;
+    }
+
+    /// The child that the image named for a role when it was opened, or null. Options or a graph
+    /// change may have put another node in that role.
+    public @Nullable Reference reference(String role) {
+        return references.get(role);
+    }
+
+    /// Sets the result of [#reference]. Called when the node is opened.
+    public void setReference(String role, Reference reference) {
+        references.put(role, reference);
+    }
+
+    /// Makes zero requests keep the node's allocation even if they allow unmapping, as
+    /// `discard=ignore` requires. Called before the node has users.
+    public void keepAllocation() {
+        keepsAllocation = true;
+    }
+
+    boolean keepsAllocation() {
+        return keepsAllocation;
     }
 
     /// What its users reach.

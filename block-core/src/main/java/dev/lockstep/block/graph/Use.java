@@ -39,6 +39,11 @@ record Use(
         return new Use(number, gate, target, parent, user, purpose, other, asked);
     }
 
+    /// Whether this is the edge from a filter that is in the write path to the node that it watches.
+    boolean isOfInsertedFilter() {
+        return access.sharing() == Access.Sharing.INSERTED || access.sharing() == Access.Sharing.PERMANENT;
+    }
+
     /// Whether no node has the edge, nor will have it.
     boolean isRoot() {
         return parent == null && purpose.equals("root");

@@ -45,6 +45,9 @@ public final class BackupWork implements LiveWork {
 
     private static final int CLUSTER_BYTES = 64 << 10;
 
+    /// The longest range whose extents are requested at once. Guest writes there wait meanwhile.
+    private static final long SCAN_BYTES = 16L << 30;
+
     private static final CopyOptions COPY = new CopyOptions(
             CopyOptions.REQUEST_BYTES_DEFAULT,
             CopyOptions.WORKERS_DEFAULT,
@@ -75,6 +78,9 @@ public final class BackupWork implements LiveWork {
     private ClusterBitmap wanted;
 
     private Ended ended = _ -> {};
+
+    /// Whether the filter is in the write path, which fixes the backup's point in time.
+    private volatile boolean begun;
 
     /// Hears how a backup ended.
     @FunctionalInterface
@@ -128,7 +134,7 @@ public final class BackupWork implements LiveWork {
             throw e;
         }
         moment = Objects.requireNonNull(made[0]);
-        root = inserted.connect(inserted.node(), options, true);
+        root = inserted.connect(inserted.node(), options, Access.shared(true));
         wanted = new ClusterBitmap(Math.ceilDiv(moment.size(), (long) unit));
         if (options.layers() > 0) {
             long _ = wanted.set(0, wanted.size());
@@ -186,6 +192,8 @@ public final class BackupWork implements LiveWork {
     /// Keeps the disk as it is from now on.
     public void begin(Change change) throws BlockException {
         inserted.insert(change);
+        begun = true;
+        change.orElse(() -> begun = false);
     }
 
     /// Ends a backup that was not begun.
@@ -214,6 +222,13 @@ public final class BackupWork implements LiveWork {
 
     @Override
     public void run(LiveJob job) throws BlockException {
+        if (!begun) {
+            throw new BlockException(
+                    Kind.INVALID,
+                    ("cannot run backup '%s': it has no point in time. Call BackupWork.begin in a"
+                                    + " committed Change before starting the job")
+                            .formatted(options.job()));
+        }
         long size = moment.size();
         if (options.layers() == 0) {
             job.shows(moment::heldBytes, () -> size);
@@ -227,9 +242,14 @@ public final class BackupWork implements LiveWork {
         Gate shown = new Gate(new Moment(moment, root));
         CopyControl control = job.control(new WriteBehind(options.graph(), writing));
         if (options.layers() != LiveOptions.ALL) {
-            leaveOutBelow(shown, control);
+            leaveOutBelow(control);
         }
-        new DeviceCopy(new Gate(new Selection(shown, this::part)), Sink.of(shown, copying), size, copying, control)
+        new DeviceCopy(
+                        new Gate(new Selection(shown, this::part, wanted, unit)),
+                        Sink.of(shown, copying),
+                        size,
+                        copying,
+                        control)
                 .run();
         requireWhole();
         try {
@@ -247,14 +267,15 @@ public final class BackupWork implements LiveWork {
     }
 
     /// Copies nothing that only images below the source's own have.
-    private void leaveOutBelow(Gate shown, CopyControl control) throws BlockException {
-        for (long at = 0; at < shown.size(); ) {
+    private void leaveOutBelow(CopyControl control) throws BlockException {
+        long size = moment.size();
+        for (long at = 0; at < size; ) {
             control.await(0);
             try {
-                for (Extent extent : shown.extents(at, shown.size() - at)) {
+                for (Extent extent : extents(at, Math.min(size - at, SCAN_BYTES))) {
                     at = extent.end();
                     long from = Math.ceilDiv(extent.offset(), (long) unit);
-                    long to = at == shown.size() ? wanted.size() : at / unit;
+                    long to = at == size ? wanted.size() : at / unit;
                     if (extent.depth() != 1 && !options.copies(extent, 1) && from < to) {
                         long _ = wanted.clear(from, to);
                     }
@@ -264,6 +285,12 @@ public final class BackupWork implements LiveWork {
                     throw e;
                 }
             }
+        }
+    }
+
+    private List<Extent> extents(long offset, long length) throws BlockException {
+        try (Passage _ = new Passage(root)) {
+            return moment.extents(offset, length);
         }
     }
 
@@ -299,11 +326,19 @@ public final class BackupWork implements LiveWork {
             }
         }
 
-        /// Stops short, so that what the guest's writes have had copied is not copied again.
+        /// Reports little data at a time, so that clusters that guest writes have copied meanwhile are
+        /// not copied again. Holes are reported in long ranges.
         @Override
         public List<Extent> extents(long offset, long length) throws BlockException {
             try (Passage _ = new Passage(root)) {
-                return super.extents(offset, Math.min(length, EXTENTS_BYTES));
+                List<Extent> near = super.extents(offset, Math.min(length, EXTENTS_BYTES));
+                if (near.stream().anyMatch(extent -> extent.kind() == Extent.Kind.DATA)) {
+                    return near;
+                }
+                List<Extent> holes = super.extents(offset, Math.min(length, SCAN_BYTES)).stream()
+                        .takeWhile(extent -> extent.kind() != Extent.Kind.DATA)
+                        .toList();
+                return holes.isEmpty() ? near : holes;
             }
         }
 

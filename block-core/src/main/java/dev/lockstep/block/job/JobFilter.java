@@ -95,12 +95,15 @@ record JobFilter(Graph graph, Node node, List<Gate> edges) {
     }
 
     /// Makes an edge for the job. If the node's users do not agree to it, the filter goes.
-    Gate connect(Node to, LiveOptions options, boolean readOnly) throws BlockException {
+    Gate connect(Node to, LiveOptions options, Access access) throws BlockException {
         try {
-            Gate edge = graph.connect(to, options.user(), Access.shared(readOnly));
+            Gate edge = graph.connect(to, options.user(), access);
             edges.add(edge);
             return edge;
         } catch (BlockException e) {
+            if (node.bare() instanceof MirrorFilter mirror) {
+                mirror.stopWriting();
+            }
             remove(options.patience());
             throw e;
         }

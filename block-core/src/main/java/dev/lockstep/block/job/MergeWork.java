@@ -5,6 +5,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.copy.CopyControl;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import java.io.UncheckedIOException;
@@ -35,8 +36,8 @@ public final class MergeWork implements LiveWork {
                         Map.of(),
                         edge -> new FilterDevice(edge) {})
                 .inserted(options.patience());
-        reading = inserted.connect(top, options, true);
-        writing = inserted.connect(base, options, false);
+        reading = inserted.connect(top, options, Access.shared(true));
+        writing = inserted.connect(base, options, Access.committing());
     }
 
     @Override

@@ -8,6 +8,7 @@ import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.copy.DeviceCopy;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.WriteTracker;
 import java.nio.ByteBuffer;
 import java.util.Set;
 import java.util.function.LongSupplier;
@@ -19,7 +20,7 @@ import org.jspecify.annotations.Nullable;
 /// was written. A write that goes to the mirror too does so in one order with others of its range;
 /// where a copy of the same place is under way it is only noted, since the copy may have read what
 /// was there before.
-final class MirrorFilter extends FilterDevice {
+final class MirrorFilter extends FilterDevice implements WriteTracker {
     private final DirtyClusters dirty;
     private final RangeLock ranges = new RangeLock();
 
@@ -53,6 +54,11 @@ final class MirrorFilter extends FilterDevice {
         super(source);
         dirty = new DirtyClusters(source.size(), granularity);
         nothing = dirty.take();
+    }
+
+    @Override
+    public boolean isTracking() {
+        return !over;
     }
 
     /// What was written since a copy last took note.

@@ -17,6 +17,8 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import java.io.UncheckedIOException;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
@@ -45,6 +47,10 @@ public final class MirrorWork implements LiveWork {
     private final MirrorFilter filter;
     private final Gate reading;
     private final Gate writing;
+
+    /// Registers the job as a writer of the target until it ends; null afterwards.
+    private @Nullable Gate claim;
+
     private @Nullable LiveJob job;
     private long done;
 
@@ -56,12 +62,18 @@ public final class MirrorWork implements LiveWork {
         this.source = source;
         this.mirror = mirror;
         Graph graph = options.graph();
-        // Users of the source that share it with nobody are led to the target while this edge is
-        // still there. So it counts for nothing then; others have to agree to it now.
-        writing = graph.connect(target, options.user(), new Access(false, Sharing.AS_USERS));
+        Gate claimed = graph.connect(
+                target, options.user(), graph.isAbove(source, target) ? Access.committing() : Access.shared(false));
+        claim = claimed;
         MirrorFilter[] made = new MirrorFilter[1];
+        List<Gate> edges = new ArrayList<>(List.of(claimed));
         try {
-            graph.disconnect(graph.connect(target, options.user(), Access.shared(false)));
+            // The claim leads through any filter that guards the target, and so must the writes. This
+            // edge conflicts with no other: exclusive users of the source move to the target beside it.
+            writing = graph.connect(
+                    Objects.requireNonNull(graph.target(claimed)), options.user(), new Access(false, Sharing.AS_USERS));
+            edges.add(writing);
+
             inserted = JobFilter.make(
                             graph,
                             source,
@@ -70,9 +82,9 @@ public final class MirrorWork implements LiveWork {
                             Map.of(),
                             edge -> made[0] = new MirrorFilter(edge, mirror.granularity()))
                     .inserted(options.patience());
-            reading = inserted.connect(source, options, true);
+            reading = inserted.connect(source, options, Access.shared(true));
         } catch (BlockException e) {
-            graph.disconnect(writing);
+            edges.forEach(graph::disconnect);
             throw e;
         }
         inserted.edges().add(writing);
@@ -93,7 +105,7 @@ public final class MirrorWork implements LiveWork {
         CopyControl control = running.control(new WriteBehind(options.graph(), writing));
         if (options.layers() > 0) {
             boolean some = options.layers() != LiveOptions.ALL;
-            copy(reading, writing, this::part, size(), some, control);
+            copy(new Selection(new Gate(filter.read(reading)), this::part), writing, size(), some, control);
         }
         filter.endCopy();
         boolean ready = false;
@@ -144,7 +156,9 @@ public final class MirrorWork implements LiveWork {
     private void copyDirty(Gate from, Gate to, CopyControl control) throws BlockException {
         ClusterBitmap clusters = filter.beginCopy();
         int unit = filter.dirty().unit();
-        copy(from, to, extent -> Selection.marked(extent, clusters, unit), clusters.count() * unit, true, control);
+        Selection dirty = new Selection(
+                new Gate(filter.read(from)), extent -> Selection.marked(extent, clusters, unit), clusters, unit);
+        copy(dirty, to, clusters.count() * unit, true, control);
         filter.endCopy();
     }
 
@@ -156,18 +170,13 @@ public final class MirrorWork implements LiveWork {
     ///
     /// @param bytes how much that is at most
     /// @param some whether there is anything that is not
-    private void copy(Gate from, Gate to, Selection.Choice choice, long bytes, boolean some, CopyControl control)
-            throws BlockException {
+    private void copy(Selection from, Gate to, long bytes, boolean some, CopyControl control) throws BlockException {
         CopyOptions copying = options.copying(LiveOptions.AS_IT_IS.with(false, some))
                 .withAllocation(!mirror.unmap())
                 .withAlignment(JobFilter.unit(to));
         Sink sink = Sink.of(to, copying);
         DeviceCopy copy = new DeviceCopy(
-                new Gate(new Selection(new Gate(filter.read(from)), choice)),
-                mirror.shallow() ? new OwnZeroes(sink, to) : sink,
-                size(),
-                copying,
-                control);
+                new Gate(from), mirror.shallow() ? new OwnZeroes(sink, to) : sink, size(), copying, control);
         filter.follow(copy);
         LiveJob running = Objects.requireNonNull(job);
         long before = done;
@@ -219,7 +228,7 @@ public final class MirrorWork implements LiveWork {
         LiveJob running = Objects.requireNonNull(job);
         // A change lets nobody through to the target, so that a write under way to it would never
         // end.
-        filter.stopWriting();
+        stopWriting();
         boolean pivots = !running.keepsGraph();
         Node replaced = mirror.replaced();
         Node other = replaced == null ? source : replaced;
@@ -252,6 +261,14 @@ public final class MirrorWork implements LiveWork {
         }
     }
 
+    private void stopWriting() {
+        filter.stopWriting();
+        if (claim != null) {
+            options.graph().disconnect(claim);
+            claim = null;
+        }
+    }
+
     /// Has the guest wait for the end. Requests that take longer than it should wait are left to
     /// end first, and so is a change that reopens the target.
     private Change change(Node other) throws BlockException {
@@ -272,7 +289,7 @@ public final class MirrorWork implements LiveWork {
 
     @Override
     public void abort() {
-        filter.stopWriting();
+        stopWriting();
         try {
             inserted.remove(options.patience());
         } catch (BlockException e) {

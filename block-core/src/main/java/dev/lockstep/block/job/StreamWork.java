@@ -47,7 +47,7 @@ public final class StreamWork implements LiveWork {
                         edge -> made[0] = new CopyOnReadDevice(edge, options.layers()))
                 .inserted(options.patience());
         copier = Objects.requireNonNull(made[0]);
-        reading = inserted.connect(inserted.node(), options, true);
+        reading = inserted.connect(inserted.node(), options, Access.shared(true));
     }
 
     /// What is above the image while the job goes on.

@@ -6,8 +6,7 @@ import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.filter.ResizableFilter;
 
-/// A device whose space is never released by a discard: `discard=ignore`. Zeroes still may, if
-/// their sender allows it.
+/// Drops discard requests, for `discard=ignore`. The gate keeps zero requests from unmapping.
 final class IgnoringDiscard extends ResizableFilter {
     IgnoringDiscard(BlockDevice device) {
         super(device);

@@ -71,6 +71,8 @@ public final class ImpliedEdge {
     private final Inherited inherited;
     private @Nullable Opened parent;
     private String parentFile = "";
+    private Node.@Nullable Reference reference;
+    private boolean asked;
     private final Map<String, Gate> opened = new LinkedHashMap<>();
 
     /// Asks for nothing yet.
@@ -116,6 +118,10 @@ public final class ImpliedEdge {
     /// @param format the name of its format, or empty if the image does not tell it
     /// @throws BlockException if it cannot be opened, with a sentence that names parent and child
     public @Nullable Gate open(String name, String format) throws BlockException {
+        asked = true;
+        if (!name.isEmpty()) {
+            reference = new Node.Reference(role.beside ? ImageName.relativeTo(parentFile, name) : name, format);
+        }
         return switch (choice) {
             case Given(Edge edge) -> edge.gate();
             case Absent _ -> null;
@@ -162,6 +168,30 @@ public final class ImpliedEdge {
     void attach(Opened owner, String file) {
         parent = owner;
         parentFile = file;
+    }
+
+    /// Rejects options for a child that the opened image does not use.
+    void checkUsed(String driver) throws BlockException {
+        boolean unused = switch (choice) {
+            case Given _ -> !asked;
+            // `read-only` describes how a child would be opened if there were one.
+            case Completed(Options with) ->
+                opened.isEmpty() && !with.without("read-only").without(role.key).isEmpty();
+            case Absent _ -> false;
+        };
+        if (unused) {
+            throw new BlockException(
+                    Kind.INVALID,
+                    "cannot use the option '%s': the %s image %shas no %s. Omit the option"
+                            .formatted(role.key, driver, parentFile.isEmpty() ? "" : parentFile + " ", role.title));
+        }
+    }
+
+    /// Stores in the opened node how its image names the child.
+    void noteReference(Node node) {
+        if (reference != null) {
+            node.setReference(role.key, reference);
+        }
     }
 
     /// The gates to children that the image named, by what they are to their parent.

@@ -70,6 +70,12 @@ public final class NodeOptions extends OptionReader {
         return child(key, Sharing.EVERY_WRITE);
     }
 
+    /// A required child that only this filter may write to, from the time that it is opened. See
+    /// [Sharing#PERMANENT].
+    public Edge guarded(String key) throws BlockException {
+        return child(key, Sharing.PERMANENT);
+    }
+
     /// A child that has to be there, and that others write to while it is only read from here.
     public Edge observed(String key) throws BlockException {
         Edge edge = child(key);

@@ -228,7 +228,14 @@ public final class Opened implements AutoCloseable {
             throws BlockException {
         String name = plan.name().isEmpty() ? graph.freshName() : plan.name();
         Node node = new Node(name, plan.driver(), filename, withPolicies(plan, device), device, gates);
+        if (!plan.common().inheritable().unmap()) {
+            node.keepAllocation();
+        }
         try {
+            for (ImpliedEdge edge : plan.implied()) {
+                edge.checkUsed(plan.driver());
+                edge.noteReference(node);
+            }
             if (KEPT_BESIDE.contains(plan.driver()) && isWhole(node) && !isAboveKept(node)) {
                 node.keepBitmaps();
             }

@@ -7,6 +7,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Drainable;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.WriteTracker;
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Queue;
@@ -19,7 +20,7 @@ import org.jspecify.annotations.Nullable;
 
 /// One replicated disk. What it does with a request depends on which side it is and on how far
 /// [Replication] has brought it. See the package's description.
-public final class ReplicationDevice extends FilterDevice implements Drainable {
+public final class ReplicationDevice extends FilterDevice implements Drainable, WriteTracker {
     /// How long a change of the graph waits for a copy that does not answer: half of its patience.
     private static final int ANSWER_SECONDS = 5;
 
@@ -77,6 +78,11 @@ public final class ReplicationDevice extends FilterDevice implements Drainable {
 
     Stage stage() {
         return stage;
+    }
+
+    @Override
+    public boolean isTracking() {
+        return stage == Stage.RUNNING;
     }
 
     /// Forgets what went wrong before.

@@ -14,7 +14,7 @@ public final class BlklogwritesOpener {
 
     /// Reads the options.
     public static Opener.Opening read(NodeOptions options) throws BlockException {
-        Edge file = options.child("file");
+        Edge file = options.watched("file");
         Edge log = options.child("log");
         long sectorBytes = options.bytes("log-sector-size", Superblock.SECTOR_BYTES_MIN);
         if (!Superblock.isSectorSize(sectorBytes)) {

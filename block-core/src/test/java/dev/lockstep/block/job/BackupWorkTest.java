@@ -1,0 +1,96 @@
+package dev.lockstep.block.job;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.bitmap.ClusterBitmap;
+import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.graph.Change;
+import dev.lockstep.block.graph.Graph;
+import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.memory.NullDevice;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.atomic.AtomicLong;
+import org.jspecify.annotations.Nullable;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+
+class BackupWorkTest {
+    private static final long HUGE = 64L << 40;
+
+    private final Graph graph = new Graph();
+    private final AtomicLong requests = new AtomicLong();
+
+    /// Adds a node that reads as zeroes from no layer, and counts the requests for its extents.
+    private Node add(String name) throws BlockException {
+        BlockDevice empty = new FilterDevice(new NullDevice(HUGE, Duration.ZERO, true)) {
+            @Override
+            public List<Extent> extents(long offset, long length) {
+                requests.incrementAndGet();
+                return List.of(new Extent(offset, length, Extent.Kind.HOLE, 0));
+            }
+        };
+        Node node = new Node(name, "null-co", "", empty, Map.of());
+        graph.add(node);
+        return node;
+    }
+
+    private BackupWork backup(int layers) throws BlockException {
+        LiveOptions options =
+                new LiveOptions(graph, "b", layers, LiveOptions.Requests.DEFAULT, "", Duration.ofMinutes(1));
+        return new BackupWork(options, add("source"), add("target"), false, false, 0);
+    }
+
+    private static @Nullable BlockException run(BackupWork work) {
+        LiveJob job = new LiveJob("b", "backup", JobTerms.ALONE, work, new Silent());
+        job.start();
+        job.awaitEnd();
+        return job.error();
+    }
+
+    private void begin(BackupWork work, boolean commits) throws BlockException {
+        try (Change change = graph.change(Duration.ofMinutes(1), work.touched().toArray(Node[]::new))) {
+            work.begin(change);
+            if (commits) {
+                change.commit();
+            }
+        }
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_backup_without_a_committed_begin_fails(boolean rolledBack) throws Exception {
+        BackupWork work = backup(LiveOptions.ALL);
+        if (rolledBack) {
+            begin(work, false);
+        }
+        assertTrue(String.valueOf(run(work)).contains("BackupWork.begin"));
+        assertEquals(2, graph.nodes().size());
+    }
+
+    @Test
+    void a_backup_of_an_empty_top_image_asks_for_extents_in_long_ranges() throws Exception {
+        BackupWork work = backup(1);
+        begin(work, true);
+        assertNull(run(work));
+        assertTrue(requests.get() <= HUGE >> 33, requests::toString);
+    }
+
+    @Test
+    void an_incremental_backup_asks_for_the_extents_of_dirty_ranges_only() throws Exception {
+        BackupWork work = backup(LiveOptions.ALL);
+        ClusterBitmap dirty = new ClusterBitmap(HUGE >> 16);
+        dirty.set(dirty.size() / 2);
+        work.copyOnly(dirty, 1 << 16);
+        begin(work, true);
+        assertNull(run(work));
+        assertTrue(requests.get() < 10, requests::toString);
+    }
+}
