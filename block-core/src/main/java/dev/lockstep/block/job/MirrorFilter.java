@@ -166,21 +166,22 @@ final class MirrorFilter extends FilterDevice implements WriteTracker {
             if ((mirrored && (hold == null || mirrorWaits)) || !super.writeNow(offset, source)) {
                 return false;
             }
-            if (!mirrored || !isMirroredNow(offset, again)) {
-                dirty.add(offset, length);
+            Gate target = mirrored ? mirror : null;
+            boolean required = target != null && !isOnlyNoted(offset, length);
+            if (target != null
+                    && required
+                    && succeeds(to -> mirrorWaits = !to.writeNow(offset, again), target)
+                    && !mirrorWaits) {
+                return true;
+            }
+            dirty.add(offset, length);
+            if (required && mirrorWaits) {
+                // The caller repeats the write on the blocking path, which waits for the mirror.
+                source.position(source.limit() - length);
+                return false;
             }
             return true;
         }
-    }
-
-    /// What the mirror does not take at once is noted, and what comes later waits for it.
-    private boolean isMirroredNow(long offset, ByteBuffer source) {
-        Gate target = mirror;
-        if (target == null || isOnlyNoted(offset, source.remaining())) {
-            return false;
-        }
-        boolean done = succeeds(to -> mirrorWaits = !to.writeNow(offset, source), target);
-        return done && !mirrorWaits;
     }
 
     @Override
