@@ -20,6 +20,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.time.InstantSource;
 import java.util.List;
+import java.util.Map;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -96,7 +97,7 @@ class QmpDocumentTest {
     private static List<CommandType> agentCommands(Path folder) {
         AgentOptions options = AgentOptions.of("vm1", new Address.Unix(folder.resolve("agents")), null, null, false);
         try (Agent agent = Agent.of(options, InstantSource.system());
-                QmpServer monitor = AgentMonitor.create(agent, () -> {})) {
+                QmpServer monitor = AgentMonitor.create(agent, Map.of(), () -> {})) {
             return monitor.commands();
         }
     }

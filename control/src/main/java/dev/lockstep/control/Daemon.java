@@ -65,7 +65,11 @@ public final class Daemon implements Closeable {
 
     /// The same where disks can be protected.
     public Daemon(QmpServer monitor, DiskAgent.Maker agents) {
-        objects = new UserObjects(agents);
+        objects = new UserObjects((options, credentials) -> {
+            DiskAgent agent = agents.start(options, credentials);
+            agent.sendEventsTo(monitor);
+            return agent;
+        });
         QuorumEvents quorums = new QuorumEvents(monitor);
         FdCommands descriptors = new FdCommands();
         server = new ExportServer(

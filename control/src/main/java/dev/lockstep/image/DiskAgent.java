@@ -6,6 +6,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.nbd.tls.TlsCredentials;
+import dev.lockstep.qmp.QmpServer;
 import java.io.Closeable;
 import java.nio.file.Path;
 import java.util.function.Function;
@@ -13,6 +14,9 @@ import java.util.function.Function;
 /// What `--object repagent` defines: it reports what is written to a machine's disks to a hub. What
 /// does that is in a module above this one.
 public interface DiskAgent extends Closeable {
+    /// The QMP event for a change of an agent's state.
+    String STATE_CHANGED = "AGENT_STATE_CHANGED";
+
     /// Protects one more disk. Closing what this returns ends that.
     ///
     /// @param volume what the hub calls it
@@ -22,6 +26,9 @@ public interface DiskAgent extends Closeable {
 
     /// How far the hub is.
     Options status();
+
+    /// Sends [#STATE_CHANGED] to the clients of a monitor from now on.
+    default void sendEventsTo(QmpServer monitor) {}
 
     @Override
     void close();

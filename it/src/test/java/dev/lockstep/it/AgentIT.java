@@ -112,7 +112,7 @@ class AgentIT {
             }
             try (Lockstep _ = startAgent()) {
                 // The hub logs the end of the first connection when the second one arrives.
-                await().atMost(Lockstep.RUN_LIMIT).until(() -> hub.errors().contains("the agent of vm1"));
+                await().atMost(Lockstep.RUN_LIMIT).until(() -> hub.errors().contains("vm1: paused -> behind"));
                 awaitStatus("paused");
                 hub.kill9();
                 try (Lockstep second = startHub()) {

@@ -39,6 +39,11 @@ public interface Exports {
     /// Returns the exports that a listing shows.
     List<Export> list();
 
+    /// Called on an event loop when a connection that used an export has ended.
+    ///
+    /// @param orderly whether the client sent `NBD_CMD_DISC`; if not, it may reconnect and continue
+    default void disconnected(Export export, boolean orderly) {}
+
     /// Returns a fixed set of exports, looked up by exact name.
     static Exports of(Export... exports) {
         List<Export> all = List.copyOf(Arrays.asList(exports));

@@ -25,6 +25,11 @@ public final class ExtentCursor {
     private final long end;
     private final Deque<Extent> cached = new ArrayDeque<>();
 
+    /// The zeroes that [#zeroBytes] found last.
+    private long zeroStart;
+
+    private long zeroEnd;
+
     /// Creates a cursor for the bytes before `end`.
     public ExtentCursor(Source source, long end) {
         this.source = source;
@@ -46,6 +51,9 @@ public final class ExtentCursor {
 
     /// Returns how many bytes from `offset` on are known to read as zeroes.
     public long zeroBytes(long offset) throws BlockException {
+        if (zeroStart <= offset && offset < zeroEnd) {
+            return zeroEnd - offset;
+        }
         long at = offset;
         while (at < end) {
             Extent extent = at(at);
@@ -54,6 +62,8 @@ public final class ExtentCursor {
             }
             at = extent.end();
         }
+        zeroStart = offset;
+        zeroEnd = at;
         return at - offset;
     }
 }

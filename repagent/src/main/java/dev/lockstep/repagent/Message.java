@@ -99,7 +99,12 @@ public sealed interface Message {
             long waitingBytes,
             long unreadableBytes,
             String name)
-            implements Message {}
+            implements Message {
+        /// Returns a copy that is not a recovery point.
+        public Point inexact() {
+            return new Point(sequence, timeMillis, false, quiesced, staleBytes, waitingBytes, unreadableBytes, name);
+        }
+    }
 
     /// Everything up to this number is durable at the hub.
     record Ack(long sequence) implements Message {}

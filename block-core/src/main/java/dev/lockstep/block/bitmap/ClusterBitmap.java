@@ -38,6 +38,13 @@ public final class ClusterBitmap {
         this.pieces = emptyTable();
     }
 
+    /// Returns a copy with `size` bits, of which the additional ones are clear.
+    public ClusterBitmap enlarged(long size) {
+        ClusterBitmap copy = new ClusterBitmap(size);
+        copy.setAll(this);
+        return copy;
+    }
+
     /// How many bits there are.
     public long size() {
         return size;

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.colo;
 
+import dev.lockstep.cli.common.DiskArgument;
 import dev.lockstep.cli.common.PairTlsOptions;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.MetricsOption;
@@ -13,7 +14,6 @@ import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.nbd.Address;
 import java.nio.file.Path;
 import java.time.Duration;
-import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
@@ -35,7 +35,7 @@ final class SideOptions {
     @Option(
             names = "--disk",
             required = true,
-            paramLabel = "[NAME=]IMAGE",
+            paramLabel = "[NAME[:FMT]=]IMAGE",
             description = "This side's copy of the disk: a file, a block device, or whatever else"
                     + " `lockstep nbd` serves, such as gluster://HOST/VOLUME/FILE or"
                     + " rbd:POOL/IMAGE. Of several, up to 32, each is given so with the name"
@@ -179,16 +179,8 @@ final class SideOptions {
 
     /// Its disks.
     Disks disks() {
-        if (formats.size() > 1 && formats.size() != disks.size()) {
-            throw new UsageError("%d disks and %d formats: say -f once for all, or once for each disk"
-                    .formatted(disks.size(), formats.size()));
-        }
-        List<Disk> known = new ArrayList<>();
-        for (Disk disk : disks) {
-            String format = formats.isEmpty() ? null : formats.get(known.size() % formats.size());
-            known.add(new Disk(disk.name(), disk.image(), format));
-        }
-        return new Disks(known);
+
+        return new Disks(DiskArgument.withFormats(disks, formats));
     }
 
     /// Where the durable record is.

@@ -11,7 +11,6 @@ import dev.lockstep.nbd.Degradation;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.server.ServerFault;
 import java.io.IOException;
-import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.EnumSet;
@@ -28,8 +27,6 @@ import picocli.CommandLine.TypeConversionException;
 /// Converts command-line arguments to values.
 public final class Converters {
     private static final Pattern SECONDS = Pattern.compile("([0-9]{1,9}(\\.[0-9]{1,9})?)s?");
-
-    private static final Pattern NAMED_FILE = Pattern.compile("([A-Za-z][A-Za-z0-9._-]{0,30})=(.*)");
 
     /// A number of bytes.
     public record Bytes(long count) {
@@ -52,7 +49,7 @@ public final class Converters {
         commandLine.registerConverter(ServerPlace.class, text -> convert(text, ServerPlace::parse));
         commandLine.registerConverter(Path.class, text -> convert(text, Converters::path));
         commandLine.registerConverter(ServerConfig.class, text -> convert(text, Converters::serverConfig));
-        commandLine.registerConverter(Disk.class, text -> convert(text, Converters::disk));
+        commandLine.registerConverter(Disk.class, text -> convert(text, DiskArgument::parse));
         commandLine.registerConverter(Bytes.class, text -> convert(text, Converters::bytes));
         commandLine.registerConverter(int.class, text -> convert(text, Converters::whole));
         commandLine.registerConverter(Integer.class, text -> convert(text, Converters::whole));
@@ -119,14 +116,6 @@ public final class Converters {
             throw new IllegalArgumentException("the path is empty");
         }
         return Path.of(text);
-    }
-
-    /// Parses `[NAME=]IMAGE`. An existing file takes precedence, even if its name contains `=`.
-    private static Disk disk(String text) {
-        Matcher named = NAMED_FILE.matcher(text);
-        return named.matches() && !Files.exists(path(text))
-                ? new Disk(named.group(1), named.group(2), null)
-                : new Disk("", text, null);
     }
 
     private static <T> T convert(String text, CommandLine.ITypeConverter<T> parse) throws Exception {

@@ -3,12 +3,14 @@ package dev.lockstep.cli.hub;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.Inherited;
+import dev.lockstep.cli.common.DiskArgument;
 import dev.lockstep.cli.common.PairTlsOptions;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.MetricsOption;
 import dev.lockstep.cli.server.Reachable;
 import dev.lockstep.cli.server.ServerProcess;
 import dev.lockstep.colo.Closing;
+import dev.lockstep.colo.Disks.Disk;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.control.ExportQueries;
 import dev.lockstep.image.Drivers;
@@ -30,7 +32,9 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.InstantSource;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CountDownLatch;
 import java.util.stream.Collectors;
@@ -75,17 +79,19 @@ public final class AgentCommand implements Callable<Integer> {
     @Option(
             names = "--disk",
             required = true,
-            paramLabel = "VOLUME[:FMT]=FILE",
-            description = "A disk of the machine, what the hub and the guest call it, and its format. FILE"
-                    + " is all that 'lockstep nbd' takes. Once for each disk.")
-    private List<String> disks = new ArrayList<>();
+            paramLabel = "[NAME[:FMT]=]IMAGE",
+            description =
+                    "A disk of the machine: a file, a block device, or anything else that `lockstep nbd` serves. NAME is the name"
+                            + " of its volume on the hub and of its export. Repeat the option for each disk. A single disk may omit NAME, which is then the machine's name.")
+    private List<Disk> disks = new ArrayList<>();
 
     @Option(
             names = {"-f", "--format"},
             paramLabel = "FMT",
-            description = "The format of all disks that name none. Default: what each looks like; say raw"
-                    + " where one is raw, or its guest cannot make its first sector look otherwise.")
-    private @Nullable String format;
+            description =
+                    "The format of the disks that specify none: once for all disks, or once for each. Default: probed. Specify raw for raw"
+                            + " disks, because a guest cannot write an image header to a disk that was probed as raw.")
+    private List<String> formats = List.of();
 
     @Option(
             names = "--export",
@@ -164,15 +170,19 @@ public final class AgentCommand implements Callable<Integer> {
         try {
             Agent agent = opened.add(Agent.of(options, InstantSource.system()));
             List<Export> exports = new ArrayList<>();
-            for (String disk : disks) {
-                int end = disk.indexOf('=');
-                if (end < 0) {
-                    throw new UsageError("--disk %s: write VOLUME=FILE or VOLUME:FORMAT=FILE".formatted(disk));
+            Map<String, Gate> gates = new HashMap<>();
+            for (Disk disk : DiskArgument.withFormats(disks, formats)) {
+                if (disk.name().isEmpty() && disks.size() > 1) {
+                    throw new UsageError("--disk %s has no name. With several disks, write each as NAME=IMAGE"
+                            .formatted(disk.image()));
                 }
-                exports.add(protect(agent, disk.substring(0, end), disk.substring(end + 1), opened));
+                String volume = disk.name().isEmpty() ? name : disk.name();
+                Gate gate = protect(agent, volume, disk, opened);
+                gates.put(volume, gate);
+                exports.add(new Export(volume, "", gate));
             }
+            QmpServer commands = opened.add(AgentMonitor.create(agent, gates, quit::countDown));
             agent.begin();
-            QmpServer commands = opened.add(AgentMonitor.create(agent, quit::countDown));
             ExportQueries.register(commands, exports);
             metrics.serve(commands::execute);
             if (monitor != null) {
@@ -196,20 +206,17 @@ public final class AgentCommand implements Callable<Integer> {
         }
     }
 
-    /// @param named the volume's name, and perhaps its format after a colon
-    private Export protect(Agent agent, String named, String file, Closing opened) throws IOException {
-        int colon = named.indexOf(':');
-        String volume = colon < 0 ? named : named.substring(0, colon);
-        LastState last = opened.add(new LastState(Path.of(file)));
+    private Gate protect(Agent agent, String volume, Disk given, Closing opened) throws IOException {
+        LastState last = opened.add(new LastState(Path.of(given.image())));
         OpenImage image = opened.add(OpenImage.open(
-                new ImageSpec(file, colon < 0 ? format : named.substring(colon + 1), false),
+                new ImageSpec(given.image(), given.format(), false),
                 Inherited.NOTHING.withUnmap(true).withDirect(noCache),
                 Drivers.all()));
         image.warnOfGuesses();
         Path log = log(volume, image.image().filename());
         BlockDevice disk = opened.add(agent.protect(volume, image.connect(false), log, last.isOutdated(log)));
         last.follow(log);
-        return new Export(volume, "", new Gate(disk));
+        return new Gate(disk);
     }
 
     private Path log(String volume, String file) throws IOException {

@@ -30,6 +30,9 @@ final class Connection implements Client {
     /// Set on the event loop, in the same task that resolved its name.
     private volatile @Nullable Export export;
 
+    /// Whether the client has sent `NBD_CMD_DISC`. Used on the event loop.
+    private boolean isOrderly;
+
     Connection(NbdServer server, Channel channel) {
         this.server = server;
         this.channel = channel;
@@ -138,10 +141,15 @@ final class Connection implements Client {
     }
 
     @Override
+    public void disconnectRequested() {
+        isOrderly = true;
+    }
+
+    @Override
     public void ended() {
         if (end.getCount() > 0) {
             end.countDown();
-            server.ended(this);
+            server.ended(this, isOrderly);
         }
     }
 

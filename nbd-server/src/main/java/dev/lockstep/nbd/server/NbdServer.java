@@ -309,9 +309,13 @@ public final class NbdServer implements AutoCloseable {
         }
     }
 
-    void ended(Connection connection) {
+    void ended(Connection connection, boolean orderly) {
+        Export used = connection.export();
+        if (used != null) {
+            exports.disconnected(used, orderly);
+        }
         connections.remove(connection);
-        if (connection.export() == null) {
+        if (used == null) {
             return;
         }
         lock.lock();

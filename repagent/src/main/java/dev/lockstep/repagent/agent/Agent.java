@@ -14,6 +14,7 @@ import dev.lockstep.nbd.Dialer;
 import dev.lockstep.nbd.tls.ClientTls;
 import dev.lockstep.nbd.tls.TlsChannel;
 import dev.lockstep.nbd.tls.TlsCredentials;
+import dev.lockstep.qmp.QmpServer;
 import dev.lockstep.repagent.Message.AgentShutdown;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Protocol;
@@ -31,8 +32,6 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 
 /// Protects the disks of a machine: whatever is written to them, a hub has it a moment later.
 ///
@@ -43,7 +42,6 @@ import org.slf4j.LoggerFactory;
 /// }
 /// ```
 public final class Agent implements DiskAgent {
-    private static final Logger LOG = LoggerFactory.getLogger("lockstep.repagent");
 
     private static final Duration CONNECT_PATIENCE = Duration.ofSeconds(10);
 
@@ -76,6 +74,11 @@ public final class Agent implements DiskAgent {
     private volatile String problem = "not connected yet";
 
     private final long pauseMillisMin;
+
+    /// Why the agent itself is ending the current connection, or null.
+    private volatile @Nullable String plannedDisconnect;
+
+    private final StateReporter reporter = new StateReporter(this::progress);
 
     private Agent(AgentOptions options, InstantSource clock, long queueBytes, long pauseMillisMin) {
         this.options = options;
@@ -160,13 +163,18 @@ public final class Agent implements DiskAgent {
             buffers = BufferStore.inFolder(log.toAbsolutePath().resolveSibling(""));
         }
         volumes.add(added);
-        // A moment of the others alone would be none of the machine.
-        hangUp();
+        // A recovery point must cover all volumes of the machine.
+        reconnect("volume '%s' was added".formatted(volume));
         return new ProtectedDisk(this, added, outgoing);
     }
 
     private static BlockException invalid(String sentence, String what) {
         return new BlockException(Kind.INVALID, sentence.formatted(what));
+    }
+
+    @Override
+    public void sendEventsTo(QmpServer monitor) {
+        reporter.sendEventsTo(monitor);
     }
 
     @Override
@@ -179,14 +187,14 @@ public final class Agent implements DiskAgent {
         long stale = volumes.stream().mapToLong(Volume::staleBytes).sum();
         String why = problem;
         Optional<String> unreadable = volumes.stream()
-                .map(Volume::unreadable)
+                .map(Volume::problem)
                 .filter(text -> !text.isEmpty())
                 .findFirst();
         long behind = outgoing.behindMillis();
         State inTouch = State.PROTECTED;
         if (volumes.stream().anyMatch(volume -> volume.returning)) {
             inTouch = State.RETURNING;
-        } else if (stale > 0) {
+        } else if (stale > 0 || volumes.stream().anyMatch(Volume::isResized)) {
             inTouch = State.SYNCHRONISING;
         } else if (behind > BEHIND_MILLIS) {
             inTouch = State.BEHIND;
@@ -233,8 +241,9 @@ public final class Agent implements DiskAgent {
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();
         }
-        tidyLog(volume, true);
+        volume.maintain(outgoing, true);
         volumes.remove(volume);
+        plannedDisconnect = "volume '%s' was closed".formatted(volume.name);
         HubSession last = session;
         if (last != null && volumes.isEmpty()) {
             if (whole) {
@@ -247,6 +256,14 @@ public final class Agent implements DiskAgent {
             awaitThaw();
         }
         volume.closeLog();
+    }
+
+    /// Ends the connection as part of a planned operation. The next one is made soon.
+    private void reconnect(String reason) {
+        if (session != null) {
+            plannedDisconnect = reason;
+            hangUp();
+        }
     }
 
     /// Ends the connection; the next one is made soon.
@@ -275,39 +292,45 @@ public final class Agent implements DiskAgent {
 
     /// Connects, and serves the hub as long as that lasts.
     ///
-    /// @return whether there was a connection
+    /// @return whether the hub accepted the agent, so that the next attempt need not back off
     private boolean converse(List<Volume> present) {
         boolean greeted = false;
         try (HubSession now = connect(present)) {
+            plannedDisconnect = null;
             session = now;
             if (closing.getCount() == 0 || !present.equals(volumes)) {
                 return false;
             }
             now.greet(options.machine());
             greeted = true;
-            LOG.info("the hub {} protects '{}'", options.hub(), options.machine());
             problem = "";
+            reporter.update(false);
             now.run();
+            disconnected("the failback has completed; reconnecting", true);
         } catch (IOException | RuntimeException | OutOfMemoryError e) {
-            tell(e);
+            String planned = plannedDisconnect;
+            disconnected(
+                    planned != null ? planned : Objects.requireNonNullElse(e.getMessage(), "the connection was closed"),
+                    planned != null);
+            greeted &= !(e instanceof HubSession.RefusedException);
         } finally {
             session = null;
+            plannedDisconnect = null;
         }
         return greeted;
     }
 
-    private void tell(Throwable e) {
-        String why = Objects.requireNonNullElse(e.getMessage(), "the connection was closed");
-        if (!why.equals(problem) && !volumes.isEmpty() && closing.getCount() > 0) {
-            String later = e instanceof HubSession.RefusedException
-                    ? ""
-                    : "; guests go on, and the hub will get what it lacks";
-            LOG.warn("'{}' is not protected now: the hub {}: {}{}", options.machine(), options.hub(), why, later);
+    private void disconnected(String reason, boolean isPlanned) {
+        problem = reason;
+        if (closing.getCount() > 0) {
+            reporter.update(isPlanned || volumes.isEmpty());
         }
-        problem = why;
     }
 
     private HubSession connect(List<Volume> present) throws IOException {
+        for (Volume volume : present) {
+            volume.adoptSize(outgoing);
+        }
         SocketChannel socket = Dialer.DEFAULT.connect(options.hub(), CONNECT_PATIENCE);
         boolean done = false;
         try (Deadline _ = Deadline.closing(CONNECT_PATIENCE, socket)) {
@@ -331,11 +354,14 @@ public final class Agent implements DiskAgent {
             while (!closing.await(Protocol.HEARTBEAT.toMillis(), TimeUnit.MILLISECONDS)) {
                 outgoing.point("", false);
                 HubSession current = session;
-                if (current != null
-                        && (current.isSilentFor(Protocol.SILENCE_MAX)
-                                || !current.volumes().equals(volumes))) {
+                if (current != null && current.isSilentFor(Protocol.SILENCE_MAX)) {
                     current.close();
+                } else if (current != null && !current.volumes().equals(volumes)) {
+                    reconnect("the set of volumes has changed");
+                } else if (volumes.stream().anyMatch(Volume::hasGrown)) {
+                    reconnect("a volume has grown");
                 }
+                reporter.updateIfConnected();
             }
         } catch (InterruptedException _) {
             // Nobody interrupts it but the end of the process.
@@ -347,21 +373,11 @@ public final class Agent implements DiskAgent {
         try {
             while (!closing.await(CARE_SECONDS, TimeUnit.SECONDS)) {
                 for (Volume volume : volumes) {
-                    tidyLog(volume, false);
-                    volume.retryUnreadable(outgoing);
+                    volume.maintain(outgoing, false);
                 }
             }
         } catch (InterruptedException _) {
             // Nobody interrupts it but the end of the process.
-        }
-    }
-
-    private void tidyLog(Volume volume, boolean all) {
-        try {
-            volume.tidyLog(outgoing, all);
-            volume.log.flush();
-        } catch (BlockException e) {
-            LOG.debug("a log keeps marks that it need not: {}", e.getMessage());
         }
     }
 }

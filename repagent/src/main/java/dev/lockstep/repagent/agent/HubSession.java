@@ -1,11 +1,12 @@
 package dev.lockstep.repagent.agent;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.RangeLock.Hold;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.bitmap.RegionLog;
+import dev.lockstep.repagent.ClusterHasher;
+import dev.lockstep.repagent.ExtentCursor;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.Message.Ack;
 import dev.lockstep.repagent.Message.AgentShutdown;
@@ -22,11 +23,12 @@ import dev.lockstep.repagent.Message.Welcome;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Protocol;
 import java.io.Closeable;
+import java.io.EOFException;
 import java.io.IOException;
+import java.net.SocketException;
 import java.nio.ByteBuffer;
-import java.security.MessageDigest;
+import java.nio.ByteOrder;
 import java.time.Duration;
-import java.util.Arrays;
 import java.util.BitSet;
 import java.util.Deque;
 import java.util.EnumSet;
@@ -46,12 +48,15 @@ final class HubSession implements Closeable {
 
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.repagent");
 
+    /// How far a `HASH_RES` looks for zeroes after the compared range.
+    private static final long LOOKAHEAD_BYTES = 16L << 30;
+
     private final MessageChannel channel;
     private final List<Volume> volumes;
     private final SendQueue outgoing;
     private final Rounds rounds;
     private final @Nullable FreezeHook hook;
-    private final MessageDigest sha256 = Protocol.sha256();
+
     /// Whether the machine runs at the hub, which brings the disks here up to date.
     private boolean returning;
 
@@ -100,7 +105,7 @@ final class HubSession implements Closeable {
     /// @throws IOException also if the hub refuses it, with its reason
     void greet(String machine) throws IOException {
         send(new Message.Hello(Protocol.VERSION, baseline(volumes), outgoing.number(), machine));
-        if (!(hear() instanceof Welcome welcome)) {
+        if (!(firstReply() instanceof Welcome welcome)) {
             throw outOfTurn();
         }
         outgoing.resume(volumes, welcome.sequence());
@@ -123,6 +128,16 @@ final class HubSession implements Closeable {
             volumes.stream().filter(each -> each.name.equals(name)).forEach(each -> each.id = id);
         }
         outgoing.open();
+    }
+
+    private Message firstReply() throws IOException {
+        try {
+            return hear();
+        } catch (EOFException | SocketException e) {
+            throw new IOException(
+                    "the hub closed the connection without a reply. If it requires TLS, pass --tls-psk or --tls-certificates",
+                    e);
+        }
     }
 
     /// The state of the replicas that all logs speak of. One that speaks of none yet has everything
@@ -259,28 +274,34 @@ final class HubSession implements Closeable {
         int count = hashes.remaining() / Protocol.HASH_BYTES;
         Volume volume = volume(request.volumeId(), offset, 1);
         BitSet differing = new BitSet(count);
-        ByteBuffer data = CopyBuffers.allocate(bytes);
+        long end = Math.min(volume.size, offset + (long) count * bytes);
+        // Only during a failback can no guest write to a hole. Otherwise Rounds has removed the holes already.
+        ExtentCursor extents =
+                returning ? new ExtentCursor(volume.disk::extents, Math.min(volume.size, end + LOOKAHEAD_BYTES)) : null;
+        ClusterHasher hasher = new ClusterHasher(volume::read, extents);
         for (int i = 0; i < count; i++) {
             long at = offset + (long) i * bytes;
-            int length = (int) Math.min(bytes, volume.disk.size() - at);
+            int length = (int) Math.min(bytes, volume.size - at);
             ByteBuffer expected = hashes.slice(i * Protocol.HASH_BYTES, Protocol.HASH_BYTES);
-            if (length <= 0 || !isEqual(volume, at, data.clear().limit(length), expected)) {
+            if (length <= 0 || !isEqual(volume, at, length, hasher, expected)) {
                 differing.set(i);
             }
         }
-        byte[] bits = Arrays.copyOf(differing.toByteArray(), Math.ceilDiv(count, Byte.SIZE));
-        outgoing.tell(new HashRes(request.reqId(), volume.id, ByteBuffer.wrap(bits)));
+        int bitmapBytes = Math.ceilDiv(count, Byte.SIZE);
+        ByteBuffer answer = ByteBuffer.allocate(bitmapBytes + (extents == null ? 0 : Long.BYTES))
+                .order(ByteOrder.LITTLE_ENDIAN)
+                .put(0, differing.toByteArray());
+        if (extents != null) {
+            answer.putLong(bitmapBytes, extents.zeroBytes(end));
+        }
+        outgoing.tell(new HashRes(request.reqId(), volume.id, answer));
         rounds.endIfDone();
     }
 
-    /// A range that cannot be read differs.
-    private boolean isEqual(Volume volume, long offset, ByteBuffer data, ByteBuffer hash) {
-        int length = data.remaining();
+    /// Compares a cluster with the hub's hash. A cluster that cannot be read differs.
+    private boolean isEqual(Volume volume, long offset, int length, ClusterHasher hasher, ByteBuffer hash) {
         try (Hold _ = volume.ranges.shared(offset, length)) {
-            volume.read(offset, data);
-            sha256.update(data.flip());
-            ByteBuffer found = ByteBuffer.wrap(sha256.digest(), 0, Protocol.HASH_BYTES);
-            boolean equal = found.equals(hash);
+            boolean equal = hasher.hash(offset, length).equals(hash);
             if (!equal && !returning && outgoing.isReplicated(volume, offset, length)) {
                 volume.compareAll(outgoing);
             }
@@ -295,7 +316,7 @@ final class HubSession implements Closeable {
             throw new IOException("the hub asked for more than 32 MiB at once");
         }
         for (Volume volume : volumes) {
-            if (volume.id == id && offset + length <= volume.disk.size()) {
+            if (volume.id == id && offset + length <= volume.size) {
                 return volume;
             }
         }

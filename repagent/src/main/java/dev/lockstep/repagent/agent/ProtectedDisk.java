@@ -7,6 +7,7 @@ import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.RangeLock.Hold;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.Protocol;
 import java.nio.ByteBuffer;
@@ -14,7 +15,9 @@ import java.util.Set;
 
 /// Reports what a guest writes to a disk. The disk comes first, then the queue; the guest waits for
 /// nothing else.
-final class ProtectedDisk extends FilterDevice {
+final class ProtectedDisk extends FilterDevice implements Resizable {
+    private static final long SECTOR_MASK = Protocol.SECTOR_BYTES - 1;
+
     private final Agent agent;
     private final Volume volume;
     private final SendQueue outgoing;
@@ -68,6 +71,31 @@ final class ProtectedDisk extends FilterDevice {
         return !volume.returning && super.readNow(offset, target);
     }
 
+    @Override
+    public long remeasure() {
+        return volume.disk.remeasure();
+    }
+
+    /// Grows the disk. The agent then reconnects, and the hub grows the replica.
+    @Override
+    public void resize(long bytes) throws BlockException {
+        checkUsable();
+        if (bytes < size() || bytes % Protocol.SECTOR_BYTES != 0) {
+            throw new BlockException(
+                    Kind.INVALID,
+                    "cannot resize volume '%s' from %d to %d bytes: a protected disk can only grow, to a multiple of 512 bytes"
+                            .formatted(volume.name, size(), bytes));
+        }
+        volume.disk.resize(bytes);
+    }
+
+    /// Grows the disk for an image format above this filter.
+    @Override
+    public void grow(long bytes) throws BlockException {
+        checkUsable();
+        volume.disk.grow(Math.ceilDiv(bytes, Protocol.SECTOR_BYTES) * Protocol.SECTOR_BYTES);
+    }
+
     private void checkUsable() throws BlockException {
         if (volume.returning) {
             throw new BlockException(
@@ -80,6 +108,10 @@ final class ProtectedDisk extends FilterDevice {
     private void change(long offset, long length, Whole whole, ByteBuffer data) throws BlockException {
         try (Hold _ = volume.ranges.exclusive(offset, length)) {
             checkUsable();
+            if (offset + length > volume.size) {
+                changeNewPart(offset, whole);
+                return;
+            }
             volume.log.mark(offset, length);
             RoundSnapshot moment = volume.moment;
             if (moment != null) {
@@ -96,12 +128,24 @@ final class ProtectedDisk extends FilterDevice {
         }
     }
 
+    /// Makes a change that ends in a part of a grown disk that the volume does not cover yet. That part
+    /// will be marked as a whole, so only the start of the change is tracked.
+    private void changeNewPart(long offset, Whole whole) throws BlockException {
+        if (offset < volume.size) {
+            volume.log.mark(offset, volume.size - offset);
+            outgoing.markStale(volume, offset, volume.size - offset);
+        }
+        whole.run();
+    }
+
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
         int length = source.remaining();
         try (Hold hold = volume.ranges.tryExclusive(offset, length)) {
             RoundSnapshot moment = volume.moment;
             return hold != null
+                    && ((offset | length) & SECTOR_MASK) == 0
+                    && offset + length <= volume.size
                     && !volume.returning
                     && volume.log.markNow(offset, length)
                     && (moment == null || moment.isPreserved(offset, length))
@@ -140,12 +184,39 @@ final class ProtectedDisk extends FilterDevice {
         }
     }
 
+    /// Queues a change. The protocol carries whole sectors, so partly changed ones are read back.
     private void tell(long offset, long length, ByteBuffer data) {
-        if (((offset | length) & (Protocol.SECTOR_BYTES - 1)) == 0) {
+        if (((offset | length) & SECTOR_MASK) == 0) {
             outgoing.wrote(volume, offset, length, data);
-        } else {
-            // The hub knows whole sectors alone, and reads them.
-            outgoing.markStale(volume, offset, length);
+            return;
+        }
+        long first = (offset + SECTOR_MASK) & ~SECTOR_MASK;
+        long last = Math.max(first, (offset + length) & ~SECTOR_MASK);
+        if (offset < first) {
+            sendSector(first - Protocol.SECTOR_BYTES);
+        }
+        if (first < last) {
+            outgoing.wrote(
+                    volume,
+                    first,
+                    last - first,
+                    data.hasRemaining()
+                            ? data.slice(data.position() + (int) (first - offset), (int) (last - first))
+                            : data);
+        }
+        if (last < offset + length) {
+            sendSector(last);
+        }
+    }
+
+    private void sendSector(long offset) {
+        ByteBuffer sector = ByteBuffer.allocate(Protocol.SECTOR_BYTES);
+        try {
+            child.read(offset, sector);
+            outgoing.wrote(volume, offset, Protocol.SECTOR_BYTES, sector.flip());
+        } catch (BlockException _) {
+            // The guest's write has succeeded. The hub will request the sector.
+            outgoing.markStale(volume, offset, Protocol.SECTOR_BYTES);
         }
     }
 

@@ -1,7 +1,6 @@
 package dev.lockstep.repagent.agent;
 
 import dev.lockstep.repagent.Message;
-import dev.lockstep.repagent.Message.Point;
 import dev.lockstep.repagent.Message.ProtectedWrite;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Protocol;
@@ -39,19 +38,6 @@ record QueuedMessage(@Nullable Message message, List<Write> writes, Payload payl
     /// A message that is no guest's write.
     static QueuedMessage of(Message message) {
         return new QueuedMessage(message, List.of(), Payload.NOTHING);
-    }
-
-    /// A point that is no moment of the disks any more.
-    static QueuedMessage inexact(Point point) {
-        return of(new Point(
-                point.sequence(),
-                point.timeMillis(),
-                false,
-                point.quiesced(),
-                point.staleBytes(),
-                point.waitingBytes(),
-                point.unreadableBytes(),
-                point.name()));
     }
 
     /// What it takes of the queue.

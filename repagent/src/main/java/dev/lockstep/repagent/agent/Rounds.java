@@ -60,6 +60,10 @@ final class Rounds {
         }
         leftBefore = moments.isEmpty() ? 0 : left;
         if (moments.isEmpty()) {
+            if (!new HoleSender(outgoing).send(volumes)) {
+                // The hub asks again at the next point.
+                return List.of();
+            }
             long bytes = outgoing.staleBytes();
             boolean shrinks = bytes < last || last < beforeLast;
             beforeLast = last;
@@ -80,7 +84,7 @@ final class Rounds {
             long change = suspect ? volume.suspect.nextClear(from) : volume.suspect.nextSet(from);
             long to = Math.min(wanted.nextClear(from), change);
             long offset = from * Protocol.CLUSTER_BYTES;
-            long end = Math.min(volume.disk.size(), to * Protocol.CLUSTER_BYTES);
+            long end = Math.min(volume.size, to * Protocol.CLUSTER_BYTES);
             ranges.add(new Range(
                     volume.id, offset / Protocol.SECTOR_BYTES, (end - offset) / Protocol.SECTOR_BYTES, suspect));
             from = wanted.nextSet(to);
@@ -143,7 +147,7 @@ final class Rounds {
         List<Hold> holds = new ArrayList<>();
         try {
             for (Volume volume : volumes) {
-                holds.add(volume.ranges.exclusive(0, volume.disk.size()));
+                holds.add(volume.ranges.exclusive(0, volume.size));
             }
             outgoing.exclusively(change);
         } finally {

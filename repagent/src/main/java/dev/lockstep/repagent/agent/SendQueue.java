@@ -146,13 +146,19 @@ final class SendQueue {
         if (volume.stale.allSet(Volume.cluster(offset), Volume.clusterAfter(offset + length))) {
             return;
         }
-        if (!volume.reported || volume.moment != null || length > LENGTH_MAX) {
+        if (!volume.reported || volume.moment != null) {
             markStale(volume, offset, length);
             return;
         }
         try {
             boolean large = data.remaining() > SmallWrites.BYTES_MAX;
-            join(new Write(volume, offset, length), data, large ? Payload.copyOf(data) : null);
+            // Only zeroes can be too long for one message.
+            for (long at = 0; at < length; at += LENGTH_MAX) {
+                join(
+                        new Write(volume, offset + at, Math.min(LENGTH_MAX, length - at)),
+                        data,
+                        large ? Payload.copyOf(data) : null);
+            }
         } catch (OutOfMemoryError _) {
             markStale(volume, offset, length);
         }
@@ -206,7 +212,7 @@ final class SendQueue {
                 dropped = true;
             } else if (dropped && entry.message() instanceof Point point) {
                 points.remove(point);
-                entries.add(QueuedMessage.inexact(point));
+                entries.add(QueuedMessage.of(point.inexact()));
             } else {
                 entries.add(entry);
             }
@@ -316,11 +322,12 @@ final class SendQueue {
         point(timeMillis, true, false, "");
     }
 
-    private void point(long timeMillis, boolean exact, boolean quiesced, String name) {
+    private void point(long timeMillis, boolean inSync, boolean quiesced, String name) {
         lock.lock();
         try {
             long unreadable =
                     volumes.stream().mapToLong(Volume::unreadableBytes).sum();
+            boolean exact = inSync && volumes.stream().noneMatch(Volume::isResized);
             Point point = new Point(number, timeMillis, exact, quiesced, staleBytes(), bytes, unreadable, name);
             if (open && exact) {
                 points.add(point);

@@ -13,6 +13,7 @@ import dev.lockstep.repagent.Protocol;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.util.UUID;
+import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -28,9 +29,19 @@ final class Volume {
 
     final String name;
     final Gate disk;
-    final WriteIntentBitmap log;
+    /// The size that the bitmaps cover and the hub knows. It lags behind a disk that has grown, until
+    /// [#adoptSize].
+    volatile long size;
+
+    volatile WriteIntentBitmap log;
     private final Path logFile;
-    final RangeLock ranges = new RangeLock();
+    final RangeLock ranges = new RangeLock(Protocol.SECTOR_BYTES);
+
+    /// Serialises the background work on the bitmaps, [#adoptSize] and [#closeLog]. Taken before any range.
+    /// Guests never take it.
+    private final ReentrantLock maintenance = new ReentrantLock();
+
+    private boolean isClosed;
 
     /// What the hub calls it; it gives it a number on each connection.
     volatile long id;
@@ -44,17 +55,17 @@ final class Volume {
 
     /// What the hub has to read. Bits are cleared, and the sets below are used, under the queue's
     /// lock alone.
-    final ClusterBitmap stale;
+    volatile ClusterBitmap stale;
 
     /// What of it need not differ: it is known from the region log alone.
-    final ClusterBitmap suspect;
+    volatile ClusterBitmap suspect;
 
     /// What the disk could not be read for. The hub keeps what it had there, and has moments
     /// nevertheless.
-    final ClusterBitmap unreadable;
+    volatile ClusterBitmap unreadable;
 
     /// What is in the queue or under way, and may be lost.
-    final Unconfirmed unconfirmed;
+    volatile Unconfirmed unconfirmed;
 
     /// The moment that the hub reads, if it does not read the disk as it is. It changes while
     /// nobody else holds any range.
@@ -70,9 +81,10 @@ final class Volume {
         this.name = name;
         this.disk = disk;
         this.logFile = logFile;
-        this.log = openLog(disk.size());
+        this.size = disk.size();
+        this.log = openLog(size);
         returning = log.baseline().equals(Protocol.RETURNING);
-        long clusters = Math.ceilDiv(disk.size(), (long) Protocol.CLUSTER_BYTES);
+        long clusters = Math.ceilDiv(size, (long) Protocol.CLUSTER_BYTES);
         stale = new ClusterBitmap(clusters);
         suspect = new ClusterBitmap(clusters);
         unreadable = new ClusterBitmap(clusters);
@@ -99,6 +111,71 @@ final class Volume {
         });
     }
 
+    /// Whether the disk has another size than the hub knows. No point is exact while it has.
+    boolean isResized() {
+        return disk.size() != size;
+    }
+
+    /// Whether the disk has a new size that [#adoptSize] can take over.
+    boolean hasGrown() {
+        long bytes = disk.size();
+        return bytes > size && bytes % Protocol.SECTOR_BYTES == 0;
+    }
+
+    /// Extends the bitmaps to a disk that has grown, and marks the new part. Until then, writes to the new
+    /// part need no tracking. Called only while there is no connection to the hub.
+    void adoptSize(SendQueue outgoing) throws BlockException {
+        maintenance.lock();
+        try {
+            long bytes = disk.size();
+            if (isClosed || !hasGrown()) {
+                return;
+            }
+            try (Hold _ = ranges.exclusive(0, bytes)) {
+                boolean wasDisabled = log.isDisabled();
+                log.close();
+                log = openLog(bytes);
+                if (wasDisabled) {
+                    log.disown();
+                }
+                outgoing.exclusively(() -> enlarge(bytes));
+            }
+        } finally {
+            maintenance.unlock();
+        }
+    }
+
+    private void enlarge(long bytes) {
+        long clusters = clusterAfter(bytes);
+        unconfirmed.moveTo(stale);
+        unconfirmed = new Unconfirmed(clusters);
+        stale = stale.enlarged(clusters);
+        suspect = suspect.enlarged(clusters);
+        unreadable = unreadable.enlarged(clusters);
+        stale.set(cluster(size), clusters);
+        size = bytes;
+    }
+
+    /// Does the periodic work that may wait for a slow disk: see [#tidyLog] and [#retryUnreadable].
+    ///
+    /// @param isClosing also clear the marks of regions that were written just now
+    void maintain(SendQueue outgoing, boolean isClosing) {
+        maintenance.lock();
+        try {
+            if (!isClosed) {
+                if (!isClosing) {
+                    retryUnreadable(outgoing);
+                }
+                tidyLog(outgoing, isClosing);
+                log.flush();
+            }
+        } catch (BlockException e) {
+            LOG.debug("cannot clear marks in the write-intent bitmap of '{}': {}", name, e.getMessage());
+        } finally {
+            maintenance.unlock();
+        }
+    }
+
     /// The cluster in which an offset lies.
     static long cluster(long offset) {
         return offset / Protocol.CLUSTER_BYTES;
@@ -123,7 +200,7 @@ final class Volume {
 
     /// The first cluster after those that lie wholly before an offset: the last one may be shorter.
     long wholeBefore(long offset) {
-        return offset == disk.size() ? stale.size() : cluster(offset);
+        return offset == size ? stale.size() : cluster(offset);
     }
 
     /// What the hub has yet to read, in this round and later.
@@ -134,7 +211,7 @@ final class Volume {
 
     /// How long it is.
     long sectors() {
-        return disk.size() / Protocol.SECTOR_BYTES;
+        return size / Protocol.SECTOR_BYTES;
     }
 
     /// Reads what the hub reads in this round.
@@ -169,7 +246,7 @@ final class Volume {
 
     /// Has the hub read what can be read again. Not while it reads a moment: what was given up of
     /// that is not kept when the guest writes there.
-    void retryUnreadable(SendQueue outgoing) {
+    private void retryUnreadable(SendQueue outgoing) {
         for (long next = unreadable.nextSet(0); next < unreadable.size(); next = unreadable.nextSet(next + 1)) {
             long at = next;
             try (Hold _ = ranges.shared(at * Protocol.CLUSTER_BYTES, Protocol.CLUSTER_BYTES)) {
@@ -185,7 +262,7 @@ final class Volume {
 
     private boolean isReadable(long cluster) {
         long offset = cluster * Protocol.CLUSTER_BYTES;
-        int length = (int) Math.min(Protocol.CLUSTER_BYTES, disk.size() - offset);
+        int length = (int) Math.min(Protocol.CLUSTER_BYTES, size - offset);
         try {
             read(offset, CopyBuffers.allocate(length));
             return true;
@@ -199,6 +276,14 @@ final class Volume {
         return unreadable.count() * Protocol.CLUSTER_BYTES;
     }
 
+    /// Describes what keeps the volume from being fully protected, or returns an empty string.
+    String problem() {
+        return isResized() && !hasGrown()
+                ? "volume '%s' was resized from %d to %d bytes, so no recovery points are created. A protected disk can only grow, to a multiple of 512 bytes"
+                        .formatted(name, size, disk.size())
+                : unreadable();
+    }
+
     /// The same for people, and what to do; empty if it can be read.
     String unreadable() {
         return unreadable.count() == 0
@@ -209,10 +294,12 @@ final class Volume {
 
     /// Stores the log and closes it: nobody changes the disk any more.
     void closeLog() throws BlockException {
-        try {
-            log.flush();
+        maintenance.lock();
+        try (WriteIntentBitmap closing = log) {
+            isClosed = true;
+            closing.flush();
         } finally {
-            log.close();
+            maintenance.unlock();
         }
     }
 
@@ -224,7 +311,7 @@ final class Volume {
     /// Something else has written to the disk: all of it may differ.
     void compareAll(SendQueue outgoing) throws BlockException {
         LOG.warn("'{}' was changed without its agent: all of it is compared", name);
-        log.mark(0, disk.size());
+        log.mark(0, size);
         outgoing.exclusively(this::suspectAll);
     }
 
@@ -254,7 +341,7 @@ final class Volume {
     /// The hub brings the disk up to date from now on.
     void beginReturn() throws BlockException {
         returning = true;
-        ranges.exclusive(0, disk.size()).close();
+        ranges.exclusive(0, size).close();
         if (!log.baseline().equals(Protocol.RETURNING)) {
             log.rebase(Protocol.RETURNING);
         }
@@ -313,6 +400,6 @@ final class Volume {
     }
 
     private long length(long region) {
-        return Math.min(RegionLog.REGION_BYTES, disk.size() - start(region));
+        return Math.min(RegionLog.REGION_BYTES, size - start(region));
     }
 }

@@ -117,9 +117,12 @@ final class AgentDoor implements AutoCloseable {
             try {
                 Message.Hello hello = hello(socket, channel);
                 who = "the agent of " + hello.machine();
-                LOG.info("{} is connected", who);
-                hub.machine(hello.machine()).follow(hello, channel);
-                LOG.info("{} has left", who);
+
+                String failure = hub.machine(hello.machine()).follow(hello, channel);
+                told.remove(who);
+                if (failure != null) {
+                    refuse(socket, channel, failure);
+                }
             } catch (IOException e) {
                 String reason = String.valueOf(e.getMessage());
                 if (reason.equals(told.put(who, reason))) {

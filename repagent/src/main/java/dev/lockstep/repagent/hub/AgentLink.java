@@ -269,13 +269,15 @@ final class AgentLink {
                         && !Protocol.NAME.matcher(point.name()).matches()) {
                     throw new IOException("'%s' is no name for a moment".formatted(point.name()));
                 }
-                if (point.exact() && rounds.isChecked() && Instant.now().isAfter(momentsFrom)) {
+                boolean isKept =
+                        point.exact() && rounds.isChecked() && Instant.now().isAfter(momentsFrom);
+                if (isKept) {
                     Instant time = Instant.ofEpochMilli(point.timeMillis());
-                    RecoveryPoint moment = new RecoveryPoint(sequence, time, point.quiesced(), point.name());
-                    replica.reach(moment);
+                    replica.reach(new RecoveryPoint(sequence, time, point.quiesced(), point.name()));
+                    progress.resumed();
                     present.forEach(rounds::repair);
                 }
-                progress.reached(point);
+                progress.reached(isKept ? point : point.inexact());
                 if (point.staleBytes() > 0) {
                     rounds.begin();
                 }

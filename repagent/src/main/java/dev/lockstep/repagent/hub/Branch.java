@@ -2,6 +2,7 @@ package dev.lockstep.repagent.hub;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.ByteBudget;
@@ -9,6 +10,7 @@ import dev.lockstep.block.overlay.DurableStore;
 import dev.lockstep.block.overlay.MapHeader;
 import dev.lockstep.colo.Closing;
 import dev.lockstep.nbd.Export;
+import dev.lockstep.repagent.ExtentCursor;
 import dev.lockstep.repagent.hub.MachineRecord.Volume;
 import java.io.Closeable;
 import java.io.IOException;
@@ -22,6 +24,9 @@ import java.util.List;
 final class Branch implements Closeable {
     private static final int CLUSTER_BYTES = 64 << 10;
     private static final int COPY_BYTES = 16 << 20;
+
+    /// The most that one change zeroes.
+    private static final long ZERO_BYTES = 1L << 39;
 
     private final Segment start;
     private final Closing opened;
@@ -148,12 +153,18 @@ final class Branch implements Closeable {
     private void copy(Replica replica, int volume, long from, long to) throws IOException {
         BufferOverlay disk = disks.get(volume).overlay;
         long end = Math.min(to, disk.size());
-        for (long at = from; at < end; at += COPY_BYTES) {
-            int length = (int) Math.min(COPY_BYTES, end - at);
-            ByteBuffer data = ByteBuffer.allocate(length);
-            disk.read(at, data);
-            VolumeChange change = new VolumeChange(volume, at, length, data.flip());
+        ExtentCursor extents = new ExtentCursor(disk::extents, end);
+        for (long at = from; at < end; ) {
+            long length = Math.min(ZERO_BYTES, extents.zeroBytes(at));
+            ByteBuffer data = JournalEntry.NOTHING;
+            if (length == 0) {
+                length = Math.min(COPY_BYTES, extents.at(at).length());
+                data = ByteBuffer.allocate((int) length);
+                disk.read(at, data.duplicate());
+            }
+            VolumeChange change = new VolumeChange(volume, at, length, Zeroes.fill(data) ? JournalEntry.NOTHING : data);
             replica.apply(List.of(change), replica.journal().confirmed());
+            at += length;
         }
     }
 

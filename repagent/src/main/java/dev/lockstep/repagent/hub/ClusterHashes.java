@@ -1,32 +1,26 @@
 package dev.lockstep.repagent.hub;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.repagent.ClusterHasher;
+import dev.lockstep.repagent.ExtentCursor;
 import dev.lockstep.repagent.Protocol;
 import java.nio.ByteBuffer;
-import java.security.MessageDigest;
+import java.nio.ByteOrder;
 
 /// Tells clusters apart without sending them.
 final class ClusterHashes {
     static final int CLUSTER_SECTORS = Protocol.CLUSTER_BYTES / Protocol.SECTOR_BYTES;
 
-    /// Where the clusters are.
-    @FunctionalInterface
-    interface Source {
-        void read(long offset, ByteBuffer target) throws BlockException;
-    }
-
     private ClusterHashes() {}
 
     /// The hashes of the clusters of a range, one after the other.
-    static ByteBuffer of(Source disk, long offset, long length) throws BlockException {
+    static ByteBuffer of(ClusterHasher.Source disk, ExtentCursor.Source extents, long offset, long length)
+            throws BlockException {
         int count = (int) Math.ceilDiv(length, (long) Protocol.CLUSTER_BYTES);
         ByteBuffer hashes = ByteBuffer.allocate(count * Protocol.HASH_BYTES);
-        ByteBuffer cluster = ByteBuffer.allocate(Protocol.CLUSTER_BYTES);
-        MessageDigest digest = Protocol.sha256();
+        ClusterHasher hasher = new ClusterHasher(disk, new ExtentCursor(extents, offset + length));
         for (long at = 0; at < length; at += Protocol.CLUSTER_BYTES) {
-            disk.read(offset + at, cluster.clear().limit((int) Math.min(Protocol.CLUSTER_BYTES, length - at)));
-            digest.update(cluster.flip());
-            hashes.put(digest.digest(), 0, Protocol.HASH_BYTES);
+            hashes.put(hasher.hash(offset + at, (int) Math.min(Protocol.CLUSTER_BYTES, length - at)));
         }
         return hashes.flip();
     }
@@ -35,5 +29,14 @@ final class ClusterHashes {
     static boolean differs(ByteBuffer answer, int index) {
         int at = answer.position() + index / Byte.SIZE;
         return at >= answer.limit() || (answer.get(at) >> index % Byte.SIZE & 1) != 0;
+    }
+
+    /// Returns how many bytes after the `count` compared clusters the agent knows to be zeroes. An agent of
+    /// an earlier release does not report that.
+    static long zeroBytesAfter(ByteBuffer answer, long count) {
+        int bitmapBytes = (int) Math.ceilDiv(count, Byte.SIZE);
+        return answer.remaining() < bitmapBytes + Long.BYTES
+                ? 0
+                : Math.max(0, answer.slice().order(ByteOrder.LITTLE_ENDIAN).getLong(bitmapBytes));
     }
 }

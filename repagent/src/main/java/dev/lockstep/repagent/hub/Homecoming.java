@@ -1,8 +1,10 @@
 package dev.lockstep.repagent.hub;
 
+import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.Deadline;
+import dev.lockstep.repagent.ExtentCursor;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Protocol;
@@ -11,6 +13,8 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.LockSupport;
+import java.util.function.BooleanSupplier;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -27,14 +31,23 @@ final class Homecoming {
     /// Clusters sent with one: a MiB.
     private static final int SENT = 16;
 
+    /// How long the disks must be unused before the handover. A guest may just be restarting.
+    private static final int IDLE_SECONDS = 5;
+
+    /// The most clusters that one request zeroes.
+    private static final int ZEROED = Protocol.DATA_BYTES_MAX / CLUSTER_BYTES;
+
     private final MessageChannel channel;
     private final List<WrittenDisk> disks;
+    private final boolean isSameLayout;
     private final CountDownLatch ended = new CountDownLatch(1);
     private int lastRequest;
     private volatile long uncomparedBytes;
 
     /// @param disks by the volumes' numbers
-    Homecoming(MessageChannel channel, List<WrittenDisk> disks) {
+    /// @param isSameLayout whether the agent has exactly these volumes, with the same sizes
+    Homecoming(MessageChannel channel, List<WrittenDisk> disks, boolean isSameLayout) {
+        this.isSameLayout = isSameLayout;
         this.channel = channel;
         this.disks = disks;
     }
@@ -45,22 +58,44 @@ final class Homecoming {
         return uncomparedBytes + written * CLUSTER_BYTES;
     }
 
+    boolean isSameLayout() {
+        return isSameLayout;
+    }
+
+    /// Copies the differences and then the guest's writes, until the disks have been unused for [#IDLE_SECONDS].
+    ///
+    /// @param hasClients whether an NBD client is connected to one of the disks
+    void runUntilIdle(BooleanSupplier hasClients) throws IOException {
+        compare();
+        int idleSeconds = 0;
+        while (idleSeconds < IDLE_SECONDS) {
+            idleSeconds = follow() || hasClients.getAsBoolean() ? 0 : idleSeconds + 1;
+            ask();
+            LockSupport.parkNanos(TimeUnit.SECONDS.toNanos(1));
+        }
+    }
+
     /// Compares everything, and sends what differs.
-    void compare() throws IOException {
+    private void compare() throws IOException {
         Thread.ofVirtual().name("heartbeat of a return").start(this::keepAlive);
         uncomparedBytes = disks.stream().mapToLong(WrittenDisk::size).sum();
         for (int volume = 0; volume < disks.size(); volume++) {
             long clusters = disks.get(volume).written().size();
-            for (long at = 0; at < clusters; at += COMPARED) {
-                compare(volume, at, Math.min(COMPARED, clusters - at));
-                uncomparedBytes = Math.max(0, uncomparedBytes - COMPARED * (long) CLUSTER_BYTES);
+            for (long at = 0; at < clusters; ) {
+                long done = compare(volume, at, Math.min(COMPARED, clusters - at));
+                uncomparedBytes = Math.max(0, uncomparedBytes - done * CLUSTER_BYTES);
+                at += done;
             }
         }
         uncomparedBytes = 0;
     }
 
-    private void compare(int volume, long first, long count) throws IOException {
+    /// Compares clusters and sends those that differ.
+    ///
+    /// @return `count`, plus the number of following clusters that are holes on both hosts
+    private long compare(int volume, long first, long count) throws IOException {
         WrittenDisk disk = disks.get(volume);
+        Gate gate = new Gate(disk);
         long offset = first * CLUSTER_BYTES;
         long _ = disk.written().clear(first, first + count);
         channel.write(new Message.HashReq(
@@ -68,13 +103,14 @@ final class Homecoming {
                 volume,
                 offset / Protocol.SECTOR_BYTES,
                 ClusterHashes.CLUSTER_SECTORS,
-                ClusterHashes.of(new Gate(disk)::read, offset, Math.min(count * CLUSTER_BYTES, disk.size() - offset))));
+                ClusterHashes.of(
+                        gate::read, gate::extents, offset, Math.min(count * CLUSTER_BYTES, disk.size() - offset))));
         if (!(answer() instanceof Message.HashRes(var _, var _, ByteBuffer differs))) {
             throw outOfTurn();
         }
         for (int index = 0; index < count; index++) {
             int from = index;
-            while (index < count && index - from < SENT && ClusterHashes.differs(differs, index)) {
+            while (index < count && index - from < ZEROED && ClusterHashes.differs(differs, index)) {
                 index++;
             }
             if (index > from) {
@@ -82,6 +118,9 @@ final class Homecoming {
                 index--;
             }
         }
+        long end = Math.min(disk.size(), offset + count * CLUSTER_BYTES);
+        long zeroThere = Math.min(disk.size() - end, ClusterHashes.zeroBytesAfter(differs, count));
+        return count + new ExtentCursor(gate::extents, end + zeroThere).zeroBytes(end) / CLUSTER_BYTES;
     }
 
     /// Sends what the guest has written since the last time.
@@ -92,7 +131,10 @@ final class Homecoming {
         for (int volume = 0; volume < disks.size(); volume++) {
             ClusterBitmap written = disks.get(volume).written();
             for (long at = written.nextSet(0); at < written.size(); at = written.nextSet(at + 1)) {
-                long end = Math.min(written.nextClear(at), at + SENT);
+                long end = at + 1;
+                while (end < Math.min(written.size(), at + ZEROED) && written.get(end)) {
+                    end++;
+                }
                 long _ = written.clear(at, end);
                 boolean isSent = false;
                 try {
@@ -109,18 +151,27 @@ final class Homecoming {
         return any;
     }
 
+    /// Sends up to [#ZEROED] clusters. Zeroes are sent without data.
     private void send(int volume, long cluster, int count) throws IOException {
-        WrittenDisk disk = disks.get(volume);
-        long offset = cluster * CLUSTER_BYTES;
-        ByteBuffer data = ByteBuffer.allocate((int) Math.min((long) count * CLUSTER_BYTES, disk.size() - offset));
-        new Gate(disk).read(offset, data);
+        Gate disk = new Gate(disks.get(volume));
+        long end = Math.min(disk.size(), (cluster + count) * CLUSTER_BYTES);
+        ExtentCursor extents = new ExtentCursor(disk::extents, end);
+        for (long at = cluster * CLUSTER_BYTES; at < end; ) {
+            int length = (int) (extents.zeroBytes(at) / CLUSTER_BYTES * CLUSTER_BYTES);
+            ByteBuffer data = Message.NOTHING;
+            if (length == 0) {
+                length = (int) Math.min(SENT * (long) CLUSTER_BYTES, end - at);
+                data = ByteBuffer.allocate(length);
+                disk.read(at, data.duplicate());
+            }
+            write(volume, at, length, Zeroes.fill(data) ? Message.NOTHING : data);
+            at += length;
+        }
+    }
+
+    private void write(int volume, long offset, int length, ByteBuffer data) throws IOException {
         channel.write(new Message.RemoteIoReq(
-                ++lastRequest,
-                data.flip().remaining() / Protocol.SECTOR_BYTES,
-                volume,
-                offset / Protocol.SECTOR_BYTES,
-                false,
-                data));
+                ++lastRequest, length / Protocol.SECTOR_BYTES, volume, offset / Protocol.SECTOR_BYTES, false, data));
         if (!(answer() instanceof Message.RemoteIoRes written)) {
             throw outOfTurn();
         }
@@ -145,11 +196,15 @@ final class Homecoming {
     }
 
     /// Hears whether the agent is there.
-    void ask() throws IOException {
+    private void ask() throws IOException {
         Gate first = new Gate(disks.getFirst());
         long length = Math.min(CLUSTER_BYTES, first.size());
         channel.write(new Message.HashReq(
-                ++lastRequest, 0, 0, ClusterHashes.CLUSTER_SECTORS, ClusterHashes.of(first::read, 0, length)));
+                ++lastRequest,
+                0,
+                0,
+                ClusterHashes.CLUSTER_SECTORS,
+                ClusterHashes.of(first::read, first::extents, 0, length)));
         Message _ = answer();
     }
 

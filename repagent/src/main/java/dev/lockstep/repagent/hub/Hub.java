@@ -103,9 +103,12 @@ public final class Hub implements AutoCloseable {
         Address _ = exports.listen(options.exports());
         AgentDoor agents = opened.add(new AgentDoor(this, options));
         agentAddress = agents.address();
+        monitor.announce(MachineEvents.STATE_CHANGED);
+        monitor.announce(MachineEvents.DAMAGE_FOUND);
         new HubCommands(this).commands().forEach(command -> command.register(monitor));
         Address _ = opened.add(monitor).listen(options.monitor(), options.tls().server(options.monitor()));
         Thread.ofVirtual().name("tidy").start(this::tidy);
+        Thread.ofVirtual().name("hub-state").start(this::reportChanges);
     }
 
     private void lock() throws IOException {
@@ -145,8 +148,12 @@ public final class Hub implements AutoCloseable {
             if (known != null) {
                 return known;
             }
-            ProtectedMachine fresh =
-                    ProtectedMachine.open(name, HostFolder.open(options.folder().resolve(name)), new Clients());
+            ProtectedMachine fresh = ProtectedMachine.open(
+                    name,
+                    HostFolder.open(options.folder().resolve(name)),
+                    new Clients(),
+                    monitor::event,
+                    failed.containsKey(name));
             machines.put(name, fresh);
             failed.remove(name);
             return fresh;
@@ -224,6 +231,18 @@ public final class Hub implements AutoCloseable {
         ending.countDown();
     }
 
+    /// Reports the changes that no command or message announces, such as a silent agent or damage that a
+    /// read has found.
+    private void reportChanges() {
+        try {
+            while (!ending.await(1, TimeUnit.SECONDS)) {
+                machines.values().forEach(ProtectedMachine::reportChanges);
+            }
+        } catch (InterruptedException _) {
+            Thread.currentThread().interrupt();
+        }
+    }
+
     private void tidy() {
         Thinning thinning = new Thinning(options.keep());
         try {
@@ -283,6 +302,7 @@ public final class Hub implements AutoCloseable {
     @Override
     public void close() throws IOException {
         ending.countDown();
+        machines.values().forEach(ProtectedMachine::prepareToClose);
         opened.close();
     }
 
@@ -317,6 +337,16 @@ public final class Hub implements AutoCloseable {
                         known(name.substring(0, slash)).export(volume, at < 0 ? null : name.substring(at + 1)));
             } catch (IOException e) {
                 return new Refused(String.valueOf(e.getMessage()));
+            }
+        }
+
+        @Override
+        public void disconnected(Export export, boolean orderly) {
+            ProtectedMachine machine = orderly
+                    ? null
+                    : machines.get(export.name().substring(0, export.name().indexOf('/')));
+            if (machine != null) {
+                machine.views().connectionCut(export);
             }
         }
 

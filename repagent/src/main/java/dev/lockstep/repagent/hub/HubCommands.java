@@ -7,7 +7,9 @@ import dev.lockstep.control.Command;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
+import java.time.Instant;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
@@ -46,6 +48,13 @@ final class HubCommands {
 
             @Argument("The recovery point: a name or a time. Default: the newest.") @Nullable
             String at) {}
+
+    private record TimelineQuery(
+            @Argument("The name of a machine. Default: all machines.") @Nullable
+            String machine,
+
+            @Argument(value = "The most time buckets to return, from 1 to 10000.", otherwise = "120")
+            long buckets) {}
 
     HubCommands(Hub hub) {
         this.hub = hub;
@@ -94,6 +103,11 @@ final class HubCommands {
                         "Returns a list with the progress of each machine's verification and the damage found.",
                         AnyMachine.class,
                         this::verifyStatus),
+                new Command<>(
+                        "hub-timeline",
+                        "Returns a list with each machine's recovery points counted in time buckets, and its named recovery points.",
+                        TimelineQuery.class,
+                        this::timeline),
                 Command.action("quit", "Stops the hub.", Command.Nothing.class, _ -> hub.quit()));
     }
 
@@ -116,6 +130,17 @@ final class HubCommands {
         if (given.machine() == null) {
             hub.failed()
                     .forEach((name, why) -> all.add(Json.of(new Verifier.Report(name, false, 0, 0, why, List.of()))));
+        }
+        return all;
+    }
+
+    private JsonNode timeline(TimelineQuery given) throws IOException {
+        if (given.buckets() < 1 || given.buckets() > Timeline.BUCKETS_MAX) {
+            throw new QmpException("Parameter 'buckets' must be from 1 to " + Timeline.BUCKETS_MAX);
+        }
+        ArrayNode all = Json.array();
+        for (ProtectedMachine machine : machines(new AnyMachine(given.machine()))) {
+            all.add(Json.of(Timeline.of(machine.name(), machine.moments(), Instant.now(), (int) given.buckets())));
         }
         return all;
     }

@@ -71,6 +71,22 @@ final class MachineDisks implements Closeable {
     /// @throws IOException if one has become shorter, with a sentence for the agent's operator
     List<Integer> take(List<Message.Volume> reported) throws IOException {
         List<Volume> volumes = new ArrayList<>(record.volumes());
+        List<Integer> numbers = merge(reported, volumes);
+        openImages(volumes);
+        // An agent is accepted even while the disk is full.
+        if (!volumes.equals(record.volumes())) {
+            store(record.with(volumes));
+        }
+        return numbers;
+    }
+
+    /// Returns the numbers that [#take] would return, without changing anything.
+    List<Integer> numbers(List<Message.Volume> reported) throws IOException {
+        return merge(reported, new ArrayList<>(record.volumes()));
+    }
+
+    /// Adds the reported volumes to a list, or updates their sizes, and returns their indexes.
+    private static List<Integer> merge(List<Message.Volume> reported, List<Volume> volumes) throws IOException {
         List<Integer> numbers = new ArrayList<>();
         for (Message.Volume volume : reported) {
             long bytes = Math.multiplyExact(volume.sizeSectors(), Protocol.SECTOR_BYTES);
@@ -91,18 +107,15 @@ final class MachineDisks implements Closeable {
             }
             numbers.add(number);
         }
-        openImages(volumes);
-        // An agent is taken on also while the disk is full.
-        if (!volumes.equals(record.volumes())) {
-            store(record.with(volumes));
-        }
+
         return numbers;
     }
 
     /// A machine goes home with all its disks or not at all.
     ///
+    /// @return whether the agent has no other volumes, and all have the recorded sizes
     /// @throws IOException if an agent does not report one, with a sentence for its operator
-    void checkAllIn(List<Message.Volume> reported) throws IOException {
+    boolean checkAllIn(List<Message.Volume> reported) throws IOException {
         List<String> names = reported.stream().map(Message.Volume::name).toList();
         for (Volume volume : record.volumes()) {
             if (!names.contains(volume.name())) {
@@ -111,6 +124,9 @@ final class MachineDisks implements Closeable {
                         .formatted(volume.name(), volume.bytes()));
             }
         }
+        return reported.stream()
+                .allMatch(each ->
+                        record.volumes().contains(new Volume(each.name(), each.sizeSectors() * Protocol.SECTOR_BYTES)));
     }
 
     private void openImages(List<Volume> volumes) throws IOException {

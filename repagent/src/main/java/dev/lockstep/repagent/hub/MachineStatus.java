@@ -44,16 +44,9 @@ record MachineStatus(
 
     /// What a machine is at this moment.
     ///
-    /// @param isHeard whether its agent is connected
-    /// @param isTested whether a recovery is being tried
     /// @param homeBytes what is left to be copied home, or null
     static MachineStatus of(
-            String name,
-            MachineDisks disks,
-            boolean isHeard,
-            boolean isTested,
-            Progress progress,
-            @Nullable Long homeBytes) {
+            String name, MachineDisks disks, ProtectionState state, Progress progress, @Nullable Long homeBytes) {
         Journal journal = disks.replica().journal();
         List<RecoveryPoint> moments = journal.moments();
         Message.Point last = progress.last();
@@ -62,8 +55,7 @@ record MachineStatus(
             newest = Instant.ofEpochMilli(last.timeMillis());
         }
         Duration lag = newest == null ? null : Duration.between(newest, Instant.now());
-        ProtectionState state =
-                ProtectionState.of(disks.record().recovered(), isHeard, isTested, lag != null, progress);
+
         List<Damage> damage = disks.replica().damage();
         String problem = progress.problem();
         String sentence = state.sentence();
@@ -82,7 +74,7 @@ record MachineStatus(
                 sentence,
                 advice,
                 problem,
-                isHeard,
+                progress.isConnected(),
                 lag == null ? null : Math.max(0, lag.toSeconds()),
                 last == null ? 0 : last.waitingBytes(),
                 homeBytes != null ? homeBytes : last == null ? 0 : last.staleBytes(),

@@ -36,8 +36,41 @@ final class Progress implements Replica.RoomWait {
     private volatile boolean hurried;
     private final Map<String, BlockingQueue<Message.Point>> marks = new ConcurrentHashMap<>();
 
-    Progress(String machine) {
+    /// Why the agent is not connected.
+    ///
+    /// @param isPlanned whether an operator caused it, so that it is not a warning
+    record Disconnect(String reason, boolean isPlanned) {}
+
+    private final Runnable onChange;
+    private volatile boolean isConnected;
+    private volatile Disconnect disconnect = new Disconnect("the agent has not connected yet", true);
+
+    /// Creates the progress of a machine whose agent is not connected.
+    ///
+    /// @param onChange runs after each point, and when replication pauses or resumes
+    Progress(String machine, Runnable onChange) {
         this.machine = machine;
+        this.onChange = onChange;
+    }
+
+    boolean isConnected() {
+        return isConnected;
+    }
+
+    /// Returns why the last connection ended.
+    Disconnect disconnect() {
+        return disconnect;
+    }
+
+    /// Forgets the last point: it does not describe what a new connection has yet to send.
+    void connected() {
+        last = null;
+        isConnected = true;
+    }
+
+    void disconnected(Disconnect why) {
+        disconnect = why;
+        isConnected = false;
     }
 
     /// The last boundary that the agent told of, or null.
@@ -82,10 +115,8 @@ final class Progress implements Replica.RoomWait {
     /// Waits for room on the disk: the agent waits too, and its guest does not.
     @Override
     public void await(BlockException noRoom) throws IOException {
-        if (pause == null) {
-            LOG.warn("protection of {} pauses: {}", machine, noRoom.getMessage());
-        }
         pause = noRoom.getMessage();
+        onChange.run();
         if (hurried) {
             throw noRoom;
         }
@@ -99,7 +130,10 @@ final class Progress implements Replica.RoomWait {
     }
 
     void resumed() {
-        pause = null;
+        if (pause != null) {
+            pause = null;
+            onChange.run();
+        }
     }
 
     /// Whether no boundary came for so long. The agent's clock has no part in it.
@@ -110,6 +144,7 @@ final class Progress implements Replica.RoomWait {
     void reached(Message.Point point) {
         last = point;
         heardNanos = System.nanoTime();
+        onChange.run();
         BlockingQueue<Message.Point> waiting = marks.remove(point.name());
         if (waiting != null) {
             waiting.add(point);

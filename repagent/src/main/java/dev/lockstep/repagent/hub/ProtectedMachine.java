@@ -1,34 +1,30 @@
 package dev.lockstep.repagent.hub;
 
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.hub.MachineRecord.Recovered;
 import dev.lockstep.repagent.hub.MachineRecord.Volume;
+import dev.lockstep.repagent.hub.Progress.Disconnect;
 import java.io.Closeable;
 import java.io.IOException;
 import java.time.Duration;
-import java.time.Instant;
 import java.time.InstantSource;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
 import java.util.UUID;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.locks.LockSupport;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.BiConsumer;
 import org.jspecify.annotations.Nullable;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 
 /// A machine whose disks the hub keeps, and what its operator does with it.
 final class ProtectedMachine implements Closeable {
-    private static final Logger LOG = LoggerFactory.getLogger(ProtectedMachine.class);
-    private static final String TEST = "test";
-    private static final Duration MARK_PATIENCE = Duration.ofSeconds(60);
+    static final String TEST = "test";
     private static final Duration CHANGE_PATIENCE = Duration.ofSeconds(5);
-    private static final Duration LAST_PATIENCE = Duration.ofSeconds(5);
 
     /// Those who use exports.
     interface Clients {
@@ -39,16 +35,14 @@ final class ProtectedMachine implements Closeable {
         boolean use(Export export);
     }
 
-    /// So long nobody has used a machine's disks before it goes home: a guest may start again.
-    private static final int QUIET_SECONDS = 5;
-    private static final long SECOND_NANOS = 1_000_000_000L;
-
     private final String name;
     private final MachineDisks disks;
     private final Clients clients;
     private final Views views = new Views(InstantSource.system());
     private final Progress progress;
     private final Verifier verifier;
+    private final MachineEvents events;
+    private volatile boolean isStopping;
 
     /// Guards: link, test, recovered and the record. Held while one of them changes, which may take
     /// as long as the disks do; nobody who serves clients waits for it.
@@ -59,16 +53,25 @@ final class ProtectedMachine implements Closeable {
     private volatile @Nullable Branch recovered;
     private volatile @Nullable Homecoming coming;
 
-    private ProtectedMachine(String name, HostFolder folder, Clients clients) throws IOException {
+    private ProtectedMachine(
+            String name, HostFolder folder, Clients clients, BiConsumer<String, ObjectNode> sink, boolean hadFailed)
+            throws IOException {
         this.name = name;
-        this.progress = new Progress(name);
+        this.progress = new Progress(name, this::reportChanges);
         this.disks = MachineDisks.open(folder, progress);
         this.clients = clients;
         this.verifier = new Verifier(name, disks);
+        this.events = new MachineEvents(name, hadFailed ? ProtectionState.FAILED : state(), sink);
     }
 
-    static ProtectedMachine open(String name, HostFolder folder, Clients clients) throws IOException {
-        ProtectedMachine machine = new ProtectedMachine(name, folder, clients);
+    /// Opens a machine's directory.
+    ///
+    /// @param events receives the name and data of each QMP event
+    /// @param hadFailed whether the machine was reported as failed until now
+    static ProtectedMachine open(
+            String name, HostFolder folder, Clients clients, BiConsumer<String, ObjectNode> events, boolean hadFailed)
+            throws IOException {
+        ProtectedMachine machine = new ProtectedMachine(name, folder, clients, events, hadFailed);
         Recovered runs = machine.disks.record().recovered();
         if (runs != null) {
             List<Segment> since = machine.journal().since(runs.segment());
@@ -88,6 +91,43 @@ final class ProtectedMachine implements Closeable {
         return verifier;
     }
 
+    Views views() {
+        return views;
+    }
+
+    private ProtectionState state() {
+        return ProtectionState.of(
+                disks.record().recovered(), test != null, journal().hasMoments(), progress);
+    }
+
+    /// Logs changes of state and damage, and sends them as events. Does nothing while another thread is
+    /// changing the machine: that thread reports the result.
+    void reportChanges() {
+        if (!isStopping && changing.tryLock()) {
+            try {
+                events.state(state(), progress);
+                events.damage(disks.replica().damage());
+            } finally {
+                changing.unlock();
+            }
+        }
+    }
+
+    /// Ends a change that was made under the lock.
+    private void unlockAndReport() {
+        try {
+            reportChanges();
+        } finally {
+            changing.unlock();
+        }
+    }
+
+    /// Stops the background work and the reports: the hub is about to disconnect all agents.
+    void prepareToClose() {
+        isStopping = true;
+        verifier.cancel();
+    }
+
     String name() {
         return name;
     }
@@ -104,8 +144,10 @@ final class ProtectedMachine implements Closeable {
 
     /// Follows an agent until it leaves.
     ///
-    /// @throws IOException with the reason why it is not taken, or no longer
-    void follow(Message.Hello hello, MessageChannel channel) throws IOException, InterruptedException {
+    /// @return the error that ended replication, which has been logged; null if there was none
+    /// @throws IOException with the reason why the agent was rejected or a failback was interrupted
+    @Nullable
+    String follow(Message.Hello hello, MessageChannel channel) throws IOException, InterruptedException {
         Message.Welcome welcome = welcome(hello);
         channel.write(welcome);
         channel.flush();
@@ -117,20 +159,30 @@ final class ProtectedMachine implements Closeable {
             if (runsHere == null) {
                 throw new IOException("%s has just come home".formatted(name));
             }
-            disks.checkAllIn(volumes);
-            Set<Integer> _ = greet(channel, volumes);
-            goHome(new Homecoming(channel, runsHere.written()), runsHere);
-            return;
+            // The volumes keep their sizes until the failback ends, because the recovered disks have them.
+            boolean isSameLayout = disks.checkAllIn(volumes);
+            greet(channel, volumes, disks.numbers(volumes));
+            goHome(new Homecoming(channel, runsHere.written(), isSameLayout), runsHere);
+            return null;
         }
         AgentLink joined = join(channel, volumes);
+        Disconnect why = new Disconnect("the connection to the agent failed", false);
         try {
             joined.run();
+            why = new Disconnect("the agent has stopped", true);
+            return null;
+        } catch (IOException e) {
+            why = new Disconnect("the connection to the agent ended: " + e.getMessage(), false);
+            return String.valueOf(e.getMessage());
         } finally {
             changing.lock();
             try {
-                link = link == joined ? null : link;
+                if (link == joined) {
+                    link = null;
+                    progress.disconnected(why);
+                }
             } finally {
-                changing.unlock();
+                unlockAndReport();
             }
         }
     }
@@ -170,7 +222,7 @@ final class ProtectedMachine implements Closeable {
             return new Message.Welcome(
                     Protocol.VERSION, record.generation(), journal().confirmed(), false);
         } finally {
-            changing.unlock();
+            unlockAndReport();
         }
     }
 
@@ -188,24 +240,24 @@ final class ProtectedMachine implements Closeable {
         try {
             checkRunsThere();
             endLink();
-            Set<Integer> present = greet(channel, volumes);
+            List<Integer> numbers = disks.take(volumes);
+            greet(channel, volumes, numbers);
             AgentLink joined = new AgentLink(
-                    name, progress, channel, disks.replica(), disks.record().volumes(), present);
+                    name, progress, channel, disks.replica(), disks.record().volumes(), Set.copyOf(numbers));
             link = joined;
+            progress.connected();
             return joined;
         } finally {
-            changing.unlock();
+            unlockAndReport();
         }
     }
 
-    /// @return the numbers of the disks that the agent has
-    private Set<Integer> greet(MessageChannel channel, List<Message.Volume> volumes) throws IOException {
-        List<Integer> numbers = disks.take(volumes);
-        List<Volume> known = disks.record().volumes();
-        for (int number : numbers) {
-            channel.write(new Message.StartProtect(number, known.get(number).name()));
+    private static void greet(MessageChannel channel, List<Message.Volume> volumes, List<Integer> numbers)
+            throws IOException {
+        for (int index = 0; index < volumes.size(); index++) {
+            channel.write(new Message.StartProtect(
+                    numbers.get(index), volumes.get(index).name()));
         }
-        return Set.copyOf(numbers);
     }
 
     /// Has the agent's disks follow those here, until nobody has used these for a while. Then it
@@ -222,7 +274,7 @@ final class ProtectedMachine implements Closeable {
             }
             coming = home;
         } finally {
-            changing.unlock();
+            unlockAndReport();
         }
         try {
             follow(home, branch);
@@ -232,15 +284,7 @@ final class ProtectedMachine implements Closeable {
     }
 
     private void follow(Homecoming home, Branch branch) throws IOException, InterruptedException {
-        home.compare();
-        int quietSeconds = 0;
-        while (quietSeconds < QUIET_SECONDS) {
-            boolean isUsed = home.follow() || branch.exports().stream().anyMatch(clients::use);
-            quietSeconds = isUsed ? 0 : quietSeconds + 1;
-            home.ask();
-            // Nothing signals that a client has left or that nobody comes.
-            LockSupport.parkNanos(SECOND_NANOS);
-        }
+        home.runUntilIdle(() -> branch.exports().stream().anyMatch(clients::use));
         changing.lock();
         try {
             recovered = null;
@@ -262,11 +306,16 @@ final class ProtectedMachine implements Closeable {
                 branch.fold(disks.replica());
             }
             Branch.forget(disks);
-            disks.store(now.with(generation));
+            // If the agent has more or larger disks, its generation stays unknown, so that everything is compared.
+            if (home.isSameLayout()) {
+                disks.store(now.with(generation));
+            }
+            progress.disconnected(
+                    new Disconnect("the failback has completed; waiting for the agent to reconnect", true));
         } finally {
             recovered = disks.record().recovered() == null ? null : branch;
             coming = null;
-            changing.unlock();
+            unlockAndReport();
         }
     }
 
@@ -275,6 +324,7 @@ final class ProtectedMachine implements Closeable {
         if (old != null) {
             old.end();
             link = null;
+            progress.disconnected(new Disconnect("the agent has opened a new connection", true));
         }
     }
 
@@ -291,6 +341,10 @@ final class ProtectedMachine implements Closeable {
         }
         Branch branch = when == null ? recovered : when.equals(TEST) ? test : null;
         if (branch != null) {
+            if (number >= branch.exports().size()) {
+                throw new IOException(
+                        "volume '%s' was added to %s after the recovery test started".formatted(volume, name));
+            }
             return branch.exports().get(number);
         }
         if (when == null && disks.record().recovered() != null) {
@@ -323,8 +377,7 @@ final class ProtectedMachine implements Closeable {
     /// What the machine is at this moment.
     MachineStatus status() {
         Homecoming home = coming;
-        return MachineStatus.of(
-                name, disks, link != null, test != null, progress, home == null ? null : home.leftBytes());
+        return MachineStatus.of(name, disks, state(), progress, home == null ? null : home.leftBytes());
     }
 
     /// The moments that there are, oldest first.
@@ -332,32 +385,9 @@ final class ProtectedMachine implements Closeable {
         return journal().moments();
     }
 
-    /// Gives a name to this moment.
+    /// Creates a named recovery point.
     RecoveryPoint mark(String mark, boolean quiesce) throws IOException, InterruptedException {
-        if (!Protocol.NAME.matcher(mark).matches() || mark.equals(TEST)) {
-            throw new IOException("'%s' is no name for a moment".formatted(mark));
-        }
-        if (moments().stream().anyMatch(moment -> moment.name().equals(mark))) {
-            throw new IOException("%s has a moment '%s' already".formatted(name, mark));
-        }
-        AgentLink agent = link;
-        if (agent == null) {
-            throw new IOException("the agent of %s is not connected".formatted(name));
-        }
-        Message.Point point = progress.await(mark, quiesce, agent, MARK_PATIENCE);
-        if (!point.exact()) {
-            throw new IOException("%s is not whole here yet, %d bytes are to come: try again when it is protected"
-                    .formatted(name, point.staleBytes()));
-        }
-        if (quiesce && !point.quiesced()) {
-            throw new IOException(("the moment '%s' is there, but the guest was not frozen for it: its agent needs"
-                            + " a --freeze-hook that works, and says why one has failed")
-                    .formatted(mark));
-        }
-        return moments().stream()
-                .filter(moment -> moment.name().equals(mark))
-                .findFirst()
-                .orElseThrow(() -> new IOException("the moment was not kept: try again"));
+        return new NamedPoints(name, journal(), progress, link).create(mark, quiesce);
     }
 
     /// Begins to try a recovery.
@@ -371,7 +401,7 @@ final class ProtectedMachine implements Closeable {
             test = begun;
             return begun;
         } finally {
-            changing.unlock();
+            unlockAndReport();
         }
     }
 
@@ -385,7 +415,7 @@ final class ProtectedMachine implements Closeable {
                 close(tried);
             }
         } finally {
-            changing.unlock();
+            unlockAndReport();
         }
     }
 
@@ -397,7 +427,7 @@ final class ProtectedMachine implements Closeable {
                 throw new IOException("%s was recovered already".formatted(name));
             }
             if (when == null) {
-                askForLast();
+                new NamedPoints(name, journal(), progress, link).createFinal();
             }
             Segment start = When.find(journal(), when);
             endLink();
@@ -411,7 +441,7 @@ final class ProtectedMachine implements Closeable {
             recovered = begun;
             return begun;
         } finally {
-            changing.unlock();
+            unlockAndReport();
         }
     }
 
@@ -426,20 +456,7 @@ final class ProtectedMachine implements Closeable {
             }
             disks.store(disks.record().with(new Recovered(runs.segment(), runs.before(), true)));
         } finally {
-            changing.unlock();
-        }
-    }
-
-    /// A planned change of sides loses nothing, if the agent is still there to answer.
-    private void askForLast() throws InterruptedException {
-        AgentLink agent = link;
-        if (agent != null) {
-            try {
-                String last = "last-" + Instant.now().getEpochSecond();
-                Message.Point _ = progress.await(last, false, agent, LAST_PATIENCE);
-            } catch (IOException e) {
-                LOG.info("{}: its last moment is what there is: {}", name, e.getMessage());
-            }
+            unlockAndReport();
         }
     }
 
@@ -458,7 +475,7 @@ final class ProtectedMachine implements Closeable {
 
     @Override
     public void close() throws IOException {
-        verifier.cancel();
+        prepareToClose();
         changing.lock();
         try {
             endLink();
@@ -471,7 +488,7 @@ final class ProtectedMachine implements Closeable {
             Thread.currentThread().interrupt();
             throw new IOException("interrupted while closing " + name, e);
         } finally {
-            changing.unlock();
+            unlockAndReport();
         }
     }
 }

@@ -38,7 +38,7 @@ public enum ProtectionState {
             "mend what the error says and restart the hub; as a last resort move its folder away first");
 
     /// An agent tells of a moment each second.
-    private static final Duration SILENCE_MAX = Duration.ofSeconds(10);
+    static final Duration SILENCE_MAX = Duration.ofSeconds(10);
 
     private final String sentence;
     private final String advice;
@@ -51,15 +51,13 @@ public enum ProtectionState {
     /// What a machine is.
     ///
     /// @param runs null unless it was recovered
-    /// @param isHeard whether its agent is connected
     /// @param isTested whether a recovery is being tried
     /// @param hasMoments whether there is one to go back to
-    static ProtectionState of(
-            @Nullable Recovered runs, boolean isHeard, boolean isTested, boolean hasMoments, Progress progress) {
+    static ProtectionState of(@Nullable Recovered runs, boolean isTested, boolean hasMoments, Progress progress) {
         if (runs != null) {
             return runs.returning() ? RETURNING : RECOVERED;
         }
-        if (!isHeard) {
+        if (!progress.isConnected()) {
             return hasMoments ? BEHIND : EMPTY;
         }
         if (progress.pause() != null) {

@@ -91,19 +91,13 @@ final class ReplicaImage {
             checksums.grow(clusterAfter(bytes));
             checksums.sync();
             try (Hold _ = ranges.exclusive(0, bytes)) {
-                damaged = enlarged(damaged, clusterAfter(bytes));
-                unchecked = enlarged(unchecked, Math.ceilDiv(bytes, CHUNK_BYTES));
+                damaged = damaged.enlarged(clusterAfter(bytes));
+                unchecked = unchecked.enlarged(Math.ceilDiv(bytes, CHUNK_BYTES));
             }
             data.grow(bytes);
         }
         // A process that was killed may have left data that is not durable yet.
         data.sync();
-    }
-
-    private static ClusterBitmap enlarged(ClusterBitmap old, long size) {
-        ClusterBitmap larger = new ClusterBitmap(size);
-        larger.setAll(old);
-        return larger;
     }
 
     /// Declares the checksums of a range unknown.

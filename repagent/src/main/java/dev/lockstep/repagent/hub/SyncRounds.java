@@ -157,8 +157,10 @@ final class SyncRounds {
     }
 
     private void compare(Range range) throws IOException {
+        ReplicaImage image = images.get((int) range.volumeId());
         ByteBuffer hashes = ClusterHashes.of(
-                images.get((int) range.volumeId())::readUnchecked,
+                image::readUnchecked,
+                image::extents,
                 range.offsetSectors() * Protocol.SECTOR_BYTES,
                 range.sizeSectors() * Protocol.SECTOR_BYTES);
         channel.write(new Message.HashReq(

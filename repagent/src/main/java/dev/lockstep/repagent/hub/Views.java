@@ -27,13 +27,17 @@ final class Views {
         PastDisk make() throws IOException;
     }
 
-    /// Whoever asks for the newest moment again after a while is to have a newer one.
-    private static final Duration SHARED_MAX = Duration.ofSeconds(15);
+    /// After this time a new client gets a new view, unless the old one is in use or a client of it may
+    /// reconnect.
+    private static final Duration SHARED_MAX = Duration.ofSeconds(2);
 
-    /// @param used when a client was last seen; `Instant.MIN` if there was none yet
-    private record View(PastDisk disk, Export export, Instant made, Instant asked, Instant used) {
+    /// An open view.
+    ///
+    /// @param used when a client was last seen; `Instant.MIN` if there was none
+    /// @param cut when a connection last ended without `NBD_CMD_DISC`; `Instant.MIN` if none did
+    private record View(PastDisk disk, Export export, Instant made, Instant asked, Instant used, Instant cut) {
         private View seen(Instant now) {
-            return new View(disk, export, made, asked, now);
+            return new View(disk, export, made, asked, now, cut);
         }
 
         private boolean isUnusedSince(Instant limit) {
@@ -59,7 +63,7 @@ final class Views {
             View known = views.get(name);
             if (known != null
                     && known.made.isBefore(now.minus(SHARED_MAX))
-                    && known.used.isBefore(now.minus(UNUSED_MAX))
+                    && known.cut.isBefore(now.minus(UNUSED_MAX))
                     && !clients.use(known.export)) {
                 // Somebody may be about to use it, so it stays for a while.
                 views.remove(name);
@@ -68,10 +72,22 @@ final class Views {
             }
             if (known == null) {
                 PastDisk disk = making.make();
-                known = new View(disk, new Export(name, disk), now, now, Instant.MIN);
+                known = new View(disk, new Export(name, disk), now, now, Instant.MIN, Instant.MIN);
             }
-            views.put(name, new View(known.disk, known.export, known.made, now, known.used));
+            views.put(name, new View(known.disk, known.export, known.made, now, known.used, known.cut));
             return known.export;
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    /// Keeps a view for a client whose connection was cut, so that it continues on the same recovery point.
+    void connectionCut(Export export) {
+        Instant now = clock.instant();
+        lock.lock();
+        try {
+            views.computeIfPresent(
+                    export.name(), (_, view) -> new View(view.disk, view.export, view.made, view.asked, now, now));
         } finally {
             lock.unlock();
         }

@@ -47,7 +47,7 @@ class DaemonTest {
                 socket("hub.mon"),
                 PairTls.NONE);
         QmpServer monitor = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
-        try (Hub _ = Hub.start(options);
+        try (Hub hub = Hub.start(options);
                 monitor;
                 Daemon _ = new Daemon(monitor, Agent::start);
                 QmpClient client =
@@ -64,6 +64,14 @@ class DaemonTest {
             await().atMost(Duration.ofMinutes(1))
                     .until(() -> status(client).get("state").asText().equals("protected"));
             assertEquals("V1", status(client).get("volumes").get(0).asText());
+            run(client, "block_resize", "{'node-name': 'v1', 'size': 2097152}");
+            await().atMost(Duration.ofMinutes(1))
+                    .until(() -> hub.execute("hub-status", Json.object())
+                                    .at("/0/volumes/0/bytes")
+                                    .asLong()
+                            == 2 << 20);
+            assertTrue(refusal(client, "block_resize", "{'node-name': 'v1', 'size': 512}")
+                    .contains("can only grow"));
             assertTrue(refusal(client, "object-del", "{'id': 'r'}").contains("in use"));
             run(client, "blockdev-del", "{'node-name': 'v1'}");
             run(client, "object-del", "{'id': 'r'}");

@@ -35,7 +35,7 @@ class AgentLinkTest {
         Gate broken = new Gate(new FaultDevice(image, Fault.error(Kind.IO)));
         AgentLink link = new AgentLink(
                 "vm1",
-                new Progress("vm1"),
+                new Progress("vm1", () -> {}),
                 new MessageChannel(agent.heard()),
                 new Replica(
                         Journal.open(folder), List.of(ReplicaHistory.image(broken, folder.open("image-1"))), _ -> {}),
@@ -52,7 +52,7 @@ class AgentLinkTest {
             sent.flush();
         }
         RecordedFolder folder = new RecordedFolder(List.of(new byte[BYTES], new byte[0]), file -> file);
-        Progress progress = new Progress("vm1");
+        Progress progress = new Progress("vm1", () -> {});
         AgentLink link = new AgentLink(
                 "vm1",
                 progress,

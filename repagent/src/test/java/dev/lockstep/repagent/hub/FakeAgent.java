@@ -1,5 +1,6 @@
 package dev.lockstep.repagent.hub;
 
+import dev.lockstep.block.Extent;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Dialer;
 import dev.lockstep.repagent.Message;
@@ -218,7 +219,10 @@ final class FakeAgent implements Closeable {
         int count = asked.hashes().remaining() / Protocol.HASH_BYTES;
         int length = Math.min(count * CLUSTER, disks[volume].length - from);
         ByteBuffer ours = ClusterHashes.of(
-                (offset, target) -> target.put(disks[volume], (int) offset, target.remaining()), from, length);
+                (offset, target) -> target.put(disks[volume], (int) offset, target.remaining()),
+                (offset, bytes) -> List.of(Extent.of(offset, bytes, Extent.Kind.DATA)),
+                from,
+                length);
         byte[] differs = new byte[Math.ceilDiv(count, 8)];
         for (int index = 0; index < count; index++) {
             int at = index * Protocol.HASH_BYTES;

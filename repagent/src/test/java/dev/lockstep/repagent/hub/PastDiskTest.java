@@ -238,11 +238,17 @@ class PastDiskTest {
         views.sweep(Set.of("vm1/V1"));
         // Its connection is cut for a while, and it goes on reading.
         client.isThere.set(false);
+        views.connectionCut(first);
         now.set(NOON.plusSeconds(615));
         views.sweep(Set.of());
         assertSame(first, views.get("vm1/V1", client, making));
         now.set(NOON.plusSeconds(640));
-        assertNotSame(first, views.get("vm1/V1", client, making));
+        Export second = views.get("vm1/V1", client, making);
+        assertNotSame(first, second);
+        // After an orderly disconnect the next client gets a new view.
+        views.sweep(Set.of("vm1/V1"));
+        now.set(NOON.plusSeconds(643));
+        assertNotSame(second, views.get("vm1/V1", client, making));
     }
 
     /// Whatever sector of a complete segment is lost, nothing is deleted and no moment is wrong.
@@ -288,7 +294,7 @@ class PastDiskTest {
     /// As where a disk has a bad sector.
     @Test
     void who_asks_is_told_that_moments_had_to_go() throws IOException {
-        Progress progress = new Progress("vm1");
+        Progress progress = new Progress("vm1", () -> {});
         AtomicBoolean full = new AtomicBoolean();
         RecordedFolder folder =
                 new RecordedFolder(List.of(new byte[SIZE], new byte[0]), file -> new ResizableFilter(file) {

@@ -22,4 +22,7 @@ public interface Client {
 
     /// The socket is closed and no request is in flight.
     void ended();
+
+    /// The peer has sent `NBD_CMD_DISC`.
+    default void disconnectRequested() {}
 }

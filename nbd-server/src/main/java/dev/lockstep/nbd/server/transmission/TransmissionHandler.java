@@ -279,6 +279,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         return switch (header.type) {
             case NbdProtocol.CMD_READ, NbdProtocol.CMD_WRITE -> transfer(bytes);
             case NbdProtocol.CMD_DISC -> {
+                connection.disconnectRequested();
                 decoding = false;
                 yield finish();
             }
