@@ -1,6 +1,7 @@
 package dev.lockstep.cli;
 
 import dev.lockstep.block.posix.Libc;
+import dev.lockstep.cli.backup.BackupCommand;
 import dev.lockstep.cli.colo.ColoCommand;
 import dev.lockstep.cli.common.CalledAs;
 import dev.lockstep.cli.common.Converters;
@@ -66,8 +67,8 @@ public final class Main implements Callable<Integer> {
     private static final String VERBOSE = "--verbose";
 
     /// The commands, in the order in which the help lists them.
-    private static final List<String> COMMANDS =
-            List.of("nbd", "info", "copy", "img", "io", "daemon", "ctl", "top", "colo", "hub", "agent", "demo", HELP);
+    private static final List<String> COMMANDS = List.of(
+            "nbd", "info", "copy", "img", "io", "daemon", "ctl", "top", "backup", "colo", "hub", "agent", "demo", HELP);
 
     /// The commands that replace tools of QEMU and libnbd.
     private static final List<String> DROP_IN_COMMANDS =
@@ -180,6 +181,7 @@ public final class Main implements Callable<Integer> {
             case STORAGE_DAEMON -> new CommandLine(new DaemonCommand()).setCommandName(name);
             case "ctl" -> new CtlCommand();
             case "top" -> new TopCommand();
+            case "backup" -> new BackupCommand();
             case "colo" -> new ColoCommand();
             case "hub" -> new HubCommand();
             case "agent" -> new AgentCommand();

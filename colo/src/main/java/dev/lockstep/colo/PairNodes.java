@@ -133,6 +133,7 @@ public final class PairNodes implements AutoCloseable {
         // What is raw is its file, and people know it by its format.
         if (root.children().isEmpty()) {
             graph.rename(root, name, "raw");
+            root.keepBitmaps();
         }
         return root;
     }

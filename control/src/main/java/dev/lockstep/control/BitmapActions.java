@@ -56,7 +56,7 @@ final class BitmapActions {
             @Argument("The bitmap that is marked.") String target,
 
             @Argument("The bitmaps whose marks it gets, of the node or of others.")
-            List<BitmapName> bitmaps) {}
+            List<MergedBitmap> bitmaps) {}
 
     /// A change of a node's bitmaps.
     private interface Edit {
@@ -129,10 +129,15 @@ final class BitmapActions {
     private void merge(DirtyBitmaps bitmaps, Merge asked) throws IOException {
         DirtyBitmap _ = BitmapName.of(bitmaps, asked.target());
         Node own = names.node(asked.node(), asked.node());
-        for (BitmapName source : asked.bitmaps()) {
+        for (MergedBitmap source : asked.bitmaps()) {
             Node owner = source.owner(names, own);
             DirtyBitmap bitmap = BitmapName.of(owner.bitmaps(), source.name());
-            bitmaps.merge(asked.target(), bitmap, owner.bitmaps().size());
+            if (source.offset() == null) {
+                bitmaps.merge(asked.target(), bitmap, owner.bitmaps().size());
+            } else {
+                bitmaps.mergeAt(
+                        asked.target(), source.offset(), bitmap, owner.bitmaps().size());
+            }
         }
     }
 
@@ -208,16 +213,22 @@ final class BitmapActions {
     ///
     /// @param name the bitmap, if its node has to store the change; else empty
     /// @param sources what else must not change meanwhile
-    private record Editing(Names names, String node, String name, List<BitmapName> sources, Edit edit)
+    private record Editing(Names names, String node, String name, List<MergedBitmap> sources, Edit edit)
             implements TransactionAction {
         @Override
         public List<Node> prepare() throws IOException {
             Node own = names.node(node, node);
             List<Node> touched = new ArrayList<>(List.of(own));
-            for (BitmapName source : sources) {
+            for (MergedBitmap source : sources) {
                 touched.add(source.owner(names, own));
             }
             return touched;
+        }
+
+        /// The data of a replication node changes without writes to it, which a bitmap would miss.
+        @Override
+        public boolean onlyDrains(Node touched) {
+            return !touched.driver().equals("replication");
         }
 
         @Override

@@ -22,6 +22,11 @@ interface TransactionAction {
     /// @return the nodes that are to come to rest
     Collection<Node> prepare() throws IOException;
 
+    /// Returns whether a node from [#prepare] is only drained, so that its users need not allow changes.
+    default boolean onlyDrains(Node node) {
+        return false;
+    }
+
     /// Does the rest as a step of a change, which takes it back if another action fails.
     void apply(Change change) throws IOException;
 

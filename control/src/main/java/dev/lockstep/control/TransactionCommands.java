@@ -96,11 +96,12 @@ final class TransactionCommands {
         boolean done = false;
         try {
             Set<Node> touched = new LinkedHashSet<>();
+            Set<Node> drained = new LinkedHashSet<>();
             for (TransactionAction action : actions) {
-                touched.addAll(action.prepare());
+                action.prepare().forEach(node -> (action.onlyDrains(node) ? drained : touched).add(node));
                 prepared.push(action);
             }
-            try (Change change = graph.change(Daemon.PATIENCE, touched.toArray(Node[]::new))) {
+            try (Change change = graph.change(Daemon.PATIENCE, touched, drained)) {
                 for (TransactionAction action : actions) {
                     action.apply(change);
                 }

@@ -231,6 +231,27 @@ public final class DirtyBitmaps {
         edit(bitmap, bitmap.state().with(Marks.of(bits)));
     }
 
+    /// Merges the bitmap of a disk of `sourceSize` bytes that lies within this one at `offset`.
+    public void mergeAt(String name, long offset, DirtyBitmap source, long sourceSize) throws BlockException {
+        DirtyBitmap bitmap = editable(name);
+        source.checkFree();
+        require(
+                offset >= 0 && offset <= size - sourceSize,
+                "cannot merge '%s' at offset %d: its disk of %d bytes does not fit in %d"
+                        .formatted(source.name(), offset, sourceSize, size));
+        ClusterBitmap bits = new ClusterBitmap(bitmap.bits().size());
+        bits.setAll(bitmap.bits());
+        ClusterBitmap marks = source.bits();
+        for (long at = marks.nextSet(0); at < marks.size(); ) {
+            long end = marks.nextClear(at);
+            long _ = bits.set(
+                    (offset + at * source.granularity()) / bitmap.granularity(),
+                    Math.ceilDiv(offset + Math.min(end * source.granularity(), sourceSize), bitmap.granularity()));
+            at = marks.nextSet(end);
+        }
+        edit(bitmap, bitmap.state().with(Marks.of(bits)));
+    }
+
     /// How long the disk is.
     public long size() {
         return size;

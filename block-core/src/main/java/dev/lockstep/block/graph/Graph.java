@@ -245,10 +245,18 @@ public final class Graph implements DrainBridge {
     ///     come to rest, and all is as it was before. With `GONE` if a node has left the graph, as
     ///     one does that the awaited change reopens
     public Change change(Duration patience, Node... touched) throws BlockException {
+        return change(patience, Set.of(touched), Set.of());
+    }
+
+    /// Begins a change as [#change(Duration, Node...)] does, and also drains nodes whose data and edges
+    /// stay as they are. Their users need not allow changes.
+    public Change change(Duration timeout, Set<Node> touched, Set<Node> drained) throws BlockException {
         assert RequestScope.outside() : "a request changes the graph";
-        AccessCheck.checkTouched(edges.all(), Set.of(touched));
-        Change change = reserve(patience, Set.of(touched), use -> use.parent() == null);
-        change.drain(patience);
+        AccessCheck.checkTouched(edges.all(), touched);
+        Set<Node> all = new HashSet<>(touched);
+        all.addAll(drained);
+        Change change = reserve(timeout, all, use -> use.parent() == null);
+        change.drain(timeout);
         return change;
     }
 

@@ -97,7 +97,12 @@ public abstract class MonitorClientOptions {
 
     /// Connects and passes events to a listener.
     public QmpClient connect(Duration timeout, QmpClient.Listener listener) throws IOException, InterruptedException {
-        Address monitor = address();
+        return connect(address(), timeout, listener);
+    }
+
+    /// Connects to any monitor with the same TLS options, such as that of the server's peer.
+    public QmpClient connect(Address monitor, Duration timeout, QmpClient.Listener listener)
+            throws IOException, InterruptedException {
         ServerConfig file = config();
         if (file != null) {
             tls.fillFrom(file);

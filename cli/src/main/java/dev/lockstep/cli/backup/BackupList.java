@@ -1,0 +1,125 @@
+package dev.lockstep.cli.backup;
+
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cli.img.Sizes;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.time.Instant;
+import java.time.LocalDate;
+import java.time.LocalDateTime;
+import java.time.LocalTime;
+import java.time.OffsetDateTime;
+import java.time.ZoneId;
+import java.time.format.DateTimeFormatter;
+import java.time.format.DateTimeParseException;
+import java.util.List;
+import java.util.function.Predicate;
+import org.jspecify.annotations.Nullable;
+
+/// Prints a repository's backups, and finds the one that `--at` and `--disk` select.
+final class BackupList {
+    private BackupList() {}
+
+    static String type(Manifest.Image image) {
+        return image.backing() == null ? "full" : "incremental";
+    }
+
+    /// Returns a backup's time in the local time zone, in a form that `--at` accepts.
+    static String localTime(Manifest.Backup backup) {
+        return DateTimeFormatter.ISO_OFFSET_DATE_TIME.format(backup.instant().atZone(ZoneId.systemDefault()));
+    }
+
+    static String table(Manifest manifest) {
+        String row = "%-5s %-25s %-11s %10s %10s  %s%n";
+        StringBuilder table = new StringBuilder(row.formatted("ID", "TIME", "TYPE", "SIZE", "STORED", "DISK"));
+        for (Manifest.Backup backup : manifest.backups()) {
+            for (Manifest.Disk disk : backup.disks()) {
+                Manifest.Image image = manifest.image(disk.file());
+                table.append(row.formatted(
+                        backup.id(),
+                        localTime(backup),
+                        type(image),
+                        Sizes.human(disk.sizeBytes()),
+                        Sizes.human(image.bytes()),
+                        disk.name()));
+            }
+        }
+        return table.toString();
+    }
+
+    static ArrayNode json(Manifest manifest) {
+        ArrayNode all = Json.array();
+        for (Manifest.Backup backup : manifest.backups()) {
+            ArrayNode disks = all.addObject()
+                    .put("id", backup.id())
+                    .put("time", backup.time())
+                    .putArray("disks");
+            for (Manifest.Disk disk : backup.disks()) {
+                Manifest.Image image = manifest.image(disk.file());
+                disks.addObject()
+                        .put("name", disk.name())
+                        .put("type", type(image))
+                        .put("sizeBytes", disk.sizeBytes())
+                        .put("storedBytes", image.bytes())
+                        .put("file", disk.file())
+                        .put("backingFile", image.backing())
+                        .put("sha256", image.sha256());
+            }
+        }
+        return all;
+    }
+
+    /// Returns the newest backup that matches.
+    ///
+    /// @param at an ID or a time; null for any
+    /// @param disk the name of a disk that it must contain; null for any
+    static Manifest.Backup select(Manifest manifest, @Nullable String at, @Nullable String disk) throws IOException {
+        return manifest.backups().reversed().stream()
+                .filter(matcher(at))
+                .filter(backup -> disk == null || names(backup).contains(disk))
+                .findFirst()
+                .orElseThrow(() -> new IOException("there is no backup%s%s; `lockstep backup list` shows what there is"
+                        .formatted(
+                                disk == null ? "" : " of the disk '%s'".formatted(disk),
+                                at == null ? "" : " for --at " + at)));
+    }
+
+    static Manifest.Disk disk(Manifest.Backup backup, @Nullable String name) {
+        if (name == null && backup.disks().size() != 1) {
+            throw new UsageError("backup %s has the disks %s; choose one with --disk"
+                    .formatted(backup.id(), String.join(", ", names(backup))));
+        }
+        return backup.disks().get(name == null ? 0 : names(backup).indexOf(name));
+    }
+
+    private static List<String> names(Manifest.Backup backup) {
+        return backup.disks().stream().map(Manifest.Disk::name).toList();
+    }
+
+    private static Predicate<Manifest.Backup> matcher(@Nullable String at) {
+        if (at == null) {
+            return _ -> true;
+        }
+        if (at.matches("[0-9]{1,9}")) {
+            return backup -> backup.id() == Integer.parseInt(at);
+        }
+        Instant limit = parseTime(at.replace(' ', 'T'));
+        return backup -> !backup.instant().isAfter(limit);
+    }
+
+    private static Instant parseTime(String text) {
+        try {
+            if (text.matches(".*T.*[Z+-].*")) {
+                return OffsetDateTime.parse(text).toInstant();
+            }
+            LocalDateTime local = text.contains("T")
+                    ? LocalDateTime.parse(text)
+                    : LocalDate.parse(text).atTime(LocalTime.MAX);
+            return local.atZone(ZoneId.systemDefault()).toInstant();
+        } catch (DateTimeParseException _) {
+            throw new UsageError(
+                    "--at takes a backup's ID or a time such as 2026-03-01T14:30, not '%s'".formatted(text));
+        }
+    }
+}

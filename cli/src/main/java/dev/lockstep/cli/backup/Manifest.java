@@ -1,0 +1,177 @@
+package dev.lockstep.cli.backup;
+
+import com.fasterxml.jackson.core.JacksonException;
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.ObjectMapper;
+import java.io.IOException;
+import java.net.URLEncoder;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Path;
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.Objects;
+import java.util.TreeMap;
+import java.util.UUID;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// The contents of a repository, as stored in `manifest.json`. Immutable.
+///
+/// @param repository a random ID that distinguishes this repository's bitmaps and jobs on a server
+/// @param backups oldest first
+/// @param images by file name; includes backing images of pruned backups until they are merged
+record Manifest(int version, String repository, List<Backup> backups, Map<String, Image> images) {
+    static final int VERSION = 1;
+
+    /// The names of image files, and with a further suffix those of their temporary files.
+    static final String IMAGE_NAME = "[0-9]{6,9}-[\\w.%+*-]+\\.qcow2";
+
+    private static final ObjectMapper JSON = new ObjectMapper();
+
+    /// A set of disks at one point in time.
+    ///
+    /// @param time when the backup started, in ISO 8601 and UTC
+    record Backup(int id, String time, List<Disk> disks) {
+        Backup {
+            Instant _ = Instant.parse(time);
+            disks = List.copyOf(disks);
+        }
+
+        Instant instant() {
+            return Instant.parse(time);
+        }
+    }
+
+    /// A disk in a backup.
+    ///
+    /// @param bitmaps the dirty bitmaps that record the writes since this backup; a pair has one on each node
+    record Disk(String name, long sizeBytes, String file, List<String> bitmaps) {
+        Disk {
+            Objects.requireNonNull(name);
+            bitmaps = List.copyOf(bitmaps);
+        }
+    }
+
+    /// A qcow2 file.
+    ///
+    /// @param backing its backing file, or null for a full image
+    /// @param bytes the length of the file
+    record Image(@Nullable String backing, long bytes, String sha256) {
+        Image {
+            require(sha256.matches("[0-9a-f]{64}"), "invalid checksum " + sha256);
+        }
+    }
+
+    Manifest {
+        require(repository.matches("[0-9a-f]{8}"), "invalid repository ID");
+        backups = List.copyOf(backups);
+        images = new TreeMap<>(images);
+        for (Map.Entry<String, Image> image : images.entrySet()) {
+            String backing = image.getValue().backing();
+            require(image.getKey().matches(IMAGE_NAME), "invalid file name " + image.getKey());
+            // A backing file is older and so sorts first, which rules out cycles.
+            require(
+                    backing == null || (images.containsKey(backing) && backing.compareTo(image.getKey()) < 0),
+                    "invalid backing file " + backing);
+        }
+        for (Backup backup : backups) {
+            for (Disk disk : backup.disks()) {
+                require(images.containsKey(disk.file()), "no checksum for " + disk.file());
+            }
+        }
+    }
+
+    private static void require(boolean condition, String problem) {
+        if (!condition) {
+            throw new IllegalArgumentException(problem);
+        }
+    }
+
+    static Manifest empty() {
+        return new Manifest(VERSION, UUID.randomUUID().toString().substring(0, 8), List.of(), Map.of());
+    }
+
+    static Manifest read(Path file) throws IOException {
+        try {
+            JsonNode json = JSON.readTree(file.toFile());
+            int version = json.path("version").asInt();
+            if (version > VERSION) {
+                throw new IOException(
+                        "cannot read %s: it has version %d, so upgrade Lockstep".formatted(file, version));
+            }
+            if (version != VERSION) {
+                throw damaged(file, "it has no version");
+            }
+            return JSON.treeToValue(json, Manifest.class);
+        } catch (JacksonException e) {
+            throw damaged(
+                    file,
+                    e.getOriginalMessage()
+                            .replaceFirst(".*problem: ", "")
+                            .lines()
+                            .findFirst()
+                            .orElse(""));
+        }
+    }
+
+    private static IOException damaged(Path file, String problem) {
+        return new IOException(
+                "%s is damaged (%s). The qcow2 files beside it can still be restored with `lockstep img convert`"
+                        .formatted(file, problem));
+    }
+
+    byte[] toBytes() throws IOException {
+        return (JSON.writerWithDefaultPrettyPrinter().writeValueAsString(this) + "\n").getBytes(StandardCharsets.UTF_8);
+    }
+
+    static String fileName(int id, String disk) {
+        return String.format(Locale.ROOT, "%06d-%s.qcow2", id, URLEncoder.encode(disk, StandardCharsets.UTF_8));
+    }
+
+    int nextId() {
+        return backups.isEmpty() ? 1 : backups.getLast().id() + 1;
+    }
+
+    Image image(String file) {
+        return Objects.requireNonNull(images.get(file));
+    }
+
+    /// Returns the disks of all backups, oldest first.
+    Stream<Disk> allDisks() {
+        return backups.stream().flatMap(backup -> backup.disks().stream());
+    }
+
+    /// Returns the newest backup of a disk, or null.
+    @Nullable
+    Disk newest(String name) {
+        return allDisks()
+                .filter(disk -> disk.name().equals(name))
+                .reduce((_, newer) -> newer)
+                .orElse(null);
+    }
+
+    /// Lists a file and its backing files, from the top down.
+    List<String> chain(String file) {
+        List<String> chain = new ArrayList<>();
+        for (String layer = file; layer != null; layer = image(layer).backing()) {
+            chain.add(layer);
+        }
+        return chain;
+    }
+
+    /// Returns a manifest with these backups and added or replaced images, without the images that no backup needs.
+    Manifest with(List<Backup> listed, Map<String, Image> changed) {
+        Map<String, Image> all = new TreeMap<>(images);
+        all.putAll(changed);
+        Manifest whole = new Manifest(version, repository, listed, all);
+        all.keySet()
+                .retainAll(whole.allDisks()
+                        .flatMap(disk -> whole.chain(disk.file()).stream())
+                        .collect(Collectors.toSet()));
+        return new Manifest(version, repository, listed, all);
+    }
+}

@@ -1,0 +1,86 @@
+package dev.lockstep.cli.backup;
+
+import dev.lockstep.block.copy.CopyOptions;
+import dev.lockstep.block.copy.DeviceCopy;
+import dev.lockstep.block.file.FileDevice;
+import dev.lockstep.block.file.FileOptions;
+import dev.lockstep.block.file.FolderSync;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.qcow2.Qcow2Device;
+import dev.lockstep.block.qcow2.Qcow2Options;
+import dev.lockstep.block.qcow2.create.CreateOptions;
+import dev.lockstep.block.qcow2.create.Qcow2Creator;
+import dev.lockstep.colo.Closing;
+import dev.lockstep.image.OpenImage;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+
+/// Writes one disk of a backup to a file or a block device.
+final class Restorer {
+    /// The format of the restored disk.
+    enum Format {
+        RAW,
+        QCOW2
+    }
+
+    private Restorer() {}
+
+    /// Checks the backup's checksums, and then restores it.
+    ///
+    /// A new file gets its name only when it is complete. An existing target is overwritten in place,
+    /// under the image lock, so that a disk which a server has open is rejected.
+    static void restore(Repository repository, Manifest.Disk disk, Path target, Format format) throws IOException {
+        String damage = repository.damage(repository.manifest().chain(disk.file()), true);
+        if (damage != null) {
+            throw new IOException("cannot restore %s: %s. `lockstep backup verify` lists the intact backups"
+                    .formatted(disk.name(), damage));
+        }
+        if (Files.exists(target)) {
+            if (target.toRealPath().startsWith(repository.path("").toRealPath())) {
+                throw new IOException(
+                        "cannot overwrite %s: it is inside the repository. Choose another target".formatted(target));
+            }
+            try (FileDevice file = FileDevice.open(FileOptions.of(target))) {
+                copy(repository, disk, file, Files.isRegularFile(target), format);
+            }
+            return;
+        }
+        Path partial = target.resolveSibling(
+                target.getFileName() + ".partial-" + ProcessHandle.current().pid());
+        try (FileDevice file = FileDevice.create(FileOptions.of(partial), 0)) {
+            copy(repository, disk, file, true, format);
+            Files.move(partial, target);
+            FolderSync.around(target);
+        } finally {
+            Files.deleteIfExists(partial);
+        }
+    }
+
+    private static void copy(Repository repository, Manifest.Disk disk, FileDevice file, boolean regular, Format format)
+            throws IOException {
+        try (OpenImage image = Repository.openImage(repository.path(disk.file()));
+                Closing resources = new Closing()) {
+            Gate source = image.connect(true);
+            Gate target = new Gate(file);
+            if (regular) {
+                target.resize(0);
+                target.resize(format == Format.RAW ? disk.sizeBytes() : 0);
+            } else if (format == Format.RAW && target.size() < disk.sizeBytes()) {
+                throw new IOException("cannot restore %s: it has %d bytes, but %s has only %d. Use a larger device"
+                        .formatted(disk.name(), disk.sizeBytes(), file.description(), target.size()));
+            }
+            if (format == Format.QCOW2) {
+                Qcow2Creator.create(target, null, CreateOptions.of(source.size()));
+                target = new Gate(resources.add(Qcow2Device.open(target, null, null, Qcow2Options.DEFAULTS, false)));
+            }
+            new DeviceCopy(
+                            source,
+                            target,
+                            disk.sizeBytes(),
+                            CopyOptions.DEFAULT.with(regular || format == Format.QCOW2, false))
+                    .run();
+            target.flush();
+        }
+    }
+}

@@ -1,0 +1,77 @@
+package dev.lockstep.cli.backup;
+
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.concat.Concatenation;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.memory.NullDevice;
+import dev.lockstep.block.raw.RawDevice;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.Export;
+import dev.lockstep.nbd.Exports;
+import dev.lockstep.nbd.server.NbdServer;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.UUID;
+import java.util.concurrent.ConcurrentHashMap;
+
+/// Serves the new images to the server's backup jobs over NBD.
+///
+/// Export names are random and are not listed, so only a client of the server's monitor learns them.
+final class TargetServer implements Exports, AutoCloseable {
+    private final Map<String, Export> exports = new ConcurrentHashMap<>();
+    private final NbdServer server = NbdServer.start(this);
+    private final Address address;
+
+    TargetServer(Address listen) throws IOException {
+        try {
+            address = server.listen(listen);
+        } catch (IOException e) {
+            server.closeNow();
+            throw e;
+        }
+    }
+
+    /// Exports the images of a source's parts at their offsets, and returns the `blockdev-add` options for them.
+    ObjectNode export(Source source, List<Gate> images) throws IOException {
+        List<Gate> row = new ArrayList<>();
+        for (int index = 0; index < images.size(); index++) {
+            Source.Part part = source.parts().get(index);
+            long next =
+                    index + 1 < images.size() ? source.parts().get(index + 1).offset() : source.sizeBytes();
+            row.add(new Gate(RawDevice.window(images.get(index), 0, part.sizeBytes())));
+            row.add(new Gate(new NullDevice(next - part.offset() - part.sizeBytes(), Duration.ZERO, true)));
+        }
+        String name = UUID.randomUUID().toString();
+        exports.put(name, new Export(name, new Concatenation(row)));
+        ObjectNode options = Json.object().put("driver", "nbd").put("export", name);
+        ObjectNode place = options.putObject("server");
+        switch (address) {
+            case Address.Unix unix ->
+                place.put("type", "unix")
+                        .put("path", unix.path().toAbsolutePath().toString());
+            case Address.Tcp tcp ->
+                place.put("type", "inet").put("host", tcp.host()).put("port", Integer.toString(tcp.port()));
+        }
+        return options;
+    }
+
+    @Override
+    public Exports.Answer resolve(String name) {
+        Export export = exports.get(name);
+        return export == null ? Refused.absent(name) : new Found(export);
+    }
+
+    @Override
+    public List<Export> list() {
+        return List.of();
+    }
+
+    @Override
+    public void close() {
+        server.closeNow();
+    }
+}

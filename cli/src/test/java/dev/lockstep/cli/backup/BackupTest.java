@@ -1,0 +1,291 @@
+package dev.lockstep.cli.backup;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.cli.common.Converters;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.attribute.FileTime;
+import java.time.Duration;
+import java.time.Instant;
+import java.time.ZoneOffset;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Objects;
+import java.util.concurrent.Callable;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.FutureTask;
+import java.util.function.Function;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import picocli.CommandLine;
+
+/// Backups of a storage daemon's disks, and the commands that work on a repository.
+class BackupTest {
+    private static final int CLUSTER = 64 << 10;
+    private static final int SIZE = 16 * CLUSTER;
+
+    @TempDir
+    Path folder;
+
+    private Backups repository() throws IOException {
+        Files.write(folder.resolve("a.raw"), new byte[SIZE]);
+        return new Backups(folder.resolve("repo"));
+    }
+
+    /// Runs a subcommand on `repo`, and returns its error message or an empty string.
+    private String command(String subcommand, String... more) {
+        CommandLine line = new CommandLine(new BackupCommand());
+        Converters.register(line);
+        StringBuilder error = new StringBuilder();
+        line.setExecutionExceptionHandler((e, _, _) -> {
+            error.append(e);
+            return 1;
+        });
+        int status = line.execute(Stream.concat(Stream.of(subcommand, "--repo", folder + "/repo"), Stream.of(more))
+                .toArray(String[]::new));
+        assertEquals(error.isEmpty() ? 0 : 1, status);
+        return error.toString();
+    }
+
+    private void assertFails(String message, String subcommand, String... more) {
+        String error = command(subcommand, more);
+        assertTrue(error.contains(message), error);
+    }
+
+    @Test
+    void increments_hold_only_the_changes_and_continue_after_a_restart() throws Exception {
+        Backups backups = repository();
+        // A size that qcow2 cannot represent exactly.
+        Files.write(folder.resolve("b.raw"), new byte[CLUSTER + 100]);
+        try (ServedDisks disks = new ServedDisks(folder, "a.raw", "b.raw")) {
+            Backups.write(disks.uri("a"), 0, SIZE, 1);
+            assertEquals("full", backups.run(disks.address, disks.uri("a"), disks.uri("b")));
+            backups.assertReported("first backup of a");
+            Backups.write(disks.uri("a"), CLUSTER + 10, 10, 2);
+            Backups.write(disks.uri("a"), 4L * CLUSTER, 2 * CLUSTER, 0);
+            Backups.write(disks.uri("b"), CLUSTER, 100, 3);
+        }
+        try (ServedDisks disks = new ServedDisks(folder, "a.raw", "b.raw")) {
+            assertEquals("incremental", backups.run(disks.address, disks.uri("a"), disks.uri("b")));
+            backups.assertReported("100 %");
+            assertEquals("incremental", backups.run(disks.address, disks.uri("a"), disks.uri("b")));
+        }
+        assertEquals(3 * CLUSTER, backups.ownBytes(2, "a"));
+        assertEquals(0, backups.ownBytes(3, "a"));
+        assertEquals(List.of(1, 2, 3), backups.assertRestorable());
+        backups.prune(new RepositoryFiles(), 3);
+        assertEquals(List.of(3), backups.assertRestorable());
+    }
+
+    @Test
+    void writes_during_a_run_belong_to_the_next_backup() throws Exception {
+        Backups backups = repository();
+        try (ServedDisks disks = new ServedDisks(folder, "a.raw");
+                Server server = Backups.connect(disks.address)) {
+            Backups.write(disks.uri("a"), 0, SIZE, 1);
+            for (int value : List.of(2, 3)) {
+                FutureTask<String> run = startSlowRun(backups, disks, server);
+                Backups.write(disks.uri("a"), SIZE / 2, SIZE / 2, value);
+                disks.execute("block-job-set-speed", "{'device': '%s', 'speed': 0}".formatted(jobId(disks)));
+                assertEquals(value == 2 ? "full" : "incremental", run.get());
+                Backups.write(disks.uri("a"), 0, SIZE / 4, value);
+            }
+            FutureTask<String> cancelled = startSlowRun(backups, disks, server);
+            disks.execute("job-cancel", "{'id': '%s'}".formatted(jobId(disks)));
+            assertTrue(assertThrows(ExecutionException.class, cancelled::get)
+                    .toString()
+                    .contains("the backup failed"));
+            assertEquals("incremental", backups.run(disks.address, disks.uri("a")));
+        }
+        assertEquals(List.of(1, 2, 3), backups.assertRestorable());
+    }
+
+    private static FutureTask<String> startSlowRun(Backups backups, ServedDisks disks, Server server) {
+        FutureTask<String> run = new FutureTask<>(() -> backups.run(server, new RepositoryFiles(), 1, disks.uri("a")));
+        Thread.ofVirtual().start(run);
+        await().until(() -> !jobId(disks).isEmpty());
+        return run;
+    }
+
+    private static String jobId(ServedDisks disks) throws Exception {
+        return disks.execute("query-jobs", "{}").path(0).path("id").asText();
+    }
+
+    @Test
+    void a_full_backup_reports_why_the_bitmap_was_not_used() throws Exception {
+        Backups backups = repository();
+        Backups other = new Backups(folder.resolve("other"));
+        try (ServedDisks disks = new ServedDisks(folder, "a.raw")) {
+            backups.run(disks.address, disks.uri("a"));
+        }
+        Path disk = folder.resolve("a.raw");
+        byte[] changed = new byte[SIZE];
+        changed[5] = 1;
+        Files.setLastModifiedTime(Files.write(disk, changed), FileTime.fromMillis(0));
+        try (ServedDisks disks = new ServedDisks(folder, "a.raw")) {
+            Callable<String> run =
+                    () -> backups.run(disks.address, disks.uri("a")) + ": " + backups.reported.getFirst();
+            assertTrue(run.call().matches("full: .*is inconsistent.*"));
+            disks.execute("block-dirty-bitmap-disable", bitmap(backups));
+            assertTrue(run.call().matches("full: .*is disabled"));
+            disks.execute("block-dirty-bitmap-remove", bitmap(backups));
+            assertTrue(run.call().matches("full: .*is missing"));
+            assertEquals("full", other.run(disks.address, disks.uri("a")));
+            other.assertReported("belongs to another repository");
+            assertTrue(run.call().startsWith("incremental"));
+            assertEquals("incremental", other.run(disks.address, disks.uri("a")));
+            disks.execute("block_resize", "{'node-name': 'a-node', 'size': %d}".formatted(2 * SIZE));
+            assertTrue(run.call().matches("full: .*size of a has changed"));
+            backups.assertRestorable();
+            Files.delete(backups.directory.resolve("000006-a.qcow2"));
+            assertTrue(run.call().matches("full: .*000006-a.qcow2 is missing"));
+            backups.prune(new RepositoryFiles(), 7);
+            assertEquals(List.of(7), backups.assertRestorable());
+        }
+    }
+
+    private static String bitmap(Backups backups) throws IOException {
+        return "{'node': 'a-node', 'name': '%s'}"
+                .formatted(Repository.readManifest(backups.directory)
+                        .backups()
+                        .getLast()
+                        .disks()
+                        .getFirst()
+                        .bitmaps()
+                        .getFirst());
+    }
+
+    @Test
+    void damage_fails_verify_restore_and_prune() throws Exception {
+        Backups backups = repository();
+        try (ServedDisks disks = new ServedDisks(folder, "a.raw")) {
+            Backups.write(disks.uri("a"), 0, CLUSTER, 1);
+            backups.run(disks.address, disks.uri("a"));
+            backups.run(disks.address, disks.uri("a"));
+        }
+        assertEquals("", command("verify"));
+        Path base = backups.directory.resolve("000001-a.qcow2");
+        byte[] bytes = Files.readAllBytes(base);
+        bytes[bytes.length - 1] ^= 1;
+        Files.write(base, bytes);
+        assertFails("has damaged backups", "verify");
+        assertFails("000001-a.qcow2 does not match its checksum", "restore", folder + "/out");
+        assertFalse(Files.exists(folder.resolve("out")));
+        assertFails("does not match its checksum", "prune", "--keep-last", "1");
+        assertFails("has damaged backups", "verify");
+
+        Path manifest = backups.directory.resolve("manifest.json");
+        String text = Files.readString(manifest);
+        for (String damaged : List.of(
+                "",
+                "[]",
+                text.substring(0, 80),
+                text.replace("000001-a", "../x"),
+                text.replace("\"sha256\"", "\"x\""),
+                "{\"version\": 1}")) {
+            Files.writeString(manifest, damaged);
+            assertFails("manifest.json is damaged", "list");
+        }
+        Files.delete(manifest);
+        assertFails("is not a backup repository", "list");
+        assertThrows(
+                IOException.class,
+                () -> new Repository(backups.directory, Repository.Access.ADD, new RepositoryFiles()));
+        assertEquals(2, backups.imageFiles().size());
+    }
+
+    @Test
+    void restore_selects_a_backup_and_protects_its_target() throws Exception {
+        Backups backups = repository();
+        Files.write(folder.resolve("b.raw"), new byte[CLUSTER]);
+        String out = folder + "/out";
+        try (ServedDisks disks = new ServedDisks(folder, "a.raw", "b.raw")) {
+            String monitor = "--monitor=" + disks.address;
+            Backups.write(disks.uri("a"), 0, 512, 1);
+            assertEquals("", command("run", monitor));
+            Backups.write(disks.uri("a"), 0, 512, 2);
+            assertEquals("", command("run", monitor, "--disk=a", "--listen=unix:" + folder + "/target"));
+            assertFails("no export or node 'c'", "run", monitor, "--disk=c");
+            assertFails("--insecure", "run", monitor, "--listen=0.0.0.0:0");
+            assertFails("has this image open", "restore", "--force", folder + "/a.raw");
+            assertEquals(2, Backups.read(disks.uri("a"))[0]);
+        }
+        assertFails("choose one with --disk", "restore", "--at=1", out);
+        assertFails("there is no backup", "restore", "--at=2001-01-01", out);
+        assertFails("there is no backup", "restore", "--at=2", "--disk=b", out);
+        assertFails("--at takes", "restore", "--at=yesterday", out);
+        assertFails("inside the repository", "restore", "--force", backups.directory + "/000001-a.qcow2");
+        assertEquals("", command("restore", "--at=1", "--disk=a", out));
+        assertEquals(1, Files.readAllBytes(Path.of(out))[0]);
+        assertFails("Pass --force", "restore", out);
+        assertEquals("", command("restore", "--force", "--at=" + Instant.now(), out));
+        assertEquals(2, Files.readAllBytes(Path.of(out))[0]);
+        assertEquals("", command("restore", out + ".qcow2"));
+        try (ServedDisks restored = new ServedDisks(folder, "out.qcow2")) {
+            assertArrayEquals(Files.readAllBytes(folder.resolve("a.raw")), Backups.read(restored.uri("out")));
+        }
+        assertFails("would remove every backup", "prune");
+        try (Repository _ = new Repository(backups.directory, Repository.Access.ADD, new RepositoryFiles())) {
+            assertFails("in use by another backup command", "prune", "--keep-last=1");
+            assertEquals("", command("verify"));
+        }
+    }
+
+    @Test
+    void retention_keeps_the_newest_backup_of_each_period_for_each_disk() {
+        List<Manifest.Backup> backups = new ArrayList<>();
+        // Two a day from Thursday, 1 January; only the first backup has the disk b.
+        for (int id = 1; id <= 40; id++) {
+            Instant time = Instant.parse("2026-01-01T06:00:00Z").plus(Duration.ofHours(12L * (id - 1)));
+            backups.add(new Manifest.Backup(
+                    id, time.toString(), List.of(new Manifest.Disk(id == 1 ? "b" : "a", 0, "", List.of()))));
+        }
+        Function<Retention, List<Integer>> kept =
+                rules -> rules.select(backups).stream().map(Manifest.Backup::id).toList();
+        assertEquals(List.of(1, 38, 39, 40), kept.apply(new Retention(3, 0, 0, 0, ZoneOffset.UTC)));
+        assertEquals(List.of(1, 22, 36, 38, 40), kept.apply(new Retention(0, 2, 3, 0, ZoneOffset.UTC)));
+        assertEquals(List.of(1, 39, 40), kept.apply(new Retention(0, 2, 0, 0, ZoneOffset.ofHours(9))));
+        assertEquals(List.of(1, 40), kept.apply(new Retention(0, 0, 0, 5, ZoneOffset.UTC)));
+    }
+
+    @Test
+    @NeedsPeers
+    void qemu_img_reads_the_chains_before_and_after_a_prune() throws Exception {
+        Backups backups = repository();
+        try (ServedDisks disks = new ServedDisks(folder, "a.raw")) {
+            for (int id = 1; id <= 4; id++) {
+                Backups.write(disks.uri("a"), (long) id * CLUSTER, 3 * CLUSTER, id % 3);
+                backups.run(disks.address, disks.uri("a"));
+            }
+        }
+        for (int round = 0; round < 2; round++) {
+            for (String file : backups.imageFiles()) {
+                String image = backups.directory + "/" + file;
+                assertEquals(
+                        0,
+                        new ProcessBuilder("qemu-img", "check", "-q", image)
+                                .start()
+                                .waitFor());
+                assertEquals(
+                        0,
+                        new ProcessBuilder("qemu-img", "convert", image, folder + "/out")
+                                .start()
+                                .waitFor());
+                assertArrayEquals(
+                        Objects.requireNonNull(backups.expected.get(Integer.parseInt(file.substring(0, 6))))
+                                .get("a"),
+                        Files.readAllBytes(folder.resolve("out")));
+            }
+            backups.prune(new RepositoryFiles(), 2, 4);
+        }
+    }
+}

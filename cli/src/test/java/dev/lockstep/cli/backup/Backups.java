@@ -1,0 +1,147 @@
+package dev.lockstep.cli.backup;
+
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.image.OpenImage;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
+import dev.lockstep.qmp.QmpClient;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.Arrays;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.stream.Stream;
+
+/// A repository under test, with the disk contents that each backup must restore.
+final class Backups {
+    final Path directory;
+
+    /// By backup ID and disk name.
+    final Map<Integer, Map<String, byte[]>> expected = new HashMap<>();
+
+    /// What the last run reported.
+    final List<String> reported = new CopyOnWriteArrayList<>();
+
+    Backups(Path directory) {
+        this.directory = directory;
+    }
+
+    static Server connect(Address monitor) throws IOException, InterruptedException {
+        return new QmpConnection(
+                monitor, (address, listener) -> QmpClient.connect(address, Duration.ofMinutes(1), listener));
+    }
+
+    /// Backs up idle disks, and returns `full` or `incremental` for the first of them.
+    String run(Address monitor, NbdUri... disks) throws Exception {
+        try (Server server = connect(monitor)) {
+            return run(server, new RepositoryFiles(), 0, disks);
+        }
+    }
+
+    String run(Server server, RepositoryFiles files, long speed, NbdUri... disks)
+            throws IOException, InterruptedException {
+        reported.clear();
+        try (Repository repository = new Repository(directory, Repository.Access.ADD, files)) {
+            Map<String, byte[]> contents = new HashMap<>();
+            for (NbdUri disk : disks) {
+                contents.put(disk.export(), read(disk));
+            }
+            expected.put(repository.manifest().nextId(), contents);
+            BackupRun.Request request = new BackupRun.Request(List.of(), false, Address.parse("127.0.0.1:0"), speed);
+            Manifest.Backup backup = new BackupRun(repository, server, request, reported::add).run();
+            return BackupList.type(
+                    repository.manifest().image(backup.disks().getFirst().file()));
+        }
+    }
+
+    void prune(RepositoryFiles files, Integer... kept) throws IOException {
+        try (Repository repository = new Repository(directory, Repository.Access.PRUNE, files)) {
+            Pruner.prune(
+                    repository,
+                    repository.manifest().backups().stream()
+                            .filter(backup -> List.of(kept).contains(backup.id()))
+                            .toList(),
+                    _ -> {});
+        }
+    }
+
+    /// Restores every listed backup, checksums included, and returns their IDs.
+    List<Integer> assertRestorable() throws IOException {
+        try (Repository repository = new Repository(directory, Repository.Access.READ, new RepositoryFiles())) {
+            for (Manifest.Backup backup : repository.manifest().backups()) {
+                Map<String, byte[]> contents = Objects.requireNonNull(expected.get(backup.id()));
+                assertEquals(contents.size(), backup.disks().size());
+                for (Manifest.Disk disk : backup.disks()) {
+                    Path target = directory.resolveSibling("restored");
+                    Restorer.restore(repository, disk, target, Restorer.Format.RAW);
+                    assertArrayEquals(contents.get(disk.name()), Files.readAllBytes(target), disk.file());
+                }
+            }
+            return repository.manifest().backups().stream()
+                    .map(Manifest.Backup::id)
+                    .toList();
+        }
+    }
+
+    List<String> imageFiles() throws IOException {
+        try (Stream<Path> files = Files.list(directory)) {
+            return files.map(file -> file.getFileName().toString())
+                    .filter(name -> name.contains(".qcow2"))
+                    .sorted()
+                    .toList();
+        }
+    }
+
+    /// Returns how much of the disk an image has itself, rather than from its backing files.
+    long ownBytes(int id, String disk) throws IOException {
+        try (OpenImage image = Repository.openImage(directory.resolve(Manifest.fileName(id, disk)))) {
+            Gate gate = image.connect(true);
+            long bytes = 0;
+            for (long at = 0; at < gate.size(); ) {
+                Extent extent = gate.extents(at, gate.size() - at).getFirst();
+                bytes += extent.depth() == 1 ? extent.length() : 0;
+                at = extent.end();
+            }
+            return bytes;
+        }
+    }
+
+    void assertReported(String text) {
+        assertTrue(reported.stream().anyMatch(line -> line.contains(text)), reported::toString);
+    }
+
+    static byte[] read(NbdUri uri) throws IOException {
+        try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(uri))) {
+            ByteBuffer bytes = ByteBuffer.allocate((int) disk.size());
+            new Gate(disk).read(0, bytes);
+            return bytes.array();
+        }
+    }
+
+    /// Fills a range with a value; for 0 it sends a zero request that may deallocate.
+    static void write(NbdUri uri, long offset, int length, int value) throws IOException {
+        try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(uri))) {
+            byte[] bytes = new byte[length];
+            Arrays.fill(bytes, (byte) value);
+            if (value == 0) {
+                disk.zero(offset, length, WriteFlag.UNMAP);
+            } else {
+                disk.write(offset, ByteBuffer.wrap(bytes), WriteFlag.NONE);
+            }
+        }
+    }
+}

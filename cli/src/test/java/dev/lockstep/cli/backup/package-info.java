@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.cli.backup;
+
+import org.jspecify.annotations.NullMarked;
