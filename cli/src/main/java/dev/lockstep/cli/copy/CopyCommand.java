@@ -126,7 +126,7 @@ public final class CopyCommand implements Callable<Integer> {
     private void run(Opened source, Opened target, CopyOptions options) throws IOException, InterruptedException {
         long length = source.length();
         DeviceCopy copy = new DeviceCopy(source.gate(), target.gate(), length, options);
-        try (CopyProgress telling = CopyProgress.start(progress, copy::doneBytes, length)) {
+        try (CopyProgress reporter = CopyProgress.start(progress, copy::doneBytes, length)) {
             try {
                 copy.run();
                 if (flush) {
@@ -135,8 +135,8 @@ public final class CopyCommand implements Callable<Integer> {
             } catch (IOException e) {
                 throw incomplete(targetName(), e);
             }
-            if (telling != null) {
-                telling.complete();
+            if (reporter != null) {
+                reporter.complete();
             }
         }
         if (verify) {

@@ -26,14 +26,14 @@ final class CopyProgress implements AutoCloseable {
     private final long totalBytes;
     private final CountDownLatch ended = new CountDownLatch(1);
     private final Thread thread;
-    private int told = -1;
+    private int reportedPercent = -1;
 
     private CopyProgress(PrintStream output, boolean bar, LongSupplier doneBytes, long total) {
         this.output = output;
         this.bar = bar;
         this.doneBytes = doneBytes;
         this.totalBytes = total;
-        thread = Thread.ofVirtual().name("progress").start(this::tellUntilTheEnd);
+        thread = Thread.ofVirtual().name("progress").start(this::reportPeriodically);
     }
 
     /// Starts reporting.
@@ -62,21 +62,21 @@ final class CopyProgress implements AutoCloseable {
         return Path.of("/proc/self/fd").resolve(number);
     }
 
-    private void tellUntilTheEnd() {
+    private void reportPeriodically() {
         try {
             do {
-                tell(totalBytes == 0 ? 0 : (int) (doneBytes.getAsLong() * WHOLE / totalBytes));
+                report(totalBytes == 0 ? 0 : (int) (doneBytes.getAsLong() * WHOLE / totalBytes));
             } while (!ended.await(PERIOD_MILLIS, TimeUnit.MILLISECONDS));
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();
         }
     }
 
-    private void tell(int percent) {
-        if (percent == told) {
+    private void report(int percent) {
+        if (percent == reportedPercent) {
             return;
         }
-        told = percent;
+        reportedPercent = percent;
         if (bar) {
             int columns = percent * BAR_COLUMNS / WHOLE;
             output.printf("\r%3d%% [%s%s]", percent, "*".repeat(columns), "-".repeat(BAR_COLUMNS - columns));
@@ -89,7 +89,7 @@ final class CopyProgress implements AutoCloseable {
     /// Reports 100 %.
     void complete() throws InterruptedException {
         stop();
-        tell(WHOLE);
+        report(WHOLE);
     }
 
     private void stop() throws InterruptedException {

@@ -28,7 +28,7 @@ record CopyStreams(CopyOptions options, @Nullable String progress, boolean flush
             try (Opened source = CopyPlace.openSource(from, 1);
                     FileChannel output = output(stream)) {
                 StreamCopy copy = new StreamCopy(options);
-                telling(copy, source.length(), () -> copy.write(source.gate(), source.length(), output));
+                runWithProgress(copy, source.length(), () -> copy.write(source.gate(), source.length(), output));
             }
         }
     }
@@ -37,15 +37,15 @@ record CopyStreams(CopyOptions options, @Nullable String progress, boolean flush
         void run() throws IOException;
     }
 
-    private void telling(StreamCopy copy, long total, Action action) throws IOException, InterruptedException {
-        try (CopyProgress telling = CopyProgress.start(progress, copy::doneBytes, total)) {
+    private void runWithProgress(StreamCopy copy, long total, Action action) throws IOException, InterruptedException {
+        try (CopyProgress reporter = CopyProgress.start(progress, copy::doneBytes, total)) {
             try {
                 action.run();
             } catch (IOException e) {
                 throw new IOException(e.getMessage() + "; the copy is incomplete", e);
             }
-            if (telling != null) {
-                telling.complete();
+            if (reporter != null) {
+                reporter.complete();
             }
         }
     }
@@ -55,23 +55,23 @@ record CopyStreams(CopyOptions options, @Nullable String progress, boolean flush
         switch (to) {
             case CopyPlace.Stream stream -> {
                 try (FileChannel output = output(stream)) {
-                    telling(copy, 0, () -> copy.read(input, inOrder(output)));
+                    runWithProgress(copy, 0, () -> copy.read(input, inOrder(output)));
                 }
             }
             case CopyPlace.Local(Path path)
             when CopyPlace.isNew(to) -> {
                 CopyPlace.makeEmpty(path, 0);
                 try (FileChannel file = FileChannel.open(path, StandardOpenOption.WRITE)) {
-                    telling(copy, 0, () -> setLength(file, copy.read(input, inFile(file))));
+                    runWithProgress(copy, 0, () -> setLength(file, copy.read(input, inFile(file))));
                     if (flush) {
                         file.force(false);
                     }
                 }
             }
-            case CopyPlace.Nowhere _ -> telling(copy, 0, () -> copy.read(input, FORGETTING));
+            case CopyPlace.Nowhere _ -> runWithProgress(copy, 0, () -> copy.read(input, FORGETTING));
             case CopyPlace.Remote _, CopyPlace.Started _, CopyPlace.Local _ -> {
                 try (Opened target = CopyPlace.openTarget(to, 1, 0)) {
-                    telling(copy, 0, () -> {
+                    runWithProgress(copy, 0, () -> {
                         copy.read(input, Sink.of(target.gate(), options));
                         if (flush) {
                             target.gate().flush();

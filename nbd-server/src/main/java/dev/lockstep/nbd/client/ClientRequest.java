@@ -31,7 +31,7 @@ final class ClientRequest implements Pending {
     private static final int DONE = 16;
 
     /// The maximum multiplier of the deadline, reached at 64 TiB.
-    private static final int PATIENCE_MAX = 64 << 10;
+    private static final int DEADLINES_MAX = 64 << 10;
 
     /// The result of a request.
     ///
@@ -106,8 +106,8 @@ final class ClientRequest implements Pending {
 
     /// Returns the multiplier of the deadline: one for each GiB of the range, because a server may have to process
     /// all of it.
-    int patience() {
-        return Math.clamp(length >>> 30, 1, PATIENCE_MAX);
+    int deadlines() {
+        return Math.clamp(length >>> 30, 1, DEADLINES_MAX);
     }
 
     /// Whether a reply follows.
@@ -191,7 +191,7 @@ final class ClientRequest implements Pending {
     }
 
     /// Returns the extents of one context from the reply to a status request.
-    List<StatusExtent> said(String context) {
+    List<StatusExtent> statusesOf(String context) {
         Integer id = connection.export().contextId(context);
         return id == null ? List.of() : statuses.getOrDefault(id, List.of());
     }

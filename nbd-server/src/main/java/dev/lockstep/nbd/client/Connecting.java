@@ -55,7 +55,7 @@ final class Connecting {
             dialogue.startTls(options);
             return talk.over(dialogue);
         } catch (BlockException e) {
-            dialogue.sayGoodbye();
+            dialogue.sendDisconnect();
             throw e;
         } catch (ProtocolException e) {
             throw e;

@@ -51,7 +51,7 @@ final class Connections {
     private final Thread watchdog;
     private volatile boolean closed;
 
-    /// Guards: downSince, impatient. Condition: `changed` is signalled when a connection becomes available, or when
+    /// Guards: downSince, failFast. Condition: `changed` is signalled when a connection becomes available, or when
     /// waiting has become pointless.
     private final ReentrantLock lock = new ReentrantLock();
 
@@ -61,7 +61,7 @@ final class Connections {
     private @Nullable Long downSince;
 
     /// Whether requests fail instead of waiting for a connection.
-    private boolean impatient;
+    private boolean failFast;
 
     /// Connects, retrying for [Patience#openTimeout].
     ///
@@ -85,7 +85,7 @@ final class Connections {
         }
         this.export = at(0).export();
         watchdog.start();
-        if (comesBack()) {
+        if (reconnects()) {
             keepers.subList(0, count).forEach(Thread::start);
         }
     }
@@ -128,7 +128,7 @@ final class Connections {
     private int openOthers() throws BlockException {
         Duration deadline = Collections.min(List.of(options.connectDeadline(), OTHERS_DEADLINE_MAX));
         int opened = 1;
-        while (opened < places.length() && isOneForAll()) {
+        while (opened < places.length() && isMultiConn()) {
             try {
                 open(opened, deadline);
             } catch (BlockException _) {
@@ -148,11 +148,11 @@ final class Connections {
     }
 
     private void open(int place, Duration deadline) throws BlockException {
-        places.set(place, NbdConnection.connect(options, deadline, loss -> hear(place, loss)));
+        places.set(place, NbdConnection.connect(options, deadline, loss -> onLoss(place, loss)));
     }
 
     /// Whether a flush on one connection covers them all.
-    private boolean isOneForAll() {
+    private boolean isMultiConn() {
         return at(0).export().has(NbdProtocol.FLAG_CAN_MULTI_CONN);
     }
 
@@ -170,7 +170,7 @@ final class Connections {
     }
 
     /// Whether a lost connection is replaced.
-    boolean comesBack() {
+    boolean reconnects() {
         return options.patience().reconnectDelay().isPositive();
     }
 
@@ -202,7 +202,7 @@ final class Connections {
                     return connection;
                 }
                 long left = options.patience().reconnectDelay().toNanos() - downNanos();
-                if (isOver() || impatient || left <= 0) {
+                if (isOver() || failFast || left <= 0) {
                     throw gone(connection);
                 }
                 try {
@@ -223,7 +223,7 @@ final class Connections {
     void stopWaiting() {
         lock.lock();
         try {
-            impatient = pick().isLost();
+            failFast = pick().isLost();
             changed.signalAll();
         } finally {
             lock.unlock();
@@ -271,8 +271,8 @@ final class Connections {
     /// Handles the loss of a connection. Without reconnects this aborts all other connections too, because it is
     /// unknown which requests the server executed and whether a new connection would reach the same data. A server
     /// that violated the protocol is never reconnected.
-    private void hear(int place, BlockException loss) {
-        if (!comesBack() || isBreach(loss)) {
+    private void onLoss(int place, BlockException loss) {
+        if (!reconnects() || isBreach(loss)) {
             fail(loss);
         } else {
             LockSupport.unpark(keepers.get(place));
@@ -307,7 +307,7 @@ final class Connections {
     private void replace(int place) {
         NbdConnection fresh;
         try {
-            fresh = NbdConnection.connect(options, loss -> hear(place, loss));
+            fresh = NbdConnection.connect(options, loss -> onLoss(place, loss));
         } catch (BlockException _) {
             return;
         }
@@ -321,7 +321,7 @@ final class Connections {
         try {
             places.set(place, fresh);
             downSince = null;
-            impatient = false;
+            failFast = false;
             changed.signalAll();
         } finally {
             lock.unlock();

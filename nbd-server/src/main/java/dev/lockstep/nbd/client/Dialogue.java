@@ -183,7 +183,7 @@ final class Dialogue {
     }
 
     /// Sends ABORT if the handshake is still in progress. Does not wait for the reply, which some servers omit.
-    void sayGoodbye() {
+    void sendDisconnect() {
         if (ended || !isFixed()) {
             return;
         }

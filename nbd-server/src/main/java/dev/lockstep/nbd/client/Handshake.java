@@ -68,7 +68,7 @@ final class Handshake {
     /// @throws BlockException if the server rejects the query
     static RemoteExport ask(Dialogue dialogue, HeaderStyle headers, String export) throws IOException {
         Handshake handshake = new Handshake(dialogue, headers, export);
-        if (!handshake.isTold(new Option.ExportInfo(export, ITEMS))) {
+        if (!handshake.requestInfo(new Option.ExportInfo(export, ITEMS))) {
             throw new BlockException(
                     Kind.UNSUPPORTED, "the server does not support querying an export without opening it");
         }
@@ -84,7 +84,7 @@ final class Handshake {
     }
 
     private RemoteExport entered() throws IOException {
-        if (!dialogue.isFixed() || !isTold(new Option.Go(export, ITEMS))) {
+        if (!dialogue.isFixed() || !requestInfo(new Option.Go(export, ITEMS))) {
             exportName();
         }
         dialogue.end();
@@ -125,7 +125,7 @@ final class Handshake {
     /// Sends GO or INFO and stores the information received.
     ///
     /// @return false if the server does not support the option
-    private boolean isTold(Option option) throws IOException {
+    private boolean requestInfo(Option option) throws IOException {
         for (OptionReply reply : dialogue.ask(option, Dialogue.REPLIES_MAX)) {
             switch (reply) {
                 case OptionReply.Refusal refusal -> {

@@ -56,7 +56,7 @@ public final class NbdConnection implements AutoCloseable {
     private static final String UNANSWERED = ".*(timed out|[Nn]o route|unreachable|is down).*";
 
     /// The time limit for sending DISC.
-    static final Duration FAREWELL = Duration.ofSeconds(5);
+    static final Duration DISCONNECT_TIMEOUT = Duration.ofSeconds(5);
 
     /// Connects and negotiates. `options.connections()` and `requestDeadline()` are not used.
     ///
@@ -170,7 +170,7 @@ public final class NbdConnection implements AutoCloseable {
         checkContext(context);
         ClientRequest request = startStatus(context, offset, length);
         request.await();
-        return request.said(context);
+        return request.statusesOf(context);
     }
 
     void checkContext(String context) throws BlockException {
@@ -250,7 +250,7 @@ public final class NbdConnection implements AutoCloseable {
                 : "the connection was lost: " + Connecting.words(cause);
         BlockException loss = new BlockException(Kind.GONE, "%s: %s".formatted(description(), why), cause);
         if (cause instanceof ServerShutdown) {
-            sayGoodbye();
+            sendDisconnect();
         }
         if (end(loss)) {
             onLoss.accept(loss);
@@ -293,7 +293,7 @@ public final class NbdConnection implements AutoCloseable {
         tick = now;
         boolean[] late = new boolean[1];
         inFlight.forEach(request -> {
-            if (now - request.bornTick > ticksMax * request.patience()) {
+            if (now - request.bornTick > ticksMax * request.deadlines()) {
                 late[0] = true;
                 request.lose(Kind.TIMEOUT, "no reply within " + deadline(), null);
             }
@@ -308,12 +308,12 @@ public final class NbdConnection implements AutoCloseable {
     }
 
     /// Sends DISC, unless no slot is free.
-    private void sayGoodbye() {
+    private void sendDisconnect() {
         ClientRequest goodbye = newRequest(NbdProtocol.CMD_DISC, 0, 0, 0, null);
         if (!inFlight.tryAdd(goodbye)) {
             return;
         }
-        try (Deadline _ = Deadline.closing(FAREWELL, link)) {
+        try (Deadline _ = Deadline.closing(DISCONNECT_TIMEOUT, link)) {
             send(goodbye);
             goodbye.await();
             link.sayClosed();
@@ -326,7 +326,7 @@ public final class NbdConnection implements AutoCloseable {
     @Override
     public void close() {
         if (failure.get() == null) {
-            sayGoodbye();
+            sendDisconnect();
         }
         end(new BlockException(Kind.GONE, "it was closed"));
     }

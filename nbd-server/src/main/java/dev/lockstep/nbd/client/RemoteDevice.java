@@ -135,7 +135,8 @@ public final class RemoteDevice implements Startable, Abortable {
         for (long done = 0; done < length; ) {
             int stepFlags = commandFlags;
             long at = offset + done;
-            done += asFarAsTaken(length - done, step -> start(NbdProtocol.CMD_WRITE_ZEROES, stepFlags, at, step, null));
+            done += sendLargestAccepted(
+                    length - done, step -> start(NbdProtocol.CMD_WRITE_ZEROES, stepFlags, at, step, null));
             // A rejected fast zero must change nothing, so only the first step may be rejected.
             commandFlags &= ~NbdProtocol.CMD_FLAG_FAST_ZERO;
         }
@@ -145,7 +146,7 @@ public final class RemoteDevice implements Startable, Abortable {
     public void discard(long offset, long length) throws BlockException {
         for (long done = 0; done < length; ) {
             long at = offset + done;
-            done += asFarAsTaken(length - done, step -> start(NbdProtocol.CMD_TRIM, 0, at, step, null));
+            done += sendLargestAccepted(length - done, step -> start(NbdProtocol.CMD_TRIM, 0, at, step, null));
         }
     }
 
@@ -157,7 +158,7 @@ public final class RemoteDevice implements Startable, Abortable {
     /// Sends a request for as much of a range as the server accepts at once.
     ///
     /// @return the length that was accepted
-    private long asFarAsTaken(long length, Ranged request) throws BlockException {
+    private long sendLargestAccepted(long length, Ranged request) throws BlockException {
         long most = Math.min(rangeMax, length);
         long step = most;
         while (true) {
@@ -193,8 +194,8 @@ public final class RemoteDevice implements Startable, Abortable {
         List<Extent> extents = new ArrayList<>();
         for (StatusExtent said : status(context, offset, length)) {
             Extent.Kind kind = kind(said.flags());
-            boolean nobodys = !usual && kind == Extent.Kind.DATA && (said.flags() & NbdProtocol.STATE_HOLE) != 0;
-            int depth = nobodys ? 0 : 1;
+            boolean unallocated = !usual && kind == Extent.Kind.DATA && (said.flags() & NbdProtocol.STATE_HOLE) != 0;
+            int depth = unallocated ? 0 : 1;
             Extent last = extents.isEmpty() ? null : extents.getLast();
             if (last != null && last.kind() == kind && last.depth() == depth) {
                 extents.removeLast();
@@ -222,12 +223,12 @@ public final class RemoteDevice implements Startable, Abortable {
     public List<StatusExtent> status(String context, long offset, long length) throws BlockException {
         connections.pick().checkContext(context);
         AtomicReference<Replay> answered = new AtomicReference<>();
-        asFarAsTaken(length, step -> {
+        sendLargestAccepted(length, step -> {
             Replay replay = new Replay(connections, connection -> connection.startStatus(context, offset, step));
             answered.set(replay);
             return replay;
         });
-        return answered.get().request().said(context);
+        return answered.get().request().statusesOf(context);
     }
 
     /// Sends a [#read]; the target's position does not move.

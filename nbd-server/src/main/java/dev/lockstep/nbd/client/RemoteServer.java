@@ -148,7 +148,7 @@ public final class RemoteServer implements AutoCloseable {
         try {
             Connecting.inTime(
                     options,
-                    NbdConnection.FAREWELL,
+                    NbdConnection.DISCONNECT_TIMEOUT,
                     dialogue.link(),
                     () -> dialogue.ask(new Option.Abort(), Dialogue.REPLIES_MAX));
         } catch (BlockException _) {

@@ -61,7 +61,7 @@ final class Replay implements Pending {
                 request.await();
                 return;
             } catch (BlockException e) {
-                if (!connections.comesBack() || !request.isSafeToRepeat() || attempts == ATTEMPTS_MAX) {
+                if (!connections.reconnects() || !request.isSafeToRepeat() || attempts == ATTEMPTS_MAX) {
                     throw e;
                 }
                 request = attempt.on(connections.await());

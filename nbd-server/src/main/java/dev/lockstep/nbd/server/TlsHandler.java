@@ -11,7 +11,7 @@ import javax.net.ssl.SSLEngine;
 /// updates, and each response occupies a record buffer until the peer reads it.
 final class TlsHandler extends SslHandler {
     /// How long a client may take to read close_notify.
-    private static final int FAREWELL_MILLIS = 1000;
+    private static final int CLOSE_NOTIFY_TIMEOUT_MILLIS = 1000;
 
     /// The maximum number of small records that wait for the kernel, which take 4 MiB of buffers. Replies use few
     /// small records, or large ones.
@@ -25,7 +25,7 @@ final class TlsHandler extends SslHandler {
         super(engine, Thread::startVirtualThread);
         this.connection = connection;
         setHandshakeTimeoutMillis(0); // the deadline of the whole NBD handshake covers it
-        setCloseNotifyFlushTimeoutMillis(FAREWELL_MILLIS);
+        setCloseNotifyFlushTimeoutMillis(CLOSE_NOTIFY_TIMEOUT_MILLIS);
     }
 
     @Override

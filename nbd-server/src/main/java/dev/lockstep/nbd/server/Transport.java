@@ -159,7 +159,7 @@ final class Transport {
         if (!epoll) {
             return NioIoHandler.newFactory();
         }
-        return LastingEpoll.of(
+        return PatchedEpollHandler.of(
                 options.spin().isZero()
                         ? EpollIoHandler.newFactory()
                         : EpollIoHandler.newFactory(0, () -> new LoopPacing(options.spin())));

@@ -51,7 +51,7 @@ final class InlineIo {
     private final Outbox outbox;
     private final LoopBuffers loop;
     private final Turns.Player player;
-    private final Lending lending;
+    private final ZeroCopyReads lending;
     private final PayloadPipe payload;
     private int bytesOfTurn;
     private int largeWritesSpared;
@@ -64,7 +64,7 @@ final class InlineIo {
         this.loop = loop;
         this.player = player;
         this.payload = new PayloadPipe(gate, input, outbox, loop, player);
-        this.lending = new Lending(gate, replies, outbox, loop, player);
+        this.lending = new ZeroCopyReads(gate, replies, outbox, loop, player);
     }
 
     /// @param idle whether all requests have completed

@@ -31,7 +31,7 @@ final class Outbox {
     }
 
     /// Counts the requests that are answered.
-    final Tally tally;
+    final RequestCounters tally;
 
     private final Channel channel;
     private final LoopBuffers buffers;
@@ -43,7 +43,7 @@ final class Outbox {
     private int backlog;
 
     Outbox(Channel channel, LoopBuffers buffers, Replies replies, RequestStatistics statistics, Releases releases) {
-        this.tally = new Tally(statistics);
+        this.tally = new RequestCounters(statistics);
         this.channel = channel;
         this.buffers = buffers;
         this.replies = replies;
@@ -137,7 +137,7 @@ final class Outbox {
     void lent(PagePipe pipe) {
         flush();
         int cost = pipe.held();
-        channel.writeAndFlush(new LentReply(pipe, socket(), buffers), noPromise);
+        channel.writeAndFlush(new ZeroCopyReply(pipe, socket(), buffers), noPromise);
         if (!isAllTaken()) {
             awaitKernel(cost);
         }

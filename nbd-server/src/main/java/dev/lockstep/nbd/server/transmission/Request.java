@@ -93,7 +93,7 @@ final class Request implements Runnable {
     private int error;
     private String message = "";
 
-    /// The next in the stack of finished requests; see [Finished].
+    /// The next in the stack of finished requests; see [CompletedRequests].
     @Nullable
     Request next;
 

@@ -27,7 +27,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     private static final int READS_PER_TICK = 8;
 
     /// How long a client that has ended may take to read its last replies.
-    private static final int FAREWELL_SECONDS = 10;
+    private static final int LAST_REPLIES_TIMEOUT_SECONDS = 10;
 
     private final Client connection;
     private final Channel channel;
@@ -52,7 +52,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     /// The fault that is injected into the current request.
     private Faults.@Nullable Verdict verdict;
 
-    private final Finished finished = new Finished();
+    private final CompletedRequests finished = new CompletedRequests();
     private final Runnable drain = this::drain;
 
     private Phase phase = Phase.OPEN;
@@ -417,7 +417,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
                 channel.close();
             }
             case ServerFault.Cut _, ServerFault.Corrupt _ ->
-                SpoiltReply.send(channel.pipeline().context(this), outbox, request, effect);
+                FaultyReply.send(channel.pipeline().context(this), outbox, request, effect);
             case ServerFault.Nothing _, ServerFault.Refuse _ -> request.answer(outbox);
         }
     }
@@ -468,7 +468,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         if (phase == Phase.FINISHING) {
             phase = Phase.FAREWELL;
             outbox.whenSent(this::hangUp);
-            channel.eventLoop().schedule(() -> channel.close(), FAREWELL_SECONDS, TimeUnit.SECONDS);
+            channel.eventLoop().schedule(() -> channel.close(), LAST_REPLIES_TIMEOUT_SECONDS, TimeUnit.SECONDS);
         } else if (phase == Phase.CLOSED) {
             connection.ended();
         }

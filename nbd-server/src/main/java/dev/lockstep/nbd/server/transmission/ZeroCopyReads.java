@@ -15,7 +15,7 @@ import java.nio.ByteBuffer;
 /// long to copy whole pages to a buffer that begins 16 bytes into a page, as a large `malloc` does
 /// ([dev.lockstep.block.CopyBuffers#allocate]), and such a client is faster with copied replies. The server cannot
 /// know the client's alignment, so it times both methods.
-final class Lending {
+final class ZeroCopyReads {
     /// For less, copying is cheaper.
     private static final int BYTES_MIN = 64 << 10;
 
@@ -47,7 +47,7 @@ final class Lending {
 
     private long copiedNanos;
 
-    Lending(Gate gate, Replies replies, Outbox outbox, LoopBuffers loop, Turns.Player player) {
+    ZeroCopyReads(Gate gate, Replies replies, Outbox outbox, LoopBuffers loop, Turns.Player player) {
         this.gate = gate;
         this.replies = replies;
         this.outbox = outbox;

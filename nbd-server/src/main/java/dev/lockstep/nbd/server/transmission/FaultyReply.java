@@ -8,18 +8,18 @@ import io.netty.channel.ChannelOutboundHandlerAdapter;
 import io.netty.channel.ChannelPromise;
 
 /// Truncates or corrupts the one reply that passes while this handler is in the pipeline.
-final class SpoiltReply extends ChannelOutboundHandlerAdapter {
+final class FaultyReply extends ChannelOutboundHandlerAdapter {
     private final Effect effect;
     private int passed;
 
-    private SpoiltReply(Effect effect) {
+    private FaultyReply(Effect effect) {
         this.effect = effect;
     }
 
     /// Sends a reply with the given effect. Other replies are unaffected, except that none follows a truncated one.
     static void send(ChannelHandlerContext context, Outbox outbox, Request request, Effect effect) {
         outbox.flush();
-        SpoiltReply spoiler = new SpoiltReply(effect);
+        FaultyReply spoiler = new FaultyReply(effect);
         context.pipeline().addBefore(context.name(), null, spoiler);
         request.answer(outbox);
         outbox.flush();

@@ -8,7 +8,7 @@ import org.jspecify.annotations.Nullable;
 /// Counts the requests of one connection for its export's statistics. Requests that complete within one tick are
 /// summed here and timed from the first request to the end of the tick, so a small request costs neither a clock
 /// read nor a shared counter. Confined to the event loop.
-final class Tally {
+final class RequestCounters {
     private final RequestStatistics statistics;
 
     /// Reads and writes of this tick.
@@ -21,7 +21,7 @@ final class Tally {
     private boolean ticking;
     private long tickBeganNanos;
 
-    Tally(RequestStatistics statistics) {
+    RequestCounters(RequestStatistics statistics) {
         this.statistics = statistics;
     }
 

@@ -7,14 +7,14 @@ import java.io.IOException;
 import java.nio.channels.WritableByteChannel;
 
 /// A zero-copy reply of spliced pages, as a Netty file region.
-final class LentReply extends AbstractReferenceCounted implements FileRegion {
+final class ZeroCopyReply extends AbstractReferenceCounted implements FileRegion {
     private final PagePipe pipe;
     private final long length;
     private final int socket;
     private final LoopBuffers loop;
 
     /// @param loop receives the pipe when the reply is released
-    LentReply(PagePipe pipe, int socket, LoopBuffers loop) {
+    ZeroCopyReply(PagePipe pipe, int socket, LoopBuffers loop) {
         this.pipe = pipe;
         this.length = pipe.held();
         this.socket = socket;

@@ -5,7 +5,7 @@ import org.jspecify.annotations.Nullable;
 
 /// The completed requests that wait for the event loop: an intrusive lock-free stack that any thread pushes onto
 /// and the loop takes as a whole.
-final class Finished {
+final class CompletedRequests {
     private final AtomicReference<@Nullable Request> top = new AtomicReference<>();
 
     /// Adds a request.

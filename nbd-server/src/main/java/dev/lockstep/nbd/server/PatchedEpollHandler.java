@@ -14,15 +14,15 @@ import io.netty.channel.epoll.EpollIoOps;
 /// due or requests are unread.
 ///
 /// This handler keeps such a socket in the set for error events, each of which is reported once.
-final class LastingEpoll implements IoHandler {
+final class PatchedEpollHandler implements IoHandler {
     private final IoHandler epoll;
 
-    private LastingEpoll(IoHandler epoll) {
+    private PatchedEpollHandler(IoHandler epoll) {
         this.epoll = epoll;
     }
 
     static IoHandlerFactory of(IoHandlerFactory epolls) {
-        return executor -> new LastingEpoll(epolls.newHandler(executor));
+        return executor -> new PatchedEpollHandler(epolls.newHandler(executor));
     }
 
     @Override
