@@ -231,7 +231,8 @@ public final class BitmapFile implements BitmapKeeper {
             long size = in.readLong();
             boolean same = in.readLong() == imageNanos() && size == diskBytes;
             List<DirtyBitmap> kept = new ArrayList<>();
-            long room = DirtyBitmaps.RECORDING_BYTES_MAX;
+            long room = Math.max(
+                    DirtyBitmaps.RECORDING_BYTES_MAX, Runtime.getRuntime().maxMemory() / 2);
             int count = in.readInt();
             if (count < 0 || count > COUNT_MAX) {
                 throw new IOException("it has %d bitmaps".formatted(count));
@@ -239,7 +240,7 @@ public final class BitmapFile implements BitmapKeeper {
             boolean whole = size == diskBytes && (missing == 0 || missing == WRITTEN);
             for (int left = count; left > 0; left--) {
                 DirtyBitmap bitmap = read(in, size, room, same && missing == 0, whole);
-                room -= DirtyBitmap.count(size, bitmap.granularityBits()) / Byte.SIZE;
+                room -= bitmap.allocatedBytes();
                 kept.add(bitmap);
             }
             // Only the end of the stream has its checksum.
@@ -266,7 +267,7 @@ public final class BitmapFile implements BitmapKeeper {
                 && granularityBits <= DirtyBitmap.GRANULARITY_BITS_MAX
                 && DirtyBitmap.count(size, granularityBits) / Byte.SIZE <= room;
         if (!possible) {
-            throw new IOException("the bitmap '%s' is impossible".formatted(name));
+            throw new IOException("the bitmap '%s' is invalid, or needs a larger Java heap".formatted(name));
         }
         boolean enabled = (flags & ENABLED) != 0;
         boolean stored = (flags & INCONSISTENT) == 0;

@@ -298,4 +298,15 @@ public final class ClusterBitmap {
     private static int wordIndex(long index) {
         return (int) (index >> 6) & (PIECE_WORDS - 1);
     }
+
+    /// Returns the memory that the bits occupy, in bytes. Visits the whole table.
+    long allocatedBytes() {
+        AtomicReferenceArray<long @Nullable []> table = pieces;
+        long bytes = (long) table.length() * Integer.BYTES;
+        for (int index = 0; index < table.length(); index++) {
+            long[] piece = table.get(index);
+            bytes += piece == null || isFull(piece) ? 0 : PIECE_WORDS * Long.BYTES;
+        }
+        return bytes;
+    }
 }

@@ -21,7 +21,7 @@ public final class DirtyBitmap extends PersistentBitmap {
     private final String name;
     private final int granularityBits;
     private final boolean persistent;
-    private final boolean consistent;
+    private volatile boolean consistent;
 
     /// How many exports and jobs have it.
     private final AtomicInteger users = new AtomicInteger();
@@ -231,8 +231,24 @@ public final class DirtyBitmap extends PersistentBitmap {
         return consistent && state.get().enabled;
     }
 
+    /// Makes the bitmap inconsistent and releases its bits. Requests may be in flight.
+    void invalidate() {
+        consistent = false;
+        State _ = state.updateAndGet(
+                now -> now.with(new Marks(new ClusterBitmap(now.marks.bits.size()), now.marks.stored, true)));
+    }
+
+    /// Returns the memory that its bits occupy, in bytes.
+    long allocatedBytes() {
+        State now = state.get();
+        return now.marks.bits.allocatedBytes() + (now.later == null ? 0 : now.later.allocatedBytes());
+    }
+
     /// Marks a range, which is not empty.
     void mark(long offset, long length) {
+        if (!consistent) {
+            return;
+        }
         State seen;
         do {
             seen = state.get();

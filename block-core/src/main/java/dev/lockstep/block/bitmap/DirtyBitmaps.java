@@ -21,7 +21,8 @@ import org.jspecify.annotations.Nullable;
 ///
 /// They are edited while no request is in flight. Edits are in memory until the disk is closed.
 public final class DirtyBitmaps {
-    /// 128 bitmaps that record a disk of 4 TiB in steps of 64 KiB, when all of it was written to.
+    /// A bitmap cannot be added or enabled if all enabled ones, fully set, would take more bytes than
+    /// this. An image that already has more is opened, and its bitmaps are limited by [MarkBudget].
     public static final long RECORDING_BYTES_MAX = 1L << 30;
 
     /// As QEMU has it where a disk has no clusters.
@@ -37,6 +38,9 @@ public final class DirtyBitmaps {
 
     /// Those that record, apart: writes ask for them.
     private volatile DirtyBitmap[] recording = {};
+
+    /// Null unless the recording bitmaps could exceed [#RECORDING_BYTES_MAX].
+    private volatile @Nullable MarkBudget budget;
 
     /// Guards: telling the keeper that a write comes.
     private final ReentrantLock beginning = new ReentrantLock();
@@ -71,12 +75,8 @@ public final class DirtyBitmaps {
 
     /// Adds those that are kept somewhere.
     ///
-    /// @param writable whether the disk may be written to, so that they have to record that
-    /// @throws BlockException if they may take too much memory
+    /// @param writable unused
     public void load(List<DirtyBitmap> kept, boolean writable) throws BlockException {
-        if (writable) {
-            checkMemory(bytes(kept.stream().filter(DirtyBitmap::isRecording)));
-        }
         put(kept);
         stored();
     }
@@ -106,6 +106,10 @@ public final class DirtyBitmaps {
     /// Marks what was written, or may be.
     public void mark(long offset, long length) {
         if (length > 0) {
+            MarkBudget limit = budget;
+            if (limit != null) {
+                limit.reserve(recording);
+            }
             for (DirtyBitmap bitmap : recording) {
                 bitmap.mark(offset, length);
             }
@@ -308,6 +312,9 @@ public final class DirtyBitmaps {
     private void put(List<DirtyBitmap> all) {
         bitmaps = List.copyOf(all);
         recording = all.stream().filter(DirtyBitmap::isRecording).toArray(DirtyBitmap[]::new);
+        budget = bytes(Stream.of(recording)) > RECORDING_BYTES_MAX
+                ? new MarkBudget(disk, Runtime.getRuntime().maxMemory() / 2)
+                : null;
         ready = false;
         edited = true;
     }
@@ -324,8 +331,8 @@ public final class DirtyBitmaps {
         if (bytes > RECORDING_BYTES_MAX) {
             throw new BlockException(
                     Kind.UNSUPPORTED,
-                    ("%s: the bitmaps that record may take %d bytes of memory, and %d are allowed:"
-                                    + " open it read-only, or remove some")
+                    ("%s: the enabled bitmaps could take %d bytes of memory, and the limit is %d;"
+                                    + " use a larger granularity, or remove or disable another bitmap")
                             .formatted(disk, bytes, RECORDING_BYTES_MAX));
         }
     }

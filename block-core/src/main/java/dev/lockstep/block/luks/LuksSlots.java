@@ -95,6 +95,9 @@ public final class LuksSlots {
     ///
     /// @return the volume with it
     public LuksVolume add(LuksLock lock, int number) throws BlockException {
+        if (!lock.password().hasRemaining()) {
+            throw invalid("the new password is empty, which would protect nothing; check the secret's file");
+        }
         LuksHeader header = volume.header();
         Slot slot = new Slot(
                 true,

@@ -50,7 +50,9 @@ public record LuksVolume(Gate file, long offset, LuksHeader header, ByteBuffer k
                 return new LuksVolume(file, offset, header, ByteBuffer.wrap(key));
             }
         }
-        throw new BlockException(Kind.DENIED, "%s: the password is wrong".formatted(file.description()));
+        boolean newline = password.length > 0 && password[password.length - 1] == '\n';
+        String hint = newline ? "; it ends in a newline, which counts: write the file with printf, not echo" : "";
+        throw new BlockException(Kind.DENIED, "%s: the password is wrong%s".formatted(file.description(), hint));
     }
 
     /// Writes the header of a new volume, with one password. The file is at least [#OVERHEAD_BYTES]

@@ -69,9 +69,14 @@ record QcowLayout(long size, int clusterBits, int tableBits, long upperStart, St
     }
 
     /// The layout of a new image. Above another one, clusters are small, so that little is copied.
-    static QcowLayout of(long bytes, String backingFile) {
+    static QcowLayout of(long bytes, String backingFile) throws BlockException {
         boolean above = !backingFile.isEmpty();
         int name = backingFile.getBytes(StandardCharsets.UTF_8).length;
+        if (name > NAME_BYTES_MAX || Math.ceilDiv(bytes, 2L << 20) > Integer.MAX_VALUE / Long.BYTES) {
+            throw new BlockException(
+                    BlockException.Kind.INVALID,
+                    "cannot create the qcow image: its size must be below 512 TiB, and its backing file name at most 1023 bytes");
+        }
         return new QcowLayout(
                 Math.ceilDiv(bytes, 512) * 512,
                 above ? 9 : 12,

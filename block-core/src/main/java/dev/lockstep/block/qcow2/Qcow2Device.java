@@ -31,6 +31,7 @@ import dev.lockstep.block.qcow2.table.Epochs.Epoch;
 import dev.lockstep.block.qcow2.table.Mapping;
 import dev.lockstep.block.qcow2.table.Tables;
 import java.nio.ByteBuffer;
+import java.nio.charset.StandardCharsets;
 import java.time.Instant;
 import java.util.Arrays;
 import java.util.List;
@@ -364,6 +365,7 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
         resizer.check(bytes);
         long before = size;
         try {
+            bitmaps.checkSize(bytes);
             bitmaps.follow(tables, () -> resize(resizer, bytes));
         } finally {
             size = tables.header().current().size();
@@ -404,6 +406,11 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
 
     @Override
     public void changeBacking(@Nullable String name, @Nullable String format) throws BlockException {
+        if (name != null && name.getBytes(StandardCharsets.UTF_8).length > Header.BACKING_FILE_BYTES_MAX) {
+            throw new BlockException(
+                    BlockException.Kind.INVALID,
+                    "%s: the backing file name is longer than 1023 bytes; use a shorter path".formatted(description()));
+        }
         tables.commit();
         tables.header().update(header -> header.withBacking(name, format));
         tables.file().sync();
@@ -436,6 +443,7 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
         if (applied.diskBytes().orElse(size) == size) {
             table.apply(applied);
         } else {
+            bitmaps.checkSize(applied.diskBytes().orElse(size));
             bitmaps.follow(tables, () -> table.apply(applied));
             size = tables.header().current().size();
         }

@@ -40,12 +40,15 @@ public final class VdiFormat implements DiskFormat {
         if (all && !fresh) {
             disk.file().zero(layout.dataStart(), end - layout.dataStart(), WriteFlag.NONE);
         }
-        ByteBuffer table = ByteBuffer.allocate((int) (layout.dataStart() - VdiLayout.HEADER_BYTES))
-                .order(ByteOrder.LITTLE_ENDIAN);
-        for (int block = 0; block < blocks; block++) {
-            table.putInt(all ? block : (int) layout.absent());
+        ByteBuffer table = ByteBuffer.allocate(1 << 20).order(ByteOrder.LITTLE_ENDIAN);
+        int block = 0;
+        for (long at = VdiLayout.HEADER_BYTES; at < layout.dataStart(); at += table.limit()) {
+            table.clear().limit((int) Math.min(table.capacity(), layout.dataStart() - at));
+            for (; table.hasRemaining(); block++) {
+                table.putInt(block >= blocks ? 0 : all ? block : (int) layout.absent());
+            }
+            disk.file().write(at, table.rewind(), WriteFlag.NONE);
         }
-        disk.file().write(VdiLayout.HEADER_BYTES, table.rewind(), WriteFlag.NONE);
         disk.file().flush();
         disk.file().write(0, layout.header(all ? blocks : 0, all), WriteFlag.NONE);
         disk.file().flush();

@@ -26,8 +26,8 @@ record VdiLayout(long size, long blockBytes, long tableStart, long dataStart) im
     private static final int DYNAMIC = 1;
     private static final int STATIC = 2;
 
-    /// More than any image that was seen has: 1 PiB in blocks of 1 MiB.
-    private static final long BLOCKS_MAX = 0x3fff_ffff;
+    /// The data offset is a 32-bit field and follows the table. Just under 1 PiB in 1 MiB blocks.
+    private static final long BLOCKS_MAX = 0x3fff_ff00;
 
     /// Blocks from this number on are none: they read as zeroes.
     private static final long NONE = 0xffff_fffeL;

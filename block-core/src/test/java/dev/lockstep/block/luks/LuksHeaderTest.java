@@ -88,4 +88,14 @@ class LuksHeaderTest {
             }
         }
     }
+
+    @Test
+    void a_volume_is_not_created_with_an_empty_password() {
+        Gate file = new Gate(new MemoryDevice(VOLUME_BYTES));
+        LuksLock empty = new LuksLock(ByteBuffer.allocate(0), Duration.ofMillis(1));
+        assertEquals(
+                Kind.INVALID,
+                assertThrows(BlockException.class, () -> LuksVolume.create(file, 0, empty))
+                        .kind());
+    }
 }

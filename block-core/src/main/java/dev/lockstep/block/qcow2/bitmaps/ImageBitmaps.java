@@ -24,6 +24,9 @@ import org.jspecify.annotations.Nullable;
 ///
 /// What stores them is called while no request is in flight that writes.
 public final class ImageBitmaps implements BitmapKeeper {
+    /// Even an empty bitmap needs about 1/2000 of its size in memory.
+    private static final long ALL_BITMAPS_BYTES_MAX = 1L << 40;
+
     private final HostFile file;
     private final Header header;
     private final DirtyBitmaps bitmaps;
@@ -68,6 +71,14 @@ public final class ImageBitmaps implements BitmapKeeper {
         file.read(extension.directoryOffset(), bytes);
         directory = new Directory(
                 extension.directoryOffset(), BitmapEntry.parseDirectory(bytes.flip(), header, file.description()));
+        long bits = directory.entries().stream()
+                .filter(ImageBitmaps::isConsistent)
+                .mapToLong(entry -> DirtyBitmap.count(header.size(), entry.granularityBits()))
+                .sum();
+        require(
+                bits / Byte.SIZE <= ALL_BITMAPS_BYTES_MAX,
+                Kind.UNSUPPORTED,
+                "its bitmaps add up to more than 1 TiB; remove some with `qemu-img bitmap --remove`");
         List<DirtyBitmap> kept = new ArrayList<>();
         for (BitmapEntry entry : directory.entries()) {
             kept.add(DirtyBitmap.kept(
@@ -126,11 +137,26 @@ public final class ImageBitmaps implements BitmapKeeper {
                 kept < BitmapsExtension.COUNT_MAX,
                 Kind.UNSUPPORTED,
                 "%d bitmaps are the most that are possible".formatted(BitmapsExtension.COUNT_MAX));
-        long count = DirtyBitmap.count(bitmaps.size(), granularityBits);
         require(
-                count / Byte.SIZE <= BitmapEntry.BITMAP_BYTES_MAX - header.clusterBytes(),
+                fits(bitmaps.size(), granularityBits),
                 Kind.INVALID,
-                "bits for %d bytes each would be too many: take a larger granularity".formatted(1L << granularityBits));
+                "a bitmap with a granularity of %d bytes would exceed 512 MiB; use a larger granularity"
+                        .formatted(1L << granularityBits));
+    }
+
+    /// Fails if a stored bitmap would exceed the format's limit on a disk of `diskBytes`.
+    public void checkSize(long diskBytes) throws BlockException {
+        for (DirtyBitmap bitmap : bitmaps.all()) {
+            require(
+                    diskBytes <= bitmaps.size() || !bitmap.isPersistent() || fits(diskBytes, bitmap.granularityBits()),
+                    Kind.INVALID,
+                    "cannot grow the disk: bitmap '%s' would exceed 512 MiB; remove it first".formatted(bitmap.name()));
+        }
+    }
+
+    private boolean fits(long diskBytes, int granularityBits) {
+        return DirtyBitmap.count(diskBytes, granularityBits) / Byte.SIZE
+                <= BitmapEntry.BITMAP_BYTES_MAX - header.clusterBytes();
     }
 
     @Override
@@ -270,7 +296,7 @@ public final class ImageBitmaps implements BitmapKeeper {
                 bitmap.name(),
                 0,
                 1,
-                false,
+                !bitmap.isConsistent(),
                 bitmap.isEnabled(),
                 false,
                 bitmap.granularityBits(),

@@ -30,9 +30,8 @@
 /// ([dev.lockstep.block.qcow2.layout.Header#bitmaps]).
 ///
 /// **Memory.** Bits that are set take what [dev.lockstep.block.bitmap.ClusterBitmap] says, at most
-/// 512 MiB a bitmap as the format has it in QEMU. All bitmaps that record may together grow to
-/// [dev.lockstep.block.bitmap.DirtyBitmaps#RECORDING_BYTES_MAX]; an image with more is not opened
-/// for writing.
+/// 512 MiB a bitmap as the format has it in QEMU. [dev.lockstep.block.bitmap.DirtyBitmaps] limits
+/// the total.
 @NullMarked
 package dev.lockstep.block.qcow2.bitmaps;
 

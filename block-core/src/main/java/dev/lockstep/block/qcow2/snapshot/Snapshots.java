@@ -27,6 +27,9 @@ public final class Snapshots {
     /// Its length has 16 bits.
     private static final int NAME_BYTES_MAX = 0xffff;
 
+    /// An upper bound on a new table entry without its name.
+    private static final int ENTRY_BYTES_MAX = 128;
+
     private final Tables tables;
     private final HostFile file;
     private final ImageHeader header;
@@ -141,14 +144,20 @@ public final class Snapshots {
     }
 
     private void checkPossible(String name) throws BlockException {
-        String reason = header.current().has(Feature.EXTERNAL_DATA)
-                ? "an image with an external data file cannot have internal snapshots"
-                : entries.size() >= Header.SNAPSHOTS_MAX
-                        ? "it has %d snapshots, the most that are possible".formatted(entries.size())
-                        : name.getBytes(StandardCharsets.UTF_8).length > NAME_BYTES_MAX
-                                ? "the snapshot's name is longer than 65535 bytes"
-                                : null;
-        if (reason != null) {
+        int nameBytes = name.getBytes(StandardCharsets.UTF_8).length;
+        require(
+                !header.current().has(Feature.EXTERNAL_DATA),
+                "an image with an external data file cannot have internal snapshots");
+        require(nameBytes <= NAME_BYTES_MAX, "the snapshot's name is longer than 65535 bytes");
+        require(
+                entries.size() < Header.SNAPSHOTS_MAX
+                        && SnapshotEntry.encodeTable(entries).remaining() + nameBytes + ENTRY_BYTES_MAX
+                                <= SnapshotEntry.TABLE_BYTES_MAX,
+                "the snapshot table is full (65536 snapshots or 64 MiB); delete a snapshot first");
+    }
+
+    private void require(boolean possible, String reason) throws BlockException {
+        if (!possible) {
             throw new BlockException(Kind.UNSUPPORTED, "%s: %s".formatted(file.description(), reason));
         }
     }
