@@ -1,5 +1,6 @@
 package dev.lockstep.control;
 
+import dev.lockstep.image.Drivers;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
@@ -129,6 +130,21 @@ final class QemuCompatibilityTest {
         ByteBuffer found = ByteBuffer.allocate(length);
         disk.read(offset, found);
         assertArrayEquals(filled(length, value), found.array());
+    }
+
+    @Test
+    void the_guide_lists_exactly_the_drivers_of_qemu_that_are_missing() throws IOException {
+        String guide = Files.readString(Path.of("..", "docs", "daemon.md"));
+        String missing = guide.substring(guide.indexOf("| network drivers"), guide.indexOf("| driver options"));
+        String qemu = """
+            blkdebug blklogwrites blkreplay blkverify bochs cloop compress copy-before-write copy-on-read dmg file ftp
+            ftps gluster host_cdrom host_device http https io_uring iscsi luks nbd nfs null-aio null-co nvme
+            nvme-io_uring parallels preallocate qcow qcow2 qed quorum raw rbd replication snapshot-access ssh throttle
+            vdi vhdx virtio-blk-vfio-pci virtio-blk-vhost-user virtio-blk-vhost-vdpa vmdk vpc vvfat""";
+        for (String driver : qemu.split("\\s", -1)) {
+            boolean listed = missing.contains("`" + driver + "`,") || missing.contains(", `" + driver + "`");
+            assertEquals(!Drivers.all().drivers().contains(driver), listed, driver);
+        }
     }
 
     @Test
