@@ -38,7 +38,7 @@ public interface DiskAgent extends Closeable {
     interface Maker {
         /// For programs that protect no disks.
         Maker NONE = (options, _) -> {
-            throw options.invalid("only 'lockstep daemon' and 'lockstep agent' protect disks");
+            throw options.invalid("only 'lockstep daemon' and 'lockstep agent' can replicate disks to a hub");
         };
 
         /// Makes one as its options say.

@@ -37,14 +37,14 @@ public record ImageSpec(String text, @Nullable String format, boolean dotted, Us
     /// @throws IllegalArgumentException with one sentence that says what is wrong
     public Options tree() {
         if (dotted && format != null) {
-            throw new IllegalArgumentException("--image-opts names the driver itself: leave -f out");
+            throw new IllegalArgumentException("--image-opts and -f cannot be combined; set the format with driver=");
         }
         Options tree = dotted ? ImageText.parseOptions(text) : ImageText.parse(text);
         if (format == null) {
             return tree;
         }
         if (tree.find("driver") != null && tree.find("file") == null) {
-            throw new IllegalArgumentException("'%s' names the driver itself: leave -f out".formatted(text));
+            throw new IllegalArgumentException("'%s' already specifies a driver; remove -f".formatted(text));
         }
         return ImageName.withFormat(tree, format);
     }

@@ -134,8 +134,9 @@ public final class ImageText {
             case "rbd" -> Options.EMPTY.with("driver", "rbd").with("filename", text);
             case "null-co", "null-aio" -> Options.EMPTY.with("driver", protocol);
             default ->
-                throw new IllegalArgumentException("the protocol '%s' of '%s' is not known; a file of that name is ./%s"
-                        .formatted(protocol, text, text));
+                throw new IllegalArgumentException(
+                        "unknown protocol '%s' in '%s'; for a file with that name, write ./%s"
+                                .formatted(protocol, text, text));
         };
     }
 
@@ -144,7 +145,7 @@ public final class ImageText {
         String[] parts = text.split(":", 3);
         if (parts.length < 3) {
             throw new IllegalArgumentException(
-                    "'%s' names no image: write %s:%s:IMAGE".formatted(text, parts[0], first));
+                    "'%s' lacks the image: write %s:%s:IMAGE".formatted(text, parts[0], first));
         }
         return parts;
     }
@@ -161,7 +162,8 @@ public final class ImageText {
         String votes = parts.get(1);
         if (children.isEmpty() || !votes.endsWith("/" + children.size())) {
             throw new IllegalArgumentException(
-                    "'%s' names no images: write quorum:THRESHOLD/TOTAL:IMAGE:..., with as many images as TOTAL"
+                    ("'%s' does not list the right number of images: write quorum:THRESHOLD/TOTAL:IMAGE:..., "
+                                    + "with TOTAL images")
                             .formatted(text));
         }
         return Options.EMPTY
@@ -172,7 +174,7 @@ public final class ImageText {
 
     private static Options file(String name) {
         if (name.isEmpty()) {
-            throw new IllegalArgumentException("an empty path names no file");
+            throw new IllegalArgumentException("the file name is empty");
         }
         return Options.EMPTY
                 .with("driver", isBlockDevice(name) ? "host_device" : "file")

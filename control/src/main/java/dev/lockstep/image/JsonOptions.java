@@ -29,7 +29,7 @@ public final class JsonOptions {
         } catch (IOException e) {
             // Of a text that ends too early it tells at length where that began.
             String reason = String.valueOf(e.getMessage()).replaceFirst(" \\(start marker.*", "");
-            throw new IllegalArgumentException("'%s' is no JSON: %s".formatted(text, reason));
+            throw new IllegalArgumentException("'%s' is not valid JSON: %s".formatted(text, reason));
         }
     }
 
@@ -38,7 +38,7 @@ public final class JsonOptions {
     /// @throws IllegalArgumentException if it is something else
     public static Options of(JsonNode json) {
         if (!json.isObject()) {
-            throw new IllegalArgumentException("'%s' is no JSON object".formatted(json));
+            throw new IllegalArgumentException("'%s' is not a JSON object".formatted(json));
         }
         Options tree = Options.EMPTY;
         for (Map.Entry<String, JsonNode> property : json.properties()) {

@@ -56,7 +56,8 @@ public record NewLock(String secret, LuksLock lock) {
                 return new LuksKind(spec, keyBytes, hash);
             }
         }
-        throw options.invalid("no volume is encrypted with %s, %s and %s: leave these options out for what is usual"
-                .formatted(cipher, spec.modeText(), hash));
+        throw options.invalid(
+                ("the combination of %s, %s and %s is not supported; omit these options to use the " + "defaults")
+                        .formatted(cipher, spec.modeText(), hash));
     }
 }

@@ -94,7 +94,7 @@ public enum ObjectType {
                 return type;
             }
         }
-        throw new IllegalArgumentException("the type '%s' is not known; there are %s"
+        throw new IllegalArgumentException("unknown object type '%s'; the available types are %s"
                 .formatted(
                         label,
                         String.join(

@@ -67,7 +67,7 @@ public final class PasswordChange {
         }
         String old = options.textOrNull("old-secret");
         if (old == null && slot == null) {
-            throw options.invalid("say which password to remove: old-secret=ID or keyslot=NUMBER");
+            throw options.invalid("specify the password to remove with old-secret=ID or keyslot=NUMBER");
         }
         byte[] removed = old == null ? null : NewLock.password(options, old, objects);
         return new PasswordChange(password, null, removed, slot, force);
@@ -80,7 +80,9 @@ public final class PasswordChange {
     public static long placeInQcow2(Gate file) throws BlockException {
         EncryptionExtension where = Qcow2Device.header(file).encryption();
         if (where == null) {
-            throw new BlockException(Kind.INVALID, "%s is not encrypted: convert it".formatted(file.description()));
+            throw new BlockException(
+                    Kind.INVALID,
+                    "%s is not encrypted; use img convert to make an encrypted copy".formatted(file.description()));
         }
         return where.offset();
     }

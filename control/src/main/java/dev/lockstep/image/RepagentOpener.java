@@ -31,8 +31,9 @@ record RepagentOpener(Function<String, @Nullable DiskAgent> agents) implements O
         return () -> {
             Path image = Path.of(file.filename());
             if (log == null && !Files.isRegularFile(image)) {
-                throw options.invalid("the disk is no file of this host: say log=FILE, where the agent remembers"
-                        + " what the hub may lack");
+                throw options.invalid(
+                        "the disk is not a local file; pass log=FILE to choose where the agent stores its "
+                                + "write-intent bitmap");
             }
             Path place = log == null ? Path.of(image + ".repagent") : Path.of(log);
             return agent.protect(volume, file.gate(), place);

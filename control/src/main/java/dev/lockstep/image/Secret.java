@@ -38,13 +38,13 @@ final class Secret {
         String data = options.textOrNull("data");
         String file = options.textOrNull("file");
         if ((data == null) == (file == null)) {
-            throw options.invalid("a secret is given by either data=TEXT or file=FILE");
+            throw options.invalid("a secret needs exactly one of data=TEXT and file=FILE");
         }
         Format format = options.choice("format", Format.class, Format.RAW);
         String key = options.textOrNull("keyid");
         String iv = options.textOrNull("iv");
         if ((key == null) != (iv == null)) {
-            throw options.invalid("keyid and iv belong together");
+            throw options.invalid("keyid and iv must be given together");
         }
         // A raw secret is binary: a byte order mark or a final newline is part of it, as in QEMU.
         byte[] written = data == null ? contents(String.valueOf(file), options) : data.getBytes(StandardCharsets.UTF_8);

@@ -145,7 +145,7 @@ public final class UserObjects {
         Secret found = secrets.get(id);
         if (found == null) {
             throw new IllegalArgumentException(
-                    "there is no secret '%s': put --object secret,id=%s,file=... before".formatted(id, id));
+                    "there is no secret '%s': define it first with --object secret,id=%s,file=...".formatted(id, id));
         }
         return found;
     }
@@ -228,7 +228,7 @@ public final class UserObjects {
         String _ = options.text(TYPE);
         String id = options.text("id");
         if (has(id)) {
-            throw options.invalid("there is another object '%s'".formatted(id));
+            throw options.invalid("the object ID '%s' is already in use".formatted(id));
         }
         try {
             define(ObjectType.of(type), id, options);
@@ -344,8 +344,8 @@ public final class UserObjects {
     private static void checkPriority(OptionReader options) throws BlockException {
         String priority = options.textOrNull("priority");
         if (priority != null && !USUAL_PRIORITIES.contains(priority)) {
-            throw options.invalid(("priority=%s cannot be chosen: TLS 1.3 and 1.2 are spoken with authenticated"
-                            + " ciphers alone, so leave it out or write NORMAL")
+            throw options.invalid(("priority=%s is not supported: only TLS 1.3 and 1.2 with authenticated ciphers are "
+                            + "offered. Omit it or write NORMAL")
                     .formatted(priority));
         }
     }

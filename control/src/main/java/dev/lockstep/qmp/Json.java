@@ -101,7 +101,7 @@ public final class Json {
             line[bytes.length + 1] = '\n';
             return line;
         } catch (JsonProcessingException e) {
-            throw new UncheckedIOException("a tree that cannot be written", e);
+            throw new UncheckedIOException("the JSON tree cannot be serialized", e);
         }
     }
 }

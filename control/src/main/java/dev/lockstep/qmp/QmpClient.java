@@ -114,7 +114,7 @@ public final class QmpClient implements AutoCloseable {
                     ? client.awaitPlainGreeting(greeting, timeout)
                     : client.await("sent no greeting", greeting, timeout);
             if (!first.has("QMP")) {
-                throw new IOException(address + " does not greet as a QMP monitor");
+                throw new IOException(address + " did not send a QMP greeting");
             }
             client.execute(QmpServer.NEGOTIATE, Json.object(), timeout);
             usable = true;
@@ -198,8 +198,7 @@ public final class QmpClient implements AutoCloseable {
         try {
             return Dialer.DEFAULT.connect(address, timeout);
         } catch (IOException e) {
-            String reason =
-                    e instanceof UnknownHostException ? "the host is not known" : String.valueOf(e.getMessage());
+            String reason = e instanceof UnknownHostException ? "unknown host" : String.valueOf(e.getMessage());
             throw new IOException("cannot connect to %s: %s".formatted(address, reason), e);
         }
     }
@@ -236,7 +235,8 @@ public final class QmpClient implements AutoCloseable {
         throw new QmpException(
                 kind,
                 kind == ErrorClass.COMMAND_NOT_FOUND
-                        ? "the monitor at %s has no command '%s', so it is another program's; correct the address"
+                        ? ("the monitor at %s has no command '%s', so it belongs to a different program; check the "
+                                        + "address")
                                 .formatted(address, command)
                         : error.path("desc").asText("an error without a description"));
     }
@@ -265,19 +265,19 @@ public final class QmpClient implements AutoCloseable {
 
     private boolean accept(JsonStream.@Nullable Item item) {
         switch (item) {
-            case null -> lose("the peer hung up");
+            case null -> lose("the peer closed the connection");
             case JsonStream.Item.Document(ObjectNode message) -> {
                 dispatch(message);
                 return true;
             }
-            case JsonStream.Item.Document _ -> lose("the peer sent no JSON object");
+            case JsonStream.Item.Document _ -> lose("the peer sent something other than a JSON object");
             case JsonStream.Item.Malformed(String reason) ->
                 lose(
                         reason.contains("NBDMAGIC")
-                                ? "an NBD server is there, and no monitor"
-                                : "the peer sent no JSON: " + reason);
+                                ? "this is an NBD server, not a monitor"
+                                : "the peer sent invalid JSON: " + reason);
             case JsonStream.Item.TooLong(int limitBytes) ->
-                lose("the peer sent more than %d bytes at once".formatted(limitBytes));
+                lose("the peer sent a message of more than %d bytes".formatted(limitBytes));
         }
         return false;
     }

@@ -272,8 +272,7 @@ public final class QmpServer implements AutoCloseable {
             SocketFile.makeWay(address);
             return binding.call();
         } catch (Exception e) {
-            String reason =
-                    e instanceof UnresolvedAddressException ? "the host is not known" : String.valueOf(e.getMessage());
+            String reason = e instanceof UnresolvedAddressException ? "unknown host" : String.valueOf(e.getMessage());
             throw new IOException("cannot listen on %s: %s".formatted(address, reason), e);
         }
     }
@@ -329,7 +328,7 @@ public final class QmpServer implements AutoCloseable {
         if (connections.size() < CONNECTIONS_MAX || makeRoom()) {
             return false;
         }
-        LOG.warn("a monitor client is turned away: {} are connected", CONNECTIONS_MAX);
+        LOG.warn("rejected a monitor client: {} are already connected", CONNECTIONS_MAX);
         client.close();
         return true;
     }

@@ -109,7 +109,7 @@ final class ServerConnection implements Caller {
     /// up is dropped.
     void event(byte[] message) {
         if (negotiated && !outbox.offer(message)) {
-            LOG.warn("{} does not read its events and is dropped", description);
+            LOG.warn("disconnected {}: it does not read its events", description);
             disconnect();
         }
     }
@@ -180,7 +180,7 @@ final class ServerConnection implements Caller {
             return true;
         }
         if (channel.isOpen()) {
-            LOG.warn("{} does not read its replies and is dropped", description);
+            LOG.warn("disconnected {}: it does not read its replies", description);
         }
         return false;
     }

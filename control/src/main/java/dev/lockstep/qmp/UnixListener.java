@@ -34,7 +34,7 @@ final class UnixListener implements Channel {
     static UnixListener bind(Path path) throws IOException {
         byte[] name = path.toString().getBytes(StandardCharsets.UTF_8);
         if (name.length > ADDRESS_BYTES - 3) {
-            throw new IOException("the name of a Unix socket has at most %d bytes".formatted(ADDRESS_BYTES - 3));
+            throw new IOException("a Unix socket path can have at most %d bytes".formatted(ADDRESS_BYTES - 3));
         }
         SocketDescriptor socket = new SocketDescriptor(Libc.call("socket", AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0));
         try (Arena arena = Arena.ofConfined()) {
@@ -44,7 +44,7 @@ final class UnixListener implements Channel {
             if (Libc.call("bind", socket.number(), address.address(), ADDRESS_BYTES) < 0
                     || Libc.call("listen", socket.number(), BACKLOG) < 0) {
                 socket.close();
-                throw new IOException("no socket can be made there");
+                throw new IOException("the socket cannot be created");
             }
         }
         return new UnixListener(socket);

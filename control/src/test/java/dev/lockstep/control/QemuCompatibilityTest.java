@@ -1,6 +1,5 @@
 package dev.lockstep.control;
 
-import dev.lockstep.image.Drivers;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
@@ -16,6 +15,7 @@ import dev.lockstep.block.file.FdSets;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.block.posix.Libc;
+import dev.lockstep.image.Drivers;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.server.NbdServer;

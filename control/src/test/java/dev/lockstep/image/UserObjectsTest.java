@@ -128,7 +128,7 @@ class UserObjectsTest {
         IllegalArgumentException error = assertThrows(
                 IllegalArgumentException.class,
                 () -> UserObjects.parse(List.of("secret,id=a,data=x", "authz-list,id=a")));
-        assertTrue(String.valueOf(error.getMessage()).contains("another object 'a'"));
+        assertTrue(String.valueOf(error.getMessage()).contains("'a' is already in use"));
     }
 
     @Test

@@ -169,13 +169,13 @@ class QmpClientTest {
             other.bind(place.socketAddress());
             Thread.ofVirtual().start(() -> greet(other, "{\"hello\": 1}\r\n"));
             IOException refused = assertThrows(IOException.class, () -> QmpClient.connect(place, SOON, listener));
-            assertTrue(refused.toString().contains("does not greet"), refused::toString);
+            assertTrue(refused.toString().contains("did not send a QMP greeting"), refused::toString);
             Thread.ofVirtual().start(() -> greet(other, "220 mail\r\n"));
             refused = assertThrows(IOException.class, () -> QmpClient.connect(place, SOON, listener));
-            assertTrue(refused.toString().contains("no JSON"), refused::toString);
+            assertTrue(refused.toString().contains("JSON object"), refused::toString);
             Thread.ofVirtual().start(() -> greet(other, "NBDMAGIC\0\0"));
             refused = assertThrows(IOException.class, () -> QmpClient.connect(place, SOON, listener));
-            assertTrue(refused.toString().contains("no monitor"), refused::toString);
+            assertTrue(refused.toString().contains("not a monitor"), refused::toString);
         }
     }
 

@@ -103,7 +103,7 @@ class CephIT extends StoredDisks {
         String[] create = net.lockstep("img", "create", "-q", "-f", "raw", name("once"), "1M");
         Peer.run(create).expectSuccess();
         String refusal = Peer.run(create).expectOneSentence();
-        assertTrue(refusal.endsWith("cannot make the image: File exists"), refusal);
+        assertTrue(refusal.endsWith("cannot create the image: File exists"), refusal);
         ours("img", "info", name("once"));
     }
 

@@ -200,7 +200,7 @@ class ColoCommandLineIT {
                 pair.primaryCommand(
                         "--sync", "full", "--secondary", "nbd+unix:///vm1?socket=" + folder.resolve("s.sock")));
         assertRefused(
-                "no monitor",
+                "not a monitor",
                 pair.primaryCommand("--sync", "full", "--secondary-monitor", "127.0.0.1:" + pair.targetPort()));
         assertRefused("differ in size", pair.primaryCommand("--sync", "full", "--disk", large.toString()));
         Path socket = folder.resolve("qemu.sock");

@@ -398,7 +398,7 @@ class ImgIT {
                 "lockstep img create: cannot make /sys/image: Permission denied",
                 img("create -q -f raw /sys/image 1M").expectOneSentence());
         assertEquals(
-                "lockstep img info: '{\"driver\":\"qcow2\"' is no JSON: Unexpected end-of-input:"
+                "lockstep img info: '{\"driver\":\"qcow2\"' is not valid JSON: Unexpected end-of-input:"
                         + " expected close marker for Object",
                 img("info json:{\"driver\":\"qcow2\"").expectOneSentence());
     }

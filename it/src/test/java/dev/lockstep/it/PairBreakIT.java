@@ -320,7 +320,7 @@ class PairBreakIT {
         }
         Guest.run(primary.uri(), "write -P 2 0 64k", "flush");
         Pair.awaitState(pair.secondaryMonitor(), "stale");
-        assertSays(pair.resync(), "no flush succeeds");
+        assertSays(pair.resync(), "every flush fails");
     }
 
     /// Each write of qemu-io asks to be durable.

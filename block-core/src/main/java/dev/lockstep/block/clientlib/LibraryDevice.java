@@ -255,7 +255,7 @@ public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignm
         if (flags.contains(WriteFlag.MAY_UNMAP)) {
             inSteps(Request.UNMAP, offset, length, disk::unmap);
         } else if (flags.contains(WriteFlag.FAST)) {
-            throw BlockException.at(Kind.UNSUPPORTED, this, "zero", offset, length, "it is no faster than a write");
+            throw BlockException.at(Kind.UNSUPPORTED, this, "zero", offset, length, "fast zeroing is not supported");
         } else {
             extendLastSector(offset + length);
             inSteps(Request.ZERO, offset, length, disk::zero);

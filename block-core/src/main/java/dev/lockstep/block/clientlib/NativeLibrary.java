@@ -99,7 +99,7 @@ public final class NativeLibrary {
         } catch (IllegalArgumentException e) {
             throw new BlockException(
                     Kind.UNSUPPORTED,
-                    "a disk of %s needs its client library %s, which cannot be loaded here: install the package %s"
+                    "cannot open a %s disk: its client library %s cannot be loaded; install the package %s"
                             .formatted(system, file, packageName),
                     e);
         }
@@ -123,7 +123,8 @@ public final class NativeLibrary {
         return new Function(
                 symbols.find(name)
                         .orElseThrow(() -> new BlockException(
-                                Kind.UNSUPPORTED, "the client library on this machine is too old: it has no " + name)),
+                                Kind.UNSUPPORTED,
+                                "the installed client library is too old: it lacks the function " + name)),
                 returns);
     }
 }

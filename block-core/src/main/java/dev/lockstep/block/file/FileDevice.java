@@ -363,7 +363,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         if (bytes < 0 || bytes % OpenFile.SECTOR_BYTES != 0) {
             throw new BlockException(
                     Kind.INVALID,
-                    "%s: it cannot have %d bytes, which are no multiple of %d"
+                    "%s: cannot resize to %d bytes: the size must be a multiple of %d"
                             .formatted(description, bytes, OpenFile.SECTOR_BYTES));
         }
         if (file.inMemory() && bytes >= size()) {
@@ -420,7 +420,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
                 if (file.device()) {
                     throw new BlockException(
                             Kind.NO_SPACE,
-                            "%s: the image needs %d bytes, and the device has only %d"
+                            "%s: the image needs %d bytes, but the device has only %d; extend the volume"
                                     .formatted(description, bytes, size()));
                 }
                 resize(bytes);

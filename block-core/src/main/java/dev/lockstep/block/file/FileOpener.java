@@ -31,7 +31,7 @@ final class FileOpener {
             if (file.length() < 0) {
                 throw new BlockException(
                         Errno.kind(file.length()),
-                        "cannot tell how long %s is: %s".formatted(options.path(), Errno.text(file.length())));
+                        "cannot determine the size of %s: %s".formatted(options.path(), Errno.text(file.length())));
             }
             return file;
         });
@@ -56,14 +56,15 @@ final class FileOpener {
     static OpenFile inMemory(String name, long length) throws BlockException {
         int fd = Posix.memfdCreate(name);
         if (fd < 0) {
-            throw new BlockException(Errno.kind(fd), "cannot make the RAM file %s: %s".formatted(name, Errno.text(fd)));
+            throw new BlockException(
+                    Errno.kind(fd), "cannot create the RAM file %s: %s".formatted(name, Errno.text(fd)));
         }
         return closedOnFailure(fd, () -> {
             int result = Posix.ftruncate(fd, length);
             if (result < 0) {
                 throw new BlockException(
                         Errno.kind(result),
-                        "cannot give the RAM file %s %d bytes: %s".formatted(name, length, Errno.text(result)));
+                        "cannot resize the RAM file %s to %d bytes: %s".formatted(name, length, Errno.text(result)));
             }
             FileOptions unlocked = FileOptions.of(Path.of(name)).with(Locking.OFF);
             return OpenFile.of(fd, false, new FileLock(fd, unlocked));
@@ -113,7 +114,7 @@ final class FileOpener {
         boolean writing = !options.readOnly();
         String advice = "";
         if (Errno.EINVAL.is(result) && options.cache().direct()) {
-            advice = "; its file system cannot bypass the page cache, so choose cache=writeback";
+            advice = "; its file system does not support direct I/O, so choose cache=writeback";
         } else if (Errno.EACCES.is(result) && FdSets.contains(path.toString())) {
             advice = "; add a descriptor that was opened with %s to the set".formatted(writing ? "O_RDWR" : "O_RDONLY");
         } else if (writing && (Errno.EROFS.is(result) || Errno.EACCES.is(result))) {

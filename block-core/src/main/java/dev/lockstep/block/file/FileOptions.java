@@ -49,7 +49,7 @@ public record FileOptions(
     /// Checks that sharing is only asked for by readers.
     public FileOptions {
         if (shareWriters && !readOnly) {
-            throw new IllegalArgumentException("only a reader can share an image with a writer");
+            throw new IllegalArgumentException("shareWriters requires readOnly");
         }
     }
 

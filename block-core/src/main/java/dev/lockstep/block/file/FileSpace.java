@@ -64,7 +64,7 @@ final class FileSpace {
             }
             canZero = declined(result, "zero", offset, length);
         }
-        throw BlockException.at(Kind.UNSUPPORTED, device, "zero", offset, length, "it is no faster than a write");
+        throw BlockException.at(Kind.UNSUPPORTED, device, "zero", offset, length, "fast zeroing is not supported");
     }
 
     /// Releases the space of a range, as far as that is possible.

@@ -64,8 +64,7 @@ public final class Flusher {
                 throw new BlockException(
                         failure.kind(),
                         failure.getMessage()
-                                + "; what was written may be lost, so no flush succeeds until the"
-                                + " device is opened anew",
+                                + "; written data may be lost, so every flush fails until the device is reopened",
                         failure);
             }
         } finally {
@@ -78,7 +77,7 @@ public final class Flusher {
     private void runSync() {
         started++;
         lock.unlock();
-        @Nullable BlockException outcome = new BlockException(Kind.IO, "a sync did not end as it should");
+        @Nullable BlockException outcome = new BlockException(Kind.IO, "the sync failed unexpectedly");
         try {
             sync.run();
             outcome = null;

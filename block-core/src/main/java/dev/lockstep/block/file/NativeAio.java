@@ -107,7 +107,7 @@ final class NativeAio {
         void complete(long value) {
             Completion awaited = completion;
             if (awaited == null) {
-                throw new IllegalStateException("an event of no request");
+                throw new IllegalStateException("an AIO event has no matching request");
             }
             result = value;
             awaited.complete();

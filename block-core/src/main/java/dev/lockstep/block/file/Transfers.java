@@ -74,7 +74,8 @@ final class Transfers {
             boolean ended = got == 0 || (got > 0 && got % file.alignment() != 0);
             if (ended && done < count) {
                 if (offset + done < file.length()) {
-                    throw BlockException.at(Kind.IO, device, "read", offset, count, "the file was made shorter");
+                    throw BlockException.at(
+                            Kind.IO, device, "read", offset, count, "another program has truncated the file");
                 }
                 Posix.fillWithZeroes(address + done, count - done);
                 return;
@@ -87,7 +88,7 @@ final class Transfers {
         for (long done = 0; done < count; ) {
             long put = Posix.pwrite(file.fd(), address + done, count - done, offset + done);
             if (put == 0) {
-                throw BlockException.at(Kind.IO, device, "write", offset, count, "the system took none of it");
+                throw BlockException.at(Kind.IO, device, "write", offset, count, "the kernel wrote no bytes");
             }
             if (put < 0 && !Errno.EINTR.is(put)) {
                 throw Errno.failure(device, "write", offset, count, put);

@@ -63,12 +63,12 @@ record GlusterPlace(List<Server> servers, String volume, String path) {
         }
         int slash = path.indexOf('/', 1);
         if (slash < 2 || slash == path.length() - 1) {
-            throw invalid(text, "it names no file of a volume; " + SYNTAX);
+            throw invalid(text, "the volume or the file name is missing; " + SYNTAX);
         }
         Server server = switch (scheme) {
             case "gluster", "gluster+tcp" -> tcp(text, uri);
             case "gluster+unix" -> unix(text, uri);
-            case "gluster+rdma" -> throw invalid(text, "GlusterFS no longer has RDMA: write gluster+tcp");
+            case "gluster+rdma" -> throw invalid(text, "GlusterFS no longer supports RDMA; use gluster+tcp");
             default -> throw invalid(text, SYNTAX);
         };
         return new GlusterPlace(List.of(server), path.substring(1, slash), path.substring(slash + 1));
@@ -76,7 +76,7 @@ record GlusterPlace(List<Server> servers, String volume, String path) {
 
     private static Server tcp(String text, URI uri) throws BlockException {
         if (uri.getQuery() != null) {
-            throw invalid(text, "'?%s' belongs to gluster+unix:// alone".formatted(uri.getQuery()));
+            throw invalid(text, "'?%s' is valid only with gluster+unix://".formatted(uri.getQuery()));
         }
         String authority = uri.getRawAuthority() == null ? "localhost" : uri.getRawAuthority();
         Matcher parts = AUTHORITY.matcher(authority);

@@ -105,7 +105,8 @@ final class GlusterVolume {
             HostError error = new HostError((int) -result);
             throw new BlockException(
                     error.kind(),
-                    "cannot connect to the GlusterFS volume '%s' by %s: %s; see that the server runs and 'gluster volume info' there has the volume started"
+                    ("cannot connect to the GlusterFS volume '%s' at %s: %s; check that the server is running "
+                                    + "and that 'gluster volume info' shows the volume as started")
                             .formatted(key.name(), key.servers().getFirst().text(), error.text()));
         }
         return result;

@@ -52,7 +52,7 @@ final class CoreOpeners {
         FileOptions.Locking locking = options.choice("locking", FileOptions.Locking.class, FileOptions.Locking.AUTO);
         Aio aio = options.choice("aio", Aio.class, common.inheritable().aio());
         if (aio == Aio.NATIVE && !common.inheritable().direct()) {
-            throw options.invalid("aio=native needs cache.direct=on as well, or --cache=none");
+            throw options.invalid("aio=native requires cache.direct=on or --cache=none");
         }
         // What becomes of the page cache when a guest moves to another host; none does.
         boolean _ = options.truth("drop-cache", true);
@@ -66,7 +66,7 @@ final class CoreOpeners {
                 .with(common.inheritable().unmap() ? FileOptions.Discard.UNMAP : FileOptions.Discard.IGNORE);
         if (common.inheritable().forceShare()) {
             if (!common.readOnly()) {
-                throw options.invalid("'%s' needs read-only=on as well".formatted(options.whole("force-share")));
+                throw options.invalid("'%s' requires read-only=on".formatted(options.whole("force-share")));
             }
             return () -> FileDevice.open(asked.sharedWithWriters());
         }
@@ -102,8 +102,8 @@ final class CoreOpeners {
             }
             int layer = file.layer(bottom);
             if (layer == 0) {
-                throw options.invalid(
-                        "'%s' is '%s', which is no image of this chain".formatted(options.whole("bottom"), bottom));
+                throw options.invalid("'%s' is '%s', which is not an image in this backing chain"
+                        .formatted(options.whole("bottom"), bottom));
             }
             return new CopyOnReadDevice(file.gate(), layer);
         };
@@ -119,7 +119,7 @@ final class CoreOpeners {
     private static Opener.Opening memory(NodeOptions options) throws BlockException {
         long size = options.bytes("size", NULL_BYTES);
         if (size > MemoryDevice.SIZE_MAX) {
-            throw options.invalid("'%s' is more than %d".formatted(options.whole("size"), MemoryDevice.SIZE_MAX));
+            throw options.invalid("'%s' must be at most %d".formatted(options.whole("size"), MemoryDevice.SIZE_MAX));
         }
         return () -> new MemoryDevice(size);
     }

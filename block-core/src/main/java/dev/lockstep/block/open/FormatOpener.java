@@ -65,7 +65,7 @@ record FormatOpener(DiskFormat format) implements Opener {
             public Gate extent(String name) throws BlockException {
                 Gate extent = extents.open(name, "raw");
                 if (extent == null) {
-                    throw options.invalid("the image needs its extents");
+                    throw options.invalid("the image cannot be opened without its extent files");
                 }
                 return extent;
             }

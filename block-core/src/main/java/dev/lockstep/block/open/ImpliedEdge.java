@@ -132,7 +132,7 @@ public final class ImpliedEdge {
     private Gate open(String name, String format, Options with) throws BlockException {
         Opened owner = parent;
         if (owner == null || (!opened.isEmpty() && role != Role.EXTENT)) {
-            throw new IllegalStateException("not while the parent is being opened, or twice");
+            throw new IllegalStateException("a child can be opened only once, while its parent is being opened");
         }
         try {
             Plan plan = reading.implied(role, parentFile, fullName(name), format, with, inherited);
@@ -155,8 +155,9 @@ public final class ImpliedEdge {
         if (parentFile.isEmpty()) {
             throw new BlockException(
                     Kind.INVALID,
-                    "the name is relative to the image's folder, and the image is no file: give"
-                            + " '%s' with the options".formatted(role.key));
+                    ("the name is relative, but the image is not a file in a directory; specify '%s' in the "
+                                    + "options")
+                            .formatted(role.key));
         }
         String path = ImageName.beside(parentFile, name);
         return role == Role.EXTENT ? ImageName.asSaved(path) : path;

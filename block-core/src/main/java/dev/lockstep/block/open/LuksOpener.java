@@ -19,8 +19,9 @@ record LuksOpener(Secrets secrets) implements Opener {
     byte[] password(OptionReader options) throws BlockException {
         String id = options.textOrNull("key-secret");
         if (id == null) {
-            throw options.invalid("'%s' is missing: name the password, which --object secret,id=ID,file=FILE defines"
-                    .formatted(options.whole("key-secret")));
+            throw options.invalid(
+                    ("'%s' is missing; set it to the ID of a secret defined with --object " + "secret,id=ID,file=FILE")
+                            .formatted(options.whole("key-secret")));
         }
         byte[] password = secrets.find(id);
         if (password == null) {

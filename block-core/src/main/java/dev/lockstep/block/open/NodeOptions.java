@@ -117,7 +117,7 @@ public final class NodeOptions extends OptionReader {
     private Option required(String key) throws BlockException {
         Option found = take(key);
         if (found == null) {
-            throw invalid("the driver '%s' needs the device '%s'".formatted(driver, whole(key)));
+            throw invalid("the driver '%s' requires the child '%s'".formatted(driver, whole(key)));
         }
         return found;
     }
@@ -191,7 +191,7 @@ public final class NodeOptions extends OptionReader {
         Edge.Target target = switch (value) {
             case Option.Text(String name) -> reading.reference(name, role, path + ".", inherited);
             case Options options -> new Edge.Described(reading.node(options, path + ".", inherited));
-            default -> throw invalid("'%s' is a device: write its options or a node's name".formatted(path));
+            default -> throw invalid("'%s' must be a node definition or a node name".formatted(path));
         };
         Edge edge = new Edge(role, target, new Access(inherited.readOnly(), sharing));
         edges.add(edge);

@@ -67,11 +67,10 @@ public final class Numbers {
         } catch (NumberFormatException _) {
             // Told below, together with what is out of range.
         }
-        throw new IllegalArgumentException("'%s' is no number from %d to %d".formatted(text, min, max));
+        throw new IllegalArgumentException("'%s' is not a number from %d to %d".formatted(text, min, max));
     }
 
     private static NumberFormatException noBytes(String text) {
-        return new NumberFormatException(
-                "'%s' is no number of bytes: write 1048576, 1024K, 1M or 1.5G".formatted(text));
+        return new NumberFormatException("'%s' is not a size: write 1048576, 1024K, 1M or 1.5G".formatted(text));
     }
 }

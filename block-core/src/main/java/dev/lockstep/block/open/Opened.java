@@ -270,8 +270,8 @@ public final class Opened implements AutoCloseable {
         if (!drivers.contains(format.label())) {
             throw new BlockException(
                     Kind.UNSUPPORTED,
-                    ("%s is a %s image, which is not supported: convert it with 'qemu-img convert"
-                                    + " -O raw', or say that its format is raw to use its bytes as they are")
+                    ("%s is a %s image, which is not supported: convert it with 'qemu-img convert -O raw', or "
+                                    + "specify the format raw to use its bytes as they are")
                             .formatted(called(file), format.label()));
         }
         Node below = file;

@@ -60,7 +60,7 @@ public class OptionReader {
             case Option.Whole(long value) -> Long.toString(value);
             case Option.Truth(boolean value) -> value ? "on" : "off";
             case Option.Nothing _, Option.Items _, Options _ ->
-                throw invalid("'%s' is one value".formatted(whole(key)));
+                throw invalid("'%s' must be a single value".formatted(whole(key)));
         };
     }
 
@@ -123,7 +123,7 @@ public class OptionReader {
     public final OptionReader group(String key) throws BlockException {
         Option found = take(key);
         if (found != null && !(found instanceof Options)) {
-            throw invalid("'%s' is a group: write '%s.NAME'".formatted(whole(key), whole(key)));
+            throw invalid("'%s' is a group of options: write '%s.NAME'".formatted(whole(key), whole(key)));
         }
         Options inner = found instanceof Options options ? options : Options.EMPTY;
         OptionReader group = new OptionReader(subject, whole(key) + ".", inner);
@@ -137,7 +137,7 @@ public class OptionReader {
         for (Option item : items(key, "groups")) {
             String path = "%s.%d".formatted(whole(key), found.size());
             if (!(item instanceof Options inner)) {
-                throw invalid("'%s' is a group: write '%s.NAME'".formatted(path, path));
+                throw invalid("'%s' is a group of options: write '%s.NAME'".formatted(path, path));
             }
             found.add(new OptionReader(subject, path + ".", inner));
         }
@@ -150,7 +150,7 @@ public class OptionReader {
         List<String> found = new ArrayList<>();
         for (Option item : items(key, "texts")) {
             if (!(item instanceof Option.Text(String text))) {
-                throw invalid("'%s.%d' is one text".formatted(whole(key), found.size()));
+                throw invalid("'%s.%d' must be a string".formatted(whole(key), found.size()));
             }
             found.add(text);
         }
@@ -165,7 +165,7 @@ public class OptionReader {
             case null -> List.of();
             case Option.Items(var values) -> values;
             case Options(var values) -> numbered(key, new Options(values));
-            default -> throw invalid("'%s' is a list of %s".formatted(whole(key), what));
+            default -> throw invalid("'%s' must be a list of %s".formatted(whole(key), what));
         };
     }
 
@@ -197,7 +197,7 @@ public class OptionReader {
     public final void finish() throws BlockException {
         for (String key : tree.values().keySet()) {
             if (!understood.contains(key)) {
-                throw invalid("%s does not know the option '%s'".formatted(subject, whole(key)));
+                throw invalid("%s does not support the option '%s'".formatted(subject, whole(key)));
             }
         }
         for (OptionReader group : groups) {

@@ -63,7 +63,7 @@ public record Options(Map<String, Option> values) implements Option {
         String name = dot < 0 ? key : key.substring(0, dot);
         if (name.isEmpty() || depthLeft == 0) {
             throw new IllegalArgumentException(
-                    "'%s' is no key: write names with single dots between them".formatted(whole));
+                    "'%s' is not a valid key: separate names with single dots".formatted(whole));
         }
         Map<String, Option> more = new LinkedHashMap<>(values);
         if (dot < 0) {
@@ -72,7 +72,7 @@ public record Options(Map<String, Option> values) implements Option {
         }
         Option before = values.getOrDefault(name, EMPTY);
         if (!(before instanceof Options tree)) {
-            throw new IllegalArgumentException("'%s' cannot have '%s', since it has a value itself"
+            throw new IllegalArgumentException("'%s' already has a value, so '%s' cannot be set"
                     .formatted(whole.substring(0, whole.indexOf(key) + dot), whole));
         }
         more.put(name, tree.with(whole, key.substring(dot + 1), value, depthLeft - 1));

@@ -96,7 +96,8 @@ record Qcow2Opener(LuksOpener luks) implements Opener {
         EncryptionExtension where = header.encryption();
         if (where == null) {
             throw new BlockException(
-                    Kind.INVALID, "%s: the image is not encrypted: leave encrypt out".formatted(file.description()));
+                    Kind.INVALID,
+                    "%s: the image is not encrypted; remove the encrypt options".formatted(file.description()));
         }
         return how.with(LuksVolume.unlock(file, where.offset(), password).cipher());
     }

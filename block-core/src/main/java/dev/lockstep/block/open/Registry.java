@@ -114,7 +114,7 @@ public final class Registry {
         /// @param recorded the options with which the node is reopened
         private Plan node(Options tree, Options recorded, String prefix, Inherited inherited) throws BlockException {
             if (depth == DEPTH_MAX) {
-                throw new BlockException(Kind.INVALID, "the devices are more than %d deep".formatted(DEPTH_MAX));
+                throw new BlockException(Kind.INVALID, "the nodes are nested more than %d deep".formatted(DEPTH_MAX));
             }
             Reading below = new Reading(depth + 1, filesAbove, imagesAbove);
             if (tree.find("driver") == null && tree.find("file") != null) {
@@ -162,8 +162,7 @@ public final class Registry {
             Object child = fileKey(plan.filename());
             if (child != null && files.contains(child)) {
                 throw new BlockException(
-                        Kind.INVALID,
-                        "%s is above it in the same chain, which would have no end".formatted(plan.filename()));
+                        Kind.INVALID, "the backing chain has a loop: %s occurs in it twice".formatted(plan.filename()));
             }
             return plan;
         }
@@ -195,7 +194,7 @@ public final class Registry {
             if (opener == null) {
                 throw new BlockException(
                         Kind.INVALID,
-                        "the driver '%s' is not known; there are %s"
+                        "unknown driver '%s'; the available drivers are %s"
                                 .formatted(
                                         driver,
                                         String.join(
@@ -236,7 +235,7 @@ public final class Registry {
             if (tree.find("driver") instanceof Option.Text(String driver)) {
                 return driver;
             }
-            throw new BlockException(Kind.INVALID, "'%sdriver' is missing: say what device it is".formatted(prefix));
+            throw new BlockException(Kind.INVALID, "'%sdriver' is missing".formatted(prefix));
         }
     }
 }

@@ -42,7 +42,7 @@ public final class QuorumDevice implements BlockDevice {
         this.listener = listener;
         this.children = List.copyOf(children);
         if (children.isEmpty()) {
-            throw invalid("a quorum needs a child");
+            throw invalid("a quorum needs at least one child");
         }
         this.size = children.getFirst().gate().size();
         checkChildren(this.children);
@@ -316,18 +316,18 @@ public final class QuorumDevice implements BlockDevice {
                 "read",
                 offset,
                 length,
-                "fewer than %d children agree, they differ at 0x%x first"
+                "fewer than %d children agree; the first difference is at offset 0x%x"
                         .formatted(options.threshold(), offset + differs));
     }
 
     private void checkChildren(List<QuorumChild> proposed) throws BlockException {
         int count = proposed.size();
         if (options.threshold() < 1 || options.threshold() > count) {
-            throw invalid("a vote threshold of %d with %d children; it must be between 1 and their number"
+            throw invalid("the vote threshold is %d, but must be between 1 and the number of children (%d)"
                     .formatted(options.threshold(), count));
         }
         if (count > CHILDREN_MAX) {
-            throw invalid("more than %d children".formatted(CHILDREN_MAX));
+            throw invalid("a quorum can have at most %d children".formatted(CHILDREN_MAX));
         }
         if (proposed.stream().map(QuorumChild::node).distinct().count() != count) {
             throw invalid("two children have the same name");

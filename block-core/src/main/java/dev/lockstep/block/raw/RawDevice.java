@@ -42,7 +42,7 @@ public final class RawDevice implements BlockDevice, Resizable, Located {
         if (offset > file.size()) {
             throw new BlockException(
                     Kind.INVALID,
-                    "%s: the offset %d lies beyond the end of its %d bytes"
+                    "%s: the offset %d is beyond the end of the file (%d bytes)"
                             .formatted(file.description(), offset, file.size()));
         }
         return window(file, offset, file.size() - offset);
@@ -53,7 +53,7 @@ public final class RawDevice implements BlockDevice, Resizable, Located {
         if (offset < 0 || size < 0 || offset > file.size() - size) {
             throw new BlockException(
                     Kind.INVALID,
-                    "%s: a window of %d bytes at %d lies outside of its %d bytes"
+                    "%s: %d bytes at offset %d do not fit in the file (%d bytes)"
                             .formatted(file.description(), size, offset, file.size()));
         }
         return new RawDevice(file, offset, size, false);
@@ -149,7 +149,9 @@ public final class RawDevice implements BlockDevice, Resizable, Located {
     @Override
     public void resize(long bytes) throws BlockException {
         if (!whole) {
-            throw new BlockException(Kind.UNSUPPORTED, "%s: the window is fixed".formatted(description()));
+            throw new BlockException(
+                    Kind.UNSUPPORTED,
+                    "%s: cannot resize a raw node that has an offset or a size".formatted(description()));
         }
         file.resize(bytes);
     }

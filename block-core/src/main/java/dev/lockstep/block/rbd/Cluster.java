@@ -30,8 +30,8 @@ record Cluster(Librbd api, long address, long pool) {
                 configure(api, arena, address, place);
                 long _ = checked(
                         place,
-                        "cannot connect to the cluster; see that 'ceph -s' works with the same user and configuration"
-                                + " file",
+                        "cannot connect to the cluster; check that 'ceph -s' works with the same user and "
+                                + "configuration file",
                         api.call("rados_connect", address));
                 long _ = checked(
                         place,

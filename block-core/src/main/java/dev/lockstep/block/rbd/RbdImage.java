@@ -75,7 +75,7 @@ final class RbdImage implements LibraryDisk {
                 // Objects have the length that the cluster is configured for.
                 long _ = Cluster.checked(
                         place,
-                        "cannot make the image",
+                        "cannot create the image",
                         cluster.api()
                                 .call(
                                         "rbd_create",
@@ -234,7 +234,7 @@ final class RbdImage implements LibraryDisk {
         try (Arena arena = Arena.ofConfined()) {
             MemorySegment info = arena.allocate(INFO_BYTES, Long.BYTES);
             long _ = Cluster.checked(
-                    place, "cannot tell its object size", api.call("rbd_stat", image, info.address(), INFO_BYTES));
+                    place, "cannot query the object size", api.call("rbd_stat", image, info.address(), INFO_BYTES));
             objectBytes = Librbd.valueAt(info.asSlice(INFO_OBJECT_BYTES));
         }
         // Before 2022 the library told wrong offsets unless asked from the beginning of an object.
@@ -245,7 +245,7 @@ final class RbdImage implements LibraryDisk {
             return withHoles(
                     data, offset, Math.min(offset + length, data.getLast().end()));
         }
-        long _ = Cluster.checked(place, "cannot tell where it has data", result);
+        long _ = Cluster.checked(place, "cannot query which objects exist", result);
         return withHoles(data, offset, offset + length);
     }
 
@@ -275,8 +275,8 @@ final class RbdImage implements LibraryDisk {
     public String id() throws BlockException {
         try (Arena arena = Arena.ofConfined()) {
             MemorySegment id = arena.allocate(ID_BYTES);
-            long _ =
-                    Cluster.checked(place, "cannot tell its id", api.call("rbd_get_id", image, id.address(), ID_BYTES));
+            long _ = Cluster.checked(
+                    place, "cannot query the image ID", api.call("rbd_get_id", image, id.address(), ID_BYTES));
             return id.getString(0);
         }
     }

@@ -121,8 +121,8 @@ public record RbdOpener(Secrets secrets) implements Opener {
         List<String> modes = options.texts("auth-client-required");
         for (String mode : modes) {
             if (!mode.equals("cephx") && !mode.equals("none")) {
-                throw options.invalid(
-                        "'%s' has '%s': write cephx or none".formatted(options.whole("auth-client-required"), mode));
+                throw options.invalid("'%s' does not accept '%s'; use cephx or none"
+                        .formatted(options.whole("auth-client-required"), mode));
             }
         }
         if (!modes.isEmpty()) {

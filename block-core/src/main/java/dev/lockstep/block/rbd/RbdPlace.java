@@ -47,7 +47,7 @@ record RbdPlace(
                 || last.size() > 2
                 || names.getFirst().isEmpty()
                 || last.getFirst().isEmpty()) {
-            throw invalid(text, "it names no image of a pool");
+            throw invalid(text, "the pool or the image name is missing");
         }
         Map<String, String> settings = new LinkedHashMap<>();
         for (String part : parts.subList(1, parts.size())) {

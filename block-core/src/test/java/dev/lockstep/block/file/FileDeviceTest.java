@@ -84,7 +84,7 @@ class FileDeviceTest {
         try (FileDevice device = FileDevice.open(FileOptions.of(path))) {
             Host.run("truncate", "-s", "4096", path.toString());
             BlockException thrown = assertThrows(BlockException.class, () -> read(device, 8192, 512));
-            assertTrue(thrown.toString().contains("shorter"), thrown.toString());
+            assertTrue(thrown.toString().contains("truncated"), thrown.toString());
             List<Extent> data = List.of(Extent.of(8192, 512, Extent.Kind.DATA));
             assertEquals(data, device.extents(8192, 512), "a copy reads it, and fails");
         } catch (InterruptedException e) {
@@ -281,7 +281,7 @@ class FileDeviceTest {
         assertRefused(FileOptions.of(folder.resolve("none.raw")), "No such file");
         assertRefused(FileOptions.of(folder), "is a directory");
         assertRefused(FileOptions.of(folder).asReadOnly(), "is a directory");
-        assertRefused(FileOptions.of(Path.of("/dev/ptmx")), "cannot tell how long /dev/ptmx is");
+        assertRefused(FileOptions.of(Path.of("/dev/ptmx")), "cannot determine the size of /dev/ptmx");
         Path fifo = folder.resolve("fifo");
         try {
             Host.run("mkfifo", fifo.toString());

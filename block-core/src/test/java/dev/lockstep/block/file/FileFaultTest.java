@@ -95,7 +95,7 @@ class FileFaultTest {
         Path shim = compile("long pwrite64(int fd, void *bytes, long count, long at) { return 0; }");
         Path disk = Files.write(folder.resolve("disk.raw"), new byte[MIB]);
         String output = runWith(shim, ZeroAndDiscard.class, disk);
-        assertTrue(output.contains("the system took none of it"), output);
+        assertTrue(output.contains("the kernel wrote no bytes"), output);
     }
 
     /// A drive with blocks of 4 KiB, of which a file system may give a file a part.

@@ -28,10 +28,10 @@ final class GlusterPlaceTest {
 
     @ParameterizedTest
     @CsvSource({
-        "gluster+rdma://h/v/a, no longer has RDMA",
-        "gluster://h/v, names no file",
-        "gluster://h/v/, names no file",
-        "gluster://h//a, names no file",
+        "gluster+rdma://h/v/a, no longer supports RDMA",
+        "gluster://h/v, file name is missing",
+        "gluster://h/v/, file name is missing",
+        "gluster://h//a, file name is missing",
         "gluster://h/v/a?socket=/s, gluster+unix",
         "gluster+unix://h/v/a?socket=/s, write gluster",
         "gluster+unix:///v/a, write gluster",

@@ -104,7 +104,7 @@ class ChainTest {
         try (Opened bytes = open(mid.with("backing", raw))) {
             assertEquals((int) 'Q', bytes(bytes, 0).getFirst());
         }
-        assertRefused("does not know the option 'backing.bogus'", mid.with("backing.bogus", "1"));
+        assertRefused("does not support the option 'backing.bogus'", mid.with("backing.bogus", "1"));
     }
 
     @Test
@@ -138,7 +138,7 @@ class ChainTest {
             assertEquals((int) 'Q', bytes(opened, 0).getFirst());
         }
         record("top", "base", "bochs");
-        assertRefused("the driver 'bochs' is not known", image("top"));
+        assertRefused("unknown driver 'bochs'", image("top"));
     }
 
     @Test
@@ -148,11 +148,11 @@ class ChainTest {
         Files.createSymbolicLink(folder.resolve("soft"), folder.resolve("top"));
         for (String again : List.of("top", "./sub/../top", "hard", "soft", path("top"))) {
             record("top", again, "qcow2");
-            assertRefused("is above it in the same chain", image("top"));
+            assertRefused("occurs in it twice", image("top"));
         }
         qemuImg("create", "-f", "qcow2", "-u", "-b", "mid", "-F", "qcow2", "sub/low", "1M");
         record("sub/mid", "low", "qcow2");
-        assertRefused("is above it in the same chain", image("sub/mid"));
+        assertRefused("occurs in it twice", image("sub/mid"));
     }
 
     @Test
@@ -192,7 +192,7 @@ class ChainTest {
         new Gate(memory).write(0, ByteBuffer.wrap(head("sub/mid")), WriteFlag.NONE);
         graph.add(new Node("m", "memory", "", memory, Map.of()));
         Options tree = Options.EMPTY.with("driver", "qcow2").with("file", "m");
-        assertThrows(BlockException.class, () -> open(tree), "the image is no file");
+        assertThrows(BlockException.class, () -> open(tree), "the image is not a file");
         graph.remove(graph.nodes().getFirst());
     }
 
@@ -236,7 +236,7 @@ class ChainTest {
             assertEquals("qcow2", opened.root().driver());
             assertEquals("n", opened.root().name());
         }
-        assertRefused("does not know the option 'offset'", any.with("offset", "1M"));
+        assertRefused("does not support the option 'offset'", any.with("offset", "1M"));
         Files.write(folder.resolve("plain"), new byte[4096]);
         Options plain = Options.EMPTY.with("file", file("plain"));
         try (Opened opened = open(plain.with("offset", "1K"))) {

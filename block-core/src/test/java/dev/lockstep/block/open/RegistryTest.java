@@ -73,21 +73,21 @@ class RegistryTest {
     void what_is_wrong_is_named_by_its_dotted_key_before_anything_is_opened() {
         assertRefused("'driver' is missing", "size=1");
         assertRefused("'file.driver' is missing", "driver=raw", "file.filename=x");
-        assertRefused("the driver 'bogus' is not known; there are compress, copy-on-read,", "driver=bogus");
-        assertRefused("does not know the option 'bogus'", "driver=null-co", "bogus=1");
+        assertRefused("unknown driver 'bogus'; the available drivers are compress, copy-on-read,", "driver=bogus");
+        assertRefused("does not support the option 'bogus'", "driver=null-co", "bogus=1");
         assertRefused(
-                "does not know the option 'file.cache.dirct'",
+                "does not support the option 'file.cache.dirct'",
                 "driver=raw",
                 "file.driver=null-co",
                 "file.cache.dirct=on");
         assertRefused("Parameter 'filename' is missing", "driver=file");
-        assertRefused("the driver 'raw' needs the device 'file'", "driver=raw");
-        assertRefused("'size': 'x' is no number of bytes", "driver=null-co", "size=x");
-        assertRefused("'latency-ns': '-1' is no number", "driver=null-co", "latency-ns=-1");
+        assertRefused("the driver 'raw' requires the child 'file'", "driver=raw");
+        assertRefused("'size': 'x' is not a size", "driver=null-co", "size=x");
+        assertRefused("'latency-ns': '-1' is not a number", "driver=null-co", "latency-ns=-1");
         assertRefused("'read-only' is 'maybe'", "driver=null-co", "read-only=maybe");
         assertRefused("write off or on or unmap", "driver=null-co", "detect-zeroes=x");
         assertRefused("without setting discard", "driver=null-co", "detect-zeroes=unmap");
-        assertRefused("aio=native needs cache.direct", "driver=file", "filename=x", "aio=native");
+        assertRefused("aio=native requires cache.direct", "driver=file", "filename=x", "aio=native");
         assertRefused("'cache' is a group", "driver=null-co", "cache=none");
     }
 
@@ -96,7 +96,7 @@ class RegistryTest {
         Options tree = tree("driver=raw", "offset=1M", "file.driver=file").with("file.filename", disk.toString());
         BlockException refused =
                 assertThrows(BlockException.class, () -> registry.open(graph, tree, Inherited.NOTHING));
-        assertTrue(refused.getMessage().contains("lies beyond the end"), refused.getMessage());
+        assertTrue(refused.getMessage().contains("is beyond the end"), refused.getMessage());
         assertEquals(List.of(), graph.nodes());
         // A lock that stayed would refuse this.
         registry.open(graph, tree.with("offset", "0"), Inherited.NOTHING).close();

@@ -101,7 +101,7 @@ class QuorumDeviceTest extends BlockDeviceContract {
         corrupt(0, 10);
         corrupt(1, 11);
         BlockException failure = assertThrows(BlockException.class, () -> gate.read(0, ByteBuffer.allocate(512)));
-        assertTrue(failure.getMessage().endsWith("they differ at 0xa first"));
+        assertTrue(failure.getMessage().endsWith("the first difference is at offset 0xa"));
         assertEquals(List.of(new Failure("q", 0, 512)), events);
     }
 

@@ -31,12 +31,11 @@ import picocli.CommandLine.Spec;
 @Command(
         name = "daemon",
         description = {
-            "Serve disks that can change while they are in use, with qemu-storage-daemon's options.",
+            "Export disks over NBD and manage them through QMP, like qemu-storage-daemon.",
             "",
-            "What the options define is made in the order in which they are given; each takes"
-                    + " key=value,... or a JSON object. It runs until it is told 'quit' on a"
-                    + " monitor, or SIGTERM, SIGINT or SIGHUP; then it answers what is in flight,"
-                    + " flushes, and ends with status 0."
+            "Options are applied from left to right. Each takes key=value,... or a JSON object. On "
+                    + "the monitor command 'quit', SIGTERM, SIGINT or SIGHUP, the daemon completes the requests"
+                    + " in flight, flushes the disks and exits with status 0."
         },
         footer = {
             "",
@@ -82,21 +81,19 @@ public final class DaemonCommand implements Callable<Integer> {
     @Option(
             names = "--pidfile",
             paramLabel = "FILE",
-            description = "Write the process id there once everything listens.")
+            description = "Write the process ID to FILE once all sockets are listening.")
     private @Nullable Path pidFile;
 
-    @Option(names = "--daemonize", description = "End once everything listens, and go on in the background.")
+    @Option(names = "--daemonize", description = "Continue in the background once all sockets are listening.")
     private boolean daemonize;
 
-    @Option(
-            names = "--insecure",
-            description = "Let a monitor listen where other hosts reach it, without any credentials.")
+    @Option(names = "--insecure", description = "Allow a monitor without TLS on an address that other hosts can reach.")
     private boolean insecure;
 
     @Option(
             names = {"-T", "--trace"},
             paramLabel = "PATTERN",
-            description = "Taken for the sake of scripts; -v is what shows more.")
+            description = "Ignored, for compatibility with QEMU. Use -v for more logging.")
     @SuppressWarnings("UnusedVariable")
     private List<String> trace = new ArrayList<>();
 
@@ -110,7 +107,7 @@ public final class DaemonCommand implements Callable<Integer> {
     @Option(
             names = "--blockdev",
             paramLabel = "NODE",
-            description = "Open a node: driver=NAME,node-name=NAME and what the driver takes.")
+            description = "Open a node: driver=NAME,node-name=NAME and the driver's options.")
     void addNode(@Nullable String text) {
         step("--blockdev", "driver", text, execute("blockdev-add"));
     }
@@ -118,8 +115,7 @@ public final class DaemonCommand implements Callable<Integer> {
     @Option(
             names = "--device",
             paramLabel = "DEVICE",
-            description =
-                    "Hold a node as a guest's disk does, under a name that stays with it: DRIVER,id=ID,drive=NODE.")
+            description = "Give a disk a device ID that follows it across snapshots: DRIVER,id=ID,drive=NODE.")
     void addDevice(@Nullable String text) {
         step("--device", "driver", text, execute("device_add"));
     }
@@ -127,8 +123,8 @@ public final class DaemonCommand implements Callable<Integer> {
     @Option(
             names = "--object",
             paramLabel = "OBJECT",
-            description =
-                    "Define a secret, credentials, an authorization, a throttle group or an agent:" + " TYPE,id=ID,...")
+            description = "Define a secret, TLS credentials, an authorization rule, a throttle group or an agent: "
+                    + "TYPE,id=ID,...")
     void addObject(@Nullable String text) {
         step("--object", "qom-type", text, execute("object-add"));
     }
@@ -136,8 +132,8 @@ public final class DaemonCommand implements Callable<Integer> {
     @Option(
             names = "--export",
             paramLabel = "EXPORT",
-            description = "Export a node: type=nbd,id=ID,node-name=NODE[,name=NAME][,writable=on]. It"
-                    + " needs --nbd-server before it.")
+            description = "Export a node: type=nbd,id=ID,node-name=NODE[,name=NAME][,writable=on]. Must follow "
+                    + "--nbd-server.")
     void addExport(@Nullable String text) {
         step("--export", "type", text, execute("block-export-add"));
     }
@@ -155,8 +151,8 @@ public final class DaemonCommand implements Callable<Integer> {
     @Option(
             names = "--chardev",
             paramLabel = "CHARDEV",
-            description = "Say where a monitor can be: socket,id=ID,path=PATH,server=on,wait=off, or with"
-                    + " host=HOST,port=PORT, or stdio,id=ID.")
+            description = "Define an endpoint for a monitor: socket,id=ID,path=PATH,server=on,wait=off, the same "
+                    + "with host=HOST,port=PORT, or stdio,id=ID.")
     void addChardev(@Nullable String text) {
         step(
                 "--chardev",
@@ -165,7 +161,7 @@ public final class DaemonCommand implements Callable<Integer> {
                 (running, options) -> running.monitors().addChardev(options));
     }
 
-    @Option(names = "--monitor", paramLabel = "MONITOR", description = "Speak QMP there: chardev=ID.")
+    @Option(names = "--monitor", paramLabel = "MONITOR", description = "Serve QMP on a character device: chardev=ID.")
     void addMonitor(@Nullable String text) {
         step(
                 "--monitor",

@@ -191,9 +191,9 @@ class ServerFaultTest {
                 "read@x,drop | it must begin with OPERATIONS[@OFFSET[+LENGTH]]",
                 "read,drop,cut=1 | it may have only one of",
                 "read,p=2,drop | '2' is not a probability",
-                "read,nth=-1,drop | '-1' is no number",
+                "read,nth=-1,drop | '-1' is not a number",
                 "read,delay=5 | '5' is not a duration",
-                "read,error=EFOO | 'EFOO' is no number",
+                "read,error=EFOO | 'EFOO' is not a number",
                 "read,sometimes,drop | 'sometimes' is not one of nth",
                 "`` | it must begin with"
             })

@@ -53,6 +53,6 @@ class DelayTest {
         String refusal = assertThrows(
                         BlockException.class, () -> Tree.of("driver=delay,flush-latency=1s,file.driver=memory"))
                 .getMessage();
-        assertTrue(refusal.startsWith("'flush-latency': '1s' is no number from 0 to"), refusal);
+        assertTrue(refusal.startsWith("'flush-latency': '1s' is not a number from 0 to"), refusal);
     }
 }
