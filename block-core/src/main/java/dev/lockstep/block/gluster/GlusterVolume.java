@@ -84,6 +84,8 @@ final class GlusterVolume {
                     "cannot open the GlusterFS log file %s: %s; choose another 'logfile'"
                             .formatted(key.logFile(), error.text()));
         }
+        // Otherwise opening is deferred, and succeeds for writing even on a read-only volume.
+        setOption(arena, "*-open-behind", "pass-through", "on");
         // Otherwise the client caches writes to files that were opened with O_DIRECT.
         setOption(arena, "*-write-behind", "strict-O_DIRECT", "on");
         // Otherwise what a failed flush did not write is forgotten, and the next one succeeds.
