@@ -60,6 +60,7 @@ tests:
       - {series: 'lockstep_pair_buffer_use_bytes{instance="a", pair="vm1"}', values: 10 10 90x8}
       - {series: 'lockstep_pair_buffer_use_limit_bytes{instance="a", pair="vm1"}', values: 100x10}
       - {series: 'lockstep_hub_lag_seconds{machine="vm2"}', values: 1 1 90x8}
+      - {series: 'lockstep_hub_damaged_files{machine="vm2"}', values: 0 0 1x8}
       - {series: 'lockstep_hub_connected{machine="vm3"}', values: 1 1 0x8}
     promql_expr_test:
       - {eval_time: 1m, expr: *firing, exp_samples: []}
@@ -70,4 +71,5 @@ tests:
           - {labels: '{alertname="LockstepPairNotInSync"}', value: 1}
           - {labels: '{alertname="LockstepPairHoldsWrites"}', value: 1}
           - {labels: '{alertname="LockstepPairBuffersFill"}', value: 1}
+          - {labels: '{alertname="LockstepHubDamaged"}', value: 1}
           - {labels: '{alertname="LockstepHubBehind"}', value: 2}

@@ -60,6 +60,12 @@ groups:
         annotations:
           summary: 'The checkpoint buffers of {{ $labels.pair }} are over 80 % full. `lockstep colo checkpoint` empties them.'
 
+      - alert: LockstepHubDamaged
+        expr: lockstep_hub_damaged_files > 0
+        labels: {severity: critical}
+        annotations:
+          summary: 'The replica of {{ $labels.machine }} has damaged files. `lockstep hub verify` lists them.'
+
       - alert: LockstepHubBehind
         expr: lockstep_hub_lag_seconds > 60 or lockstep_hub_connected == 0
         for: 5m

@@ -22,6 +22,7 @@ record StatusPage(ServerState server) {
     private static final Map<String, String> TYPES =
             Map.of("html", "text/html", "css", "text/css", "js", "text/javascript", "svg", "image/svg+xml");
     private static final int EVENTS_SHOWN = 12;
+    private static final int TIMELINE_BARS = 60;
 
     /// The content of a file.
     ///
@@ -67,6 +68,8 @@ record StatusPage(ServerState server) {
         server.list("colo-status").forEach(pair -> status.set("pair", pair));
         server.list("query-agent").forEach(agent -> status.set("agent", agent));
         if (server.has("hub-status")) {
+            status.putArray("timelines")
+                    .addAll(server.list("hub-timeline", Json.object().put("buckets", TIMELINE_BARS)));
             status.putArray("machines").addAll(server.list("hub-status"));
         }
         return status;

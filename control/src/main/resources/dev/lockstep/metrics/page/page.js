@@ -33,7 +33,7 @@ function render(status) {
   show('notices', status.failures.map(failure => notice('bad', 'Failure', failure)), actions);
   show('pair', status.pair && pairCard(status.pair));
   show('agent', status.agent && agentCard(status.agent));
-  show('hub', status.machines && hubCard(status.machines, status.timeMs));
+  show('hub', status.machines && hubCard(status.machines, status.timelines));
   show('io', ioCard(samples));
   show('jobs', jobsCard(samples));
   show('graph', graphCard(status.graph, drivers));

@@ -16,11 +16,14 @@ export function advice({pair, agent, machines = [], failures}) {
   const notices = [];
   const add = (name, error, action) => {
     if (error && !failures.includes(`${name}: ${error}`)) notices.push(notice('warn', name, error));
-    if (action && !/^(nothing|none|no action)/i.test(action)) notices.push(notice('warn', `Recommended action for ${name}`, action));
+    if (action) notices.push(notice('warn', `Recommended action for ${name}`, action));
   };
   if (pair) add(pair.name, pair.error, pair.advice);
   if (agent) add(agent.machine, agent.problem, agent.advice);
-  machines.forEach(machine => add(machine.name, machine.error, machine.advice));
+  for (const machine of machines) {
+    const needsAction = !['protected', 'synchronising'].includes(machine.state) || machine.damagedFiles > 0;
+    add(machine.name, machine.error, needsAction && machine.advice);
+  }
   return notices;
 }
 
@@ -62,24 +65,29 @@ export function agentCard(agent) {
     }));
 }
 
-/** The recovery points of a machine, from the oldest one until now. */
-function timeline({ranges, marks}, now) {
-  if (!ranges.length) return html('p', 'muted', 'No recovery points yet.');
-  const start = Math.min(ranges[0].fromMs, now - 1000);
-  const percent = millis => `${100 * millis / (now - start)}%`;
+/** One element of hub-timeline: a bar for each interval that has recovery points, darker where they are dense. */
+function timeline({fromMs, toMs, bucketMs, counts, named}) {
+  if (!counts.length) return null;
+  const percent = millis => `${100 * millis / (toMs - fromMs)}%`;
+  const most = Math.max(...counts);
   return [
-    html('div', {class: 'timeline', role: 'img', 'aria-label': `Recovery points since ${clock(start)}`},
-      ranges.map(({fromMs, toMs}) => html('span', {
-        title: `${clock(fromMs)} to ${clock(toMs)}`,
-        style: {left: percent(fromMs - start), width: percent(Math.min(now, toMs) - fromMs)},
+    html('div', {class: 'timeline', role: 'img', 'aria-label': `Recovery points since ${clock(fromMs)}`},
+      counts.map((points, index) => points > 0 && html('span', {
+        title: `${clock(fromMs + index * bucketMs)}: ${points} recovery point${points > 1 ? 's' : ''}`,
+        style: {
+          left: percent(index * bucketMs),
+          width: `calc(${percent(bucketMs)} - 1px)`,
+          opacity: .35 + .65 * Math.log1p(points) / Math.log1p(most),
+        },
       })),
-      marks.map(({name, timeMs}) => html('span', {class: 'mark', title: name, style: {left: percent(timeMs - start)}}))),
-    html('div', 'axis label', [0, 1, 2, 3].map(step => html('span', {}, clock(start + step * (now - start) / 4))), html('span', {}, 'now')),
-    marks.length > 0 && html('div', 'marks row', html('span', 'label', 'Named points'),
-      marks.slice(-8).map(({name, timeMs}) => badge('write', `${name}, ${clock(timeMs)}`)))];
+      named.map(({name, timeMs}) => html('span', {class: 'mark', title: name, style: {left: percent(timeMs - fromMs)}}))),
+    html('div', 'axis label',
+      [0, 1, 2, 3].map(step => html('span', {}, clock(fromMs + step * (toMs - fromMs) / 4))), html('span', {}, 'now')),
+    named.length > 0 && html('div', 'marks row', html('span', 'label', 'Named points'),
+      named.slice(-8).map(({name, timeMs}) => badge('write', `${name}, ${clock(timeMs)}`)))];
 }
 
-export function hubCard(machines, now) {
+export function hubCard(machines, timelines) {
   return card('Protected machines', !machines.length && html('p', 'muted', 'No agent has connected yet.'),
     machines.map(machine => html('div', 'machine',
       html('div', 'row', html('h3', {}, machine.name), state(machine.state)),
@@ -89,6 +97,7 @@ export function hubCard(machines, now) {
         'Out of sync': machine.staleBytes > 0 && bytes(machine.staleBytes),
         'Recovery points': count(machine.moments),
         'Journal': bytes(machine.journalBytes),
+        'Damaged files': machine.damagedFiles > 0 && badge('bad', machine.damagedFiles),
       }),
-      machine.timeline && timeline(machine.timeline, now))));
+      timelines.filter(each => each.name === machine.name).map(timeline))));
 }
