@@ -41,6 +41,7 @@ public final class WriteIntentBitmap implements Closeable {
     private final RegionLog log;
     private final long diskBytes;
     private final Listener listener;
+    private final MarkWidth width;
     private final AtomicBoolean disabled = new AtomicBoolean();
     private volatile boolean closed;
 
@@ -52,6 +53,7 @@ public final class WriteIntentBitmap implements Closeable {
         this.log = log;
         this.diskBytes = diskBytes;
         this.listener = listener;
+        this.width = new MarkWidth(log.regions(), System.nanoTime());
     }
 
     /// Whether a failure has disabled the bitmap.
@@ -97,11 +99,16 @@ public final class WriteIntentBitmap implements Closeable {
         long previous = offset / RegionLog.REGION_BYTES - 1;
         boolean isSequential = previous >= 0 && log.nextMarked(previous) == previous;
         long ahead = isSequential ? (long) REGIONS_AHEAD * RegionLog.REGION_BYTES : 0;
+        long began = System.nanoTime();
+        long unit = width.regions(began) * RegionLog.REGION_BYTES;
+        long start = offset / unit * unit;
+        long end = Math.min(diskBytes, Math.max(offset + Math.max(length, ahead), start + unit));
         try {
-            log.mark(offset, Math.min(Math.max(length, ahead), diskBytes - offset));
+            log.mark(start, end - start);
         } catch (BlockException e) {
             disable(e);
         }
+        width.waited(began, System.nanoTime());
     }
 
     /// Marks everything and refers to another generation. Success enables a disabled bitmap again.

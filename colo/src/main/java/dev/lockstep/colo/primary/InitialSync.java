@@ -13,6 +13,8 @@ import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.Status;
 import java.nio.ByteBuffer;
+import java.util.ArrayDeque;
+import java.util.Deque;
 import java.util.concurrent.atomic.LongAdder;
 import org.jspecify.annotations.Nullable;
 
@@ -33,6 +35,9 @@ final class InitialSync {
     /// How much is zeroed in one request: a guest's write may wait for it.
     private static final int ZERO_BYTES = 16 << 20;
 
+    /// How much of the peer's allocation map is requested at once.
+    private static final int QUERY_BYTES = 1 << 30;
+
     private static final CopyOptions OPTIONS =
             new CopyOptions(STEP_BYTES, STEPS_IN_FLIGHT, 0, 1, true, false, false, true, true);
 
@@ -40,6 +45,7 @@ final class InitialSync {
     private final boolean onlyLacking;
     private final DeviceCopy copy;
     private final LongAdder done = new LongAdder();
+    private final Deque<Extent> peerExtents = new ArrayDeque<>();
     private final long begunNanos = System.nanoTime();
 
     /// What is copied; null for everything.
@@ -90,11 +96,37 @@ final class InitialSync {
         return only == null ? pair.size() : Lacking.bytes(only, pair.size());
     }
 
-    private Selection.Part part(Extent extent) {
+    /// Selects the out-of-sync ranges, except those that are holes on both disks. The copy calls this from
+    /// one thread at a time, with ascending offsets.
+    ///
+    /// Skipping needs no lock. A byte that the guest writes during the resync reaches both disks, and any
+    /// other byte stays zero on both.
+    private Selection.Part part(Extent extent) throws BlockException {
         ClusterBitmap only = lacking;
-        return only == null
+        Selection.Part part = only == null
                 ? new Selection.Part(extent.length(), true)
                 : Selection.marked(extent, only, Lacking.CLUSTER_BYTES);
+        if (!part.taken() || extent.kind() == Extent.Kind.DATA) {
+            return part;
+        }
+        Extent onPeer = peerExtent(extent.offset());
+        long length = Math.min(part.length(), onPeer.end() - extent.offset());
+        if (onPeer.kind() != Extent.Kind.DATA) {
+            done.add(length);
+        }
+        return new Selection.Part(length, onPeer.kind() == Extent.Kind.DATA);
+    }
+
+    /// Returns the peer's extent that contains an offset. One query serves many scattered ranges.
+    private Extent peerExtent(long offset) throws BlockException {
+        while (!peerExtents.isEmpty() && peerExtents.getFirst().end() <= offset) {
+            peerExtents.removeFirst();
+        }
+        if (peerExtents.isEmpty() || peerExtents.getFirst().offset() > offset) {
+            peerExtents.clear();
+            peerExtents.addAll(pair.twins().peerExtents(offset, Math.min(QUERY_BYTES, pair.size() - offset)));
+        }
+        return peerExtents.getFirst();
     }
 
     /// What is read goes to the peer in the same step.

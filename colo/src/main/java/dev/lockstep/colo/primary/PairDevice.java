@@ -282,12 +282,9 @@ public final class PairDevice implements BlockDevice, Abortable {
     @Nullable
     ClusterBitmap beginCopy(boolean onlyLacking) {
         lacking.peerHolds(onlyLacking);
-        if (!onlyLacking) {
-            return null;
-        }
-        // What was begun before the peer was attached is noted when it ends.
+        // Wait for the writes that began before the peer was attached. Later ones reach both disks.
         ranges.exclusive(0, size()).close();
-        return lacking.all();
+        return onlyLacking ? lacking.all() : null;
     }
 
     /// Says that the whole disk has been copied to the peer that is attached.

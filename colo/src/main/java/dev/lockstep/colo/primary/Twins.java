@@ -12,6 +12,8 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.primary.PairListener.Failure;
 import dev.lockstep.colo.primary.PairListener.Operation;
 import java.nio.ByteBuffer;
+import java.util.ArrayList;
+import java.util.List;
 
 /// The two disks of a pair past its guest, whose writes to a range wait while that is copied or
 /// compared.
@@ -78,6 +80,13 @@ final class Twins {
             });
             return true;
         }
+    }
+
+    /// Returns the peer's extents from the start of a range.
+    List<Extent> peerExtents(long offset, long length) throws BlockException {
+        List<Extent> extents = new ArrayList<>();
+        onPeer(offset, length, peer -> extents.addAll(peer.extents(offset, length)));
+        return extents;
     }
 
     /// Whether neither disk has data in a range.
