@@ -1,128 +1,134 @@
 package dev.lockstep.block;
 
+import dev.lockstep.block.Capabilities.Support;
 import java.io.Closeable;
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Set;
 
-/// A row of bytes of fixed length that can be read and written at any position.
+/// A random-access array of bytes. An implementation needs only [#size], [#read] and [#write], and
+/// [#flush] unless its writes are durable when they return.
 ///
-/// **Positions.** Every call names its position; a device has no cursor. Callers reach a device
-/// through a [dev.lockstep.block.graph.Gate], which guarantees that a range lies within `[0,
-/// size())`, is a multiple of [Capabilities#alignment] at both ends, is not empty, and that a
-/// writing call is permitted. An implementation does not check these again.
+/// **Offsets.** Callers reach a device through a [dev.lockstep.block.graph.Gate], which guarantees
+/// that a range lies within `[0, size())`, is not empty, is aligned to [Capabilities#alignment] at
+/// both ends, and that writing is permitted. An implementation need not check these again.
 ///
-/// **Buffers.** They may be direct or on the heap (direct ones are faster on files and sockets). A
-/// call uses the bytes between position and limit; on success the position is at the limit, on
-/// failure it is undefined and so are the bytes of a read's target. A buffer belongs to the device
-/// until the call returns.
+/// **Buffers.** They may be direct or on the heap; direct ones are faster for files and sockets. A
+/// call uses the bytes between position and limit. On success the position is at the limit. On
+/// failure the position, and the contents of a read's buffer, are undefined. The device may use a
+/// buffer only until the call returns.
 ///
-/// **Durability.** A write, zero or discard that returned is visible to every later read and is
-/// durable once a [#flush] that was called after its return has returned, or on its own return with
-/// [WriteFlag#FUA].
+/// **Durability.** A completed write, zero or discard is visible to every later read. It is durable
+/// once a [#flush] that started after it has returned, or on return if it has [WriteFlag#FUA].
 ///
-/// **Threads.** All methods may be called by any number of threads at once. Two overlapping
-/// requests in flight have no order; each byte then holds what one of them wrote. The blocking
-/// calls belong on virtual threads; an implementation that makes a system call which can block for
-/// long hands it to the I/O pool and parks, because a native call pins the carrier.
+/// **Threads.** Any number of threads may call any method at once. Overlapping requests in flight
+/// are unordered: each byte ends up with the value of one of them. Blocking calls run on virtual
+/// threads. A native call pins the carrier thread, so hand slow system calls to the I/O pool.
 public interface BlockDevice extends Closeable {
-    /// Says in a few words what this is and where, for people: `file disk.raw`. It opens every
-    /// error.
-    String description();
+    /// Returns a short name for error messages, such as `file disk.raw`. The default is the class name.
+    default String description() {
+        return getClass().getName();
+    }
 
-    /// The length in bytes. It does not change while the device is open, unless the device is a
-    /// [dev.lockstep.block.graph.Resizable] and is told so.
+    /// Returns the size in bytes. It is constant, unless the device is
+    /// [dev.lockstep.block.graph.Resizable] and is resized.
     long size();
 
-    /// What this device does by itself. The answer is the same for the device's lifetime.
-    Capabilities capabilities();
+    /// Returns what the device supports, which must not change while it is open. By default it is
+    /// writable at any alignment, and a write with [WriteFlag#FUA] is followed by a [#flush].
+    default Capabilities capabilities() {
+        return new Capabilities(false, Support.EMULATED, Support.NATIVE, Support.NATIVE, 1, false, 4096, true);
+    }
 
-    /// Fills exactly the buffer's remaining bytes from `offset` on.
+    /// Fills the buffer's remaining bytes with the data at `offset`.
     ///
     /// @throws BlockException if any byte could not be read
     void read(long offset, ByteBuffer target) throws BlockException;
 
-    /// Writes all of the buffer's remaining bytes at `offset`.
+    /// Writes the buffer's remaining bytes at `offset`.
     ///
     /// @param flags [WriteFlag#FUA] or nothing
     /// @throws BlockException if any byte may not have been written; each byte of the range then
     ///     holds its old or its new value
     void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException;
 
-    /// Makes `[offset, offset + length)` read as zeroes.
+    /// Makes `[offset, offset + length)` read as zeroes. The default calls [#write].
     ///
-    /// @param flags any of [WriteFlag]; with [WriteFlag#FAST] the call fails with
-    ///     [BlockException.Kind#UNSUPPORTED] at once, having changed nothing, where it would not be
-    ///     faster than writing zeroes
-    void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException;
+    /// @param flags any of [WriteFlag]. With [WriteFlag#FAST], a call that would not be faster than
+    ///     writing zeroes fails with [BlockException.Kind#UNSUPPORTED] and changes nothing
+    default void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
+        if (flags.contains(WriteFlag.FAST)) {
+            throw BlockException.at(
+                    BlockException.Kind.UNSUPPORTED, this, "zero", offset, length, "it is not faster than a write");
+        }
+        Zeroes.write(offset, length, (at, zeroes) -> write(at, zeroes, WriteFlag.NONE));
+        if (flags.contains(WriteFlag.FUA)) {
+            flush();
+        }
+    }
 
-    /// Says that the contents of `[offset, offset + length)` are no longer needed. What is read
-    /// there until the next write is unspecified, but it is bytes that this device held there or
-    /// zeroes. A device may do nothing.
-    void discard(long offset, long length) throws BlockException;
+    /// Discards (trims) `[offset, offset + length)`. Until the next write, the range reads as data that
+    /// it held before or as zeroes. The default does nothing.
+    default void discard(long offset, long length) throws BlockException {}
 
-    /// Returns when every write, zero and discard that returned before this call is on stable
-    /// storage.
+    /// Makes every write, zero and discard that completed before this call durable. The default does nothing.
     ///
-    /// @throws BlockException if one of them may not be; a device that fails once fails every later
-    ///     flush too, until it is repaired or reopened
-    void flush() throws BlockException;
+    /// @throws BlockException if one of them may not be durable. After one failure every later flush
+    ///     fails too, until the device is repaired or reopened
+    default void flush() throws BlockException {}
 
-    /// Tells what `[offset, offset + length)` is made of: at least one extent, the first beginning
-    /// at `offset`, each beginning where the one before ends, none empty, the last ending at or
-    /// before `offset + length`. It may stop short of the end; ask again from there.
-    List<Extent> extents(long offset, long length) throws BlockException;
+    /// Returns the block status of `[offset, offset + length)`: at least one extent, contiguous from
+    /// `offset`, none of them empty. They may end before the range does, but not after it. The default
+    /// reports the whole range as data.
+    default List<Extent> extents(long offset, long length) throws BlockException {
+        return List.of(Extent.of(offset, length, Extent.Kind.DATA));
+    }
 
     /// Reads like [#read] if that is possible without blocking.
     ///
-    /// @return false if it was not, which says nothing about the range; the target's bytes are then
-    ///     undefined and its position is unchanged
-    /// @throws BlockException as [#read]; throwing instead of answering false is never required
+    /// @return false if the caller must use [#read]; the buffer's position is then unchanged and its
+    ///     contents are undefined
+    /// @throws BlockException as [#read] does; returning false instead is always allowed
     default boolean readNow(long offset, ByteBuffer target) throws BlockException {
         return false;
     }
 
-    /// Whether `[offset, offset + length)` is known to read as zeroes, as far as that can be told
-    /// at once, without looking at the bytes. It costs no more than a small [#readNow]. The range
-    /// need not fit the alignment.
+    /// Returns true if metadata that is available without blocking shows that the range reads as zeroes,
+    /// and false if that is unknown. It costs no more than a small [#readNow]. The range need not be aligned.
     ///
-    /// @return false says nothing about the range
-    /// @throws BlockException as [#read]; throwing instead of answering false is never required
+    /// @throws BlockException as [#read] does; returning false instead is always allowed
     default boolean readsAsZeroNow(long offset, long length) throws BlockException {
         return false;
     }
 
     /// Writes like [#write] without flags if that is possible without blocking.
     ///
-    /// @return false if it was not; the source's position is then unchanged. Each byte of the range
-    ///     may hold its new value already, so the caller goes on with [#write]
-    /// @throws BlockException as [#write]; throwing instead of answering false is never required
+    /// @return false if the caller must use [#write]; the buffer's position is then unchanged, but
+    ///     part of the range may have been written
+    /// @throws BlockException as [#write] does; returning false instead is always allowed
     default boolean writeNow(long offset, ByteBuffer source) throws BlockException {
         return false;
     }
 
-    /// Reads `[offset, offset + length)` by lending the pages that hold it, if that is possible
-    /// without blocking. The reader may then see what is written to the device afterwards.
+    /// Reads without copying, by splicing the pages of the range into a pipe, if that is possible
+    /// without blocking. The pipe's reader may see later writes to the device.
     ///
     /// @param length at most [PagePipe#LENT_BYTES_MAX]
-    /// @return false if it was not done, which says nothing about the range; the pipe is then of no
-    ///     more use unless it holds what it held before
+    /// @return false if the range was not read; the pipe is then unusable unless its contents are unchanged
     default boolean lendNow(long offset, int length, PagePipe pipe) throws BlockException {
         return false;
     }
 
-    /// Writes `length` of the bytes that a pipe holds at `offset`, like [#write] without flags, if
-    /// that is possible without blocking.
+    /// Writes up to `length` bytes from a pipe, like [#write] without flags, if that is possible without blocking.
     ///
     /// @param length at most [PagePipe#LENT_BYTES_MAX]
-    /// @return how many bytes were written, and left the pipe; 0 if it was not possible
+    /// @return the number of bytes that were written and removed from the pipe, which may be 0
     default int storeNow(long offset, int length, PagePipe pipe) throws BlockException {
         return 0;
     }
 
-    /// Releases what the device holds, without flushing. Calling it again does nothing. No request
-    /// is in flight when it is called, and none follows. It does not close the device's children:
-    /// who opened them closes them.
+    /// Releases the device's resources without flushing, and without closing its children. Idempotent.
+    /// No request is in flight when it is called, and none follows. The default does nothing.
     @Override
-    void close() throws BlockException;
+    default void close() throws BlockException {}
 }

@@ -7,6 +7,7 @@ import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.ReceivedRequest;
 import dev.lockstep.nbd.server.InjectedFault;
 import dev.lockstep.nbd.server.NbdServer;
 import dev.lockstep.nbd.server.ServerFault;
@@ -18,10 +19,16 @@ import java.nio.file.Path;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.BlockingDeque;
+import java.util.concurrent.LinkedBlockingDeque;
 import org.jspecify.annotations.Nullable;
 
 /// The server of one test, with its disks. See [NbdServerExtension].
 public final class TestServer {
+    /// Bounds the memory that a long test uses.
+    private static final int REQUESTS_MAX = 1 << 20;
+
+    private final BlockingDeque<ReceivedRequest> requests = new LinkedBlockingDeque<>(REQUESTS_MAX);
     private final NbdServer server;
     private final Map<String, BlockDevice> disks;
     private final boolean forgiving;
@@ -34,6 +41,11 @@ public final class TestServer {
         this.disks = disks;
         this.forgiving = forgiving;
         this.folder = folder;
+        server.observeRequests(request -> {
+            while (!requests.offerLast(request)) {
+                ReceivedRequest _ = requests.pollFirst();
+            }
+        });
         this.address =
                 server.listen(folder == null ? Address.loopback() : new Address.Unix(folder.resolve("nbd.sock")));
     }
@@ -86,6 +98,24 @@ public final class TestServer {
     /// Does something wrong from now on, as [ServerFault#parse] reads it.
     public InjectedFault inject(String fault) {
         return server.inject(ServerFault.parse(fault));
+    }
+
+    /// Returns the requests of all clients in the order of arrival, including those that were rejected or
+    /// hit by a fault. A request is listed before it is answered. Only the last 1,048,576 are kept.
+    public List<ReceivedRequest> requests() {
+        return List.copyOf(requests);
+    }
+
+    /// Returns the [#requests()] with the given command.
+    public List<ReceivedRequest> requests(ReceivedRequest.Command command) {
+        return requests().stream()
+                .filter(request -> request.command() == command)
+                .toList();
+    }
+
+    /// Empties the list of [#requests()].
+    public void clearRequests() {
+        requests.clear();
     }
 
     /// Closes everything.

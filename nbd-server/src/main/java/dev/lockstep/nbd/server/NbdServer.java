@@ -4,6 +4,7 @@ import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.ReceivedRequest;
 import dev.lockstep.nbd.SocketFile;
 import dev.lockstep.nbd.server.transmission.Faults;
 import io.netty.bootstrap.ServerBootstrap;
@@ -26,6 +27,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -215,6 +217,13 @@ public final class NbdServer implements AutoCloseable {
         if (complaints.size() < COMPLAINTS_MAX) {
             complaints.add(complaint);
         }
+    }
+
+    /// Reports every future request to a listener, in place of an earlier one. That includes requests that are
+    /// rejected or hit by a fault. The listener runs on an event loop before the request is executed, and must not
+    /// block.
+    public void observeRequests(Consumer<ReceivedRequest> listener) {
+        faults.observe(listener);
     }
 
     /// Injects a fault into future requests.

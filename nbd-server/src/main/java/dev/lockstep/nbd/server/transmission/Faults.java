@@ -3,6 +3,7 @@ package dev.lockstep.nbd.server.transmission;
 import dev.lockstep.block.filter.fault.Fault.Operation;
 import dev.lockstep.block.filter.fault.Trigger;
 import dev.lockstep.nbd.NbdProtocol;
+import dev.lockstep.nbd.ReceivedRequest;
 import dev.lockstep.nbd.server.InjectedFault;
 import dev.lockstep.nbd.server.ServerFault;
 import java.util.List;
@@ -10,6 +11,7 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /// The active faults of a server. Without any, a request costs one check of an empty list.
@@ -21,6 +23,8 @@ public final class Faults {
 
     private final Condition changed = lock.newCondition();
     private boolean over;
+
+    private volatile @Nullable Consumer<ReceivedRequest> observer;
 
     /// An active fault.
     private final class Injected implements InjectedFault {
@@ -105,6 +109,20 @@ public final class Faults {
             changed.signalAll();
         } finally {
             lock.unlock();
+        }
+    }
+
+    /// Sets the listener for the headers of all requests.
+    public void observe(Consumer<ReceivedRequest> listener) {
+        observer = listener;
+    }
+
+    /// Passes a request to the observer, if there is one. Called on the event loop.
+    void report(String export, RequestHeader header) {
+        Consumer<ReceivedRequest> listener = observer;
+        if (listener != null) {
+            listener.accept(new ReceivedRequest(
+                    export, ReceivedRequest.Command.of(header.type), header.origin, header.length, header.flags));
         }
     }
 

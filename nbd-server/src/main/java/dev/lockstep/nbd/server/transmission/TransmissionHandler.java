@@ -39,6 +39,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     private final Allowance allowance;
     private final InlineIo inline;
     private final Faults faults;
+    private final String exportName;
     private final Turns turns;
 
     private final RequestRules rules;
@@ -94,6 +95,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         this.header = decoder.header;
         this.allowance = new Allowance(serverBytes);
         this.faults = faults;
+        this.exportName = agreed.export().name();
     }
 
     @Override
@@ -261,13 +263,14 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
                 return false;
             }
             case REFUSED -> {
+                faults.report(exportName, header);
                 return true;
             }
             case GARBAGE -> {
                 connection.drop(decoder.garbage());
                 return false;
             }
-            case TAKEN -> {}
+            case TAKEN -> faults.report(exportName, header);
         }
         decoding = true;
         verdict = faults.judge(header);
