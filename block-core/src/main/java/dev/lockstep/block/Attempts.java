@@ -2,28 +2,28 @@ package dev.lockstep.block;
 
 import org.jspecify.annotations.Nullable;
 
-/// Does several things, each whatever becomes of the others. Belongs to one thread.
+/// Runs several actions even if some fail, and then throws the first failure. Not thread-safe.
 ///
-/// @param <X> how they may fail
+/// @param <X> the checked exception that the actions throw
 public final class Attempts<X extends Exception> {
     private final Class<X> type;
     private @Nullable Exception first;
 
-    /// One of them.
+    /// An action that may fail.
     ///
-    /// @param <X> how it may fail
+    /// @param <X> the checked exception that it throws
     @FunctionalInterface
     public interface Attempt<X extends Exception> {
-        /// Does it.
+        /// Runs the action.
         void make() throws X;
     }
 
-    /// None yet.
+    /// Creates an instance with no failure recorded.
     public Attempts(Class<X> type) {
         this.type = type;
     }
 
-    /// Does one thing, and keeps its failure for the end.
+    /// Runs an action and records its failure for [#finish].
     public void make(Attempt<X> attempt) {
         try {
             attempt.make();
@@ -36,7 +36,7 @@ public final class Attempts<X extends Exception> {
         }
     }
 
-    /// Throws the first failure, if there was one; it has the others with it.
+    /// Throws the first failure, if any, with the later ones as suppressed exceptions.
     public void finish() throws X {
         if (first != null && type.isInstance(first)) {
             throw type.cast(first);

@@ -3,63 +3,62 @@ package dev.lockstep.block;
 import java.io.IOException;
 import org.jspecify.annotations.Nullable;
 
-/// A request on a block device failed. Callers decide by [#kind]; the message is for people and
-/// says which device, where and why.
+/// The failure of a request to a block device. Callers act on [#kind]. The message names the device, the range and
+/// the cause.
 public final class BlockException extends IOException {
     private static final long serialVersionUID = 1L;
 
-    /// What sort of failure it is. The NBD error and the QMP error class are each derived from it,
-    /// in one place.
+    /// The category of a failure, from which the NBD error and the QMP error class are derived.
     public enum Kind {
         /// The medium or its transport failed.
         IO,
-        /// There is no room left for what was to be written.
+        /// There is no space left.
         NO_SPACE,
-        /// The device may not be written to.
+        /// The device is read-only.
         READ_ONLY,
         /// The range lies beyond the end of the device.
         OUT_OF_RANGE,
-        /// The request makes no sense for this device.
+        /// The request is invalid for this device.
         INVALID,
-        /// The device cannot do this.
+        /// The device does not support the operation.
         UNSUPPORTED,
-        /// The host refused: a file's permissions, or a lock that another process holds.
+        /// Access was denied by file permissions or by another process's lock.
         DENIED,
         /// The device's own metadata is inconsistent.
         CORRUPT,
-        /// It took longer than its deadline.
+        /// The request timed out.
         TIMEOUT,
-        /// The device is gone: closed, failed for good, or its peer was lost.
+        /// The device is closed, has failed permanently, or has lost its peer.
         GONE,
-        /// Memory for the request could not be had.
+        /// Memory for the request could not be allocated.
         NO_MEMORY
     }
 
     private final Kind kind;
 
-    /// A failure without a position.
+    /// Creates a failure without a cause.
     public BlockException(Kind kind, String message) {
         this(kind, message, null);
     }
 
-    /// A failure with the failure that led to it.
+    /// Creates a failure with its cause.
     public BlockException(Kind kind, String message, @Nullable Throwable cause) {
         super(message, cause);
         this.kind = kind;
     }
 
-    /// What sort of failure it is.
+    /// Returns the category of the failure.
     public Kind kind() {
         return kind;
     }
 
-    /// What went wrong, where and why; never null.
+    /// Returns the message, which is never null.
     @Override
     public String getMessage() {
         return String.valueOf(super.getMessage());
     }
 
-    /// The same failure, for another who waits for it: its stack trace tells who asked.
+    /// Returns a copy for another thread that waited for the same operation, with that thread's stack trace.
     public BlockException again() {
         return new BlockException(kind, getMessage(), this);
     }

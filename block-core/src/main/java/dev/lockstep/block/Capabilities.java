@@ -1,20 +1,17 @@
 package dev.lockstep.block;
 
-/// What a device does by itself. The gate above it emulates what it lacks, so callers rarely ask.
+/// The features that a device implements natively. The gate above it emulates the others.
 ///
-/// @param readOnly no writing call may reach it
-/// @param fua whether it honours [WriteFlag#FUA] itself; otherwise the gate flushes after the write
-/// @param zero whether it has a zero that is better than writing zeroes; otherwise the gate writes
-///     them
-/// @param discard whether discarding releases space
-/// @param alignment every offset and length that reaches the device is a multiple of this many
-///     bytes, a power of two (the gate reads, modifies and writes around it). Where the size is no
-///     multiple, the last block reaches beyond it, and what is written there is dropped
-/// @param alignedBuffers buffers must begin at a memory address that is a multiple of `alignment`,
-///     but for [BlockDevice#readNow]
-/// @param preferredBlockSize requests of multiples of this many bytes are cheapest; a power of two
-/// @param sharedFlush a flush covers the writes of every user of this device, whichever connection
-///     they came by
+/// @param readOnly whether the gate rejects writes, zeroes and discards
+/// @param fua whether the device honours [WriteFlag#FUA]; otherwise the gate flushes after the write
+/// @param zero whether the gate calls [BlockDevice#zero]; otherwise it writes zeroes
+/// @param discard whether the gate calls [BlockDevice#discard]
+/// @param alignment the power of two, in bytes, to which the gate aligns offsets and lengths by read-modify-write.
+///     If the size is not a multiple, the last block extends beyond it, and data written there is dropped
+/// @param alignedBuffers whether buffer addresses must be multiples of `alignment`, except for
+///     [BlockDevice#readNow]
+/// @param preferredBlockSize the power of two, in bytes, whose multiples are the most efficient requests
+/// @param sharedFlush whether a flush covers the writes of all connections, which allows NBD multi-conn
 public record Capabilities(
         boolean readOnly,
         Support fua,
@@ -25,17 +22,18 @@ public record Capabilities(
         int preferredBlockSize,
         boolean sharedFlush) {
 
-    /// Who does it.
+    /// Where a feature is implemented.
     public enum Support {
-        /// Nobody.
+        /// Not supported.
         NONE,
-        /// The gate.
+        /// Emulated by the gate.
+        /// NATIVE => Implemented by the device.
         EMULATED,
         /// The device.
         NATIVE
     }
 
-    /// A device that does everything itself, at any alignment.
+    /// A writable device that implements everything natively, at any alignment.
     public static final Capabilities FULL =
             new Capabilities(false, Support.NATIVE, Support.NATIVE, Support.NATIVE, 1, false, 4096, true);
 
@@ -46,7 +44,7 @@ public record Capabilities(
         }
     }
 
-    /// The same for a device that nobody may write to.
+    /// Returns a read-only copy.
     public Capabilities asReadOnly() {
         return new Capabilities(true, fua, zero, discard, alignment, alignedBuffers, preferredBlockSize, sharedFlush);
     }

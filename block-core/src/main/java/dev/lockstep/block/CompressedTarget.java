@@ -2,33 +2,30 @@ package dev.lockstep.block;
 
 import java.nio.ByteBuffer;
 
-/// A device that can keep what it is given in less space, a unit at a time. A
-/// [dev.lockstep.block.graph.Gate] is one too, whatever is behind it: it answers [#compressedUnit]
-/// with 0 where the device cannot.
+/// A device that can store data compressed, in units of a fixed size. A [dev.lockstep.block.graph.Gate] always
+/// implements it, and returns 0 from [#compressedUnit] if its device does not.
 ///
-/// Compressing holds no lock, so it is done by as many threads as there are cores; units lie in the
-/// order in which they are stored. Zeroes are better left out or zeroed, as in any copy. What was
-/// written is durable after the next [BlockDevice#flush].
+/// Compression takes no lock, so it can run on all cores. Units are laid out in the order in which they are stored.
+/// Zero ranges should be skipped or zeroed instead. Stored units are durable after the next [BlockDevice#flush].
 public interface CompressedTarget {
-    /// How many bytes are compressed together, a power of two, or 0 if this device does not
-    /// compress.
+    /// Returns the unit size in bytes, a power of two, or 0 if the device does not compress.
     int compressedUnit();
 
-    /// Compresses a unit. The device does not change before it is stored.
+    /// Compresses a unit without changing the device.
     ///
-    /// @param offset a multiple of the unit
-    /// @param source a unit, or less if it ends where the device ends; it is all taken, and its
-    ///     bytes stay as they are until the result is closed
-    /// @throws BlockException with `INVALID` if that is not a unit, with `UNSUPPORTED` if this
-    ///     device does not compress
+    /// @param offset a multiple of the unit size
+    /// @param source one unit, or less at the end of the device. It is consumed, and must not change until the
+    ///     result is closed
+    /// @throws BlockException with `INVALID` if the range is not a unit, or `UNSUPPORTED` if the device does not
+    ///     compress
     Compressed compress(long offset, ByteBuffer source) throws BlockException;
 
-    /// A unit that was compressed, where that saves space. For one thread.
+    /// A unit that is ready to be stored; it is compressed only if that saves space. Not thread-safe.
     interface Compressed extends AutoCloseable {
-        /// Writes it. What it replaces is given up, whether that was compressed or not.
+        /// Writes the unit and frees the data that it replaces.
         void store() throws BlockException;
 
-        /// Gives its memory back.
+        /// Releases the buffer.
         @Override
         void close();
     }

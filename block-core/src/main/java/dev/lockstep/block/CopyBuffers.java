@@ -4,38 +4,37 @@ import dev.lockstep.block.posix.Libc;
 import java.nio.ByteBuffer;
 import java.util.concurrent.ArrayBlockingQueue;
 
-/// Direct buffers for copying, kept since a fresh one costs more than a small copy.
+/// A pool of direct buffers for copying. Allocating one costs more than a small copy. Thread-safe.
 public final class CopyBuffers {
-    /// The largest copy in one step; a multiple of every sensible cluster.
+    /// The size of a buffer, a multiple of all common cluster sizes.
     public static final int BYTES = 256 << 10;
 
     private static final int PAGE_BYTES = Libc.PAGE_BYTES;
 
-    /// At most 4 MiB are kept for later; more may be in use at once, one for each copying request.
+    /// Limits idle buffers to 4 MiB. The number in use is not limited.
     private static final int KEPT_MAX = 16;
 
     private static final ArrayBlockingQueue<ByteBuffer> KEPT = new ArrayBlockingQueue<>(KEPT_MAX);
 
     private CopyBuffers() {}
 
-    /// A buffer of [#BYTES] bytes, to be given back.
+    /// Returns a buffer of [#BYTES] bytes, which the caller passes to [#giveBack].
     public static ByteBuffer take() {
         ByteBuffer kept = KEPT.poll();
         return kept == null ? allocate(BYTES) : kept.clear();
     }
 
-    /// Makes a buffer that begins with a page, as all that large pieces go through should.
+    /// Allocates a page-aligned direct buffer, as all large transfers should use.
     ///
-    /// Files that are opened past the page cache want that. And on some processors (AMD's Zen 3 and
-    /// later) the kernel's copy instruction takes four times as long where the target begins up to
-    /// 31 bytes further into its page than the source into its own, as what is read from the page
-    /// cache into a plain large allocation does: those begin 16 bytes after a page does.
+    /// Direct I/O requires the alignment. Also, on AMD Zen 3 and later, the kernel's copy is four times slower if
+    /// the destination's offset in its page is up to 31 bytes beyond the source's. An ordinary large allocation,
+    /// which starts 16 bytes into a page, hits that case when it is filled from the page cache.
     public static ByteBuffer allocate(int bytes) {
         ByteBuffer buffer = ByteBuffer.allocateDirect(bytes + PAGE_BYTES);
         return buffer.slice(PAGE_BYTES - buffer.alignmentOffset(0, PAGE_BYTES), bytes);
     }
 
-    /// Takes one back; whoever had it does not touch it any more.
+    /// Returns a buffer to the pool. The caller must not use it again.
     public static void giveBack(ByteBuffer buffer) {
         KEPT.offer(buffer);
     }

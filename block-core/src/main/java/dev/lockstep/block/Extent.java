@@ -1,11 +1,11 @@
 package dev.lockstep.block;
 
-/// A stretch of a device that is alike throughout.
+/// A range of a device with one block status.
 ///
-/// @param offset where it begins, in bytes
-/// @param length how long it is, in bytes, at least 1
-/// @param kind what is there
-/// @param depth which layer of the chain provides it: 1 is the device asked, 2 its backing device,
+/// @param offset the start, in bytes
+/// @param length in bytes, at least 1
+/// @param kind what the range holds
+/// @param depth the layer of the backing chain that provides it: 1 for the device itself, 2 for its backing device,
 ///     and so on; 0 if no layer has it
 public record Extent(long offset, long length, Kind kind, int depth) {
     /// What an extent holds.
@@ -25,12 +25,12 @@ public record Extent(long offset, long length, Kind kind, int depth) {
         }
     }
 
-    /// Returns an extent that the asked device provides itself.
+    /// Returns an extent of depth 1.
     public static Extent of(long offset, long length, Kind kind) {
         return new Extent(offset, length, kind, 1);
     }
 
-    /// Returns the first byte after it.
+    /// Returns the offset of the first byte after the extent.
     public long end() {
         return offset + length;
     }

@@ -2,18 +2,18 @@ package dev.lockstep.block;
 
 import java.util.concurrent.atomic.AtomicInteger;
 
-/// Says whether an event loop may await a request itself, which others must wait for meanwhile.
-/// Handing it over wakes two more threads.
+/// Decides whether an event loop may wait for a request inline, or must hand it to another thread. An inline wait
+/// blocks the loop; a hand-over wakes two more threads.
 ///
-/// That is right while there is one request at a time: several are better done at once. So now and
-/// then one is handed over all the same, and the next ones are not if no other came meanwhile; the
-/// longer that goes on, the more they are.
+/// Inline waits pay off only at queue depth 1. To detect concurrency, a request is handed over periodically as a
+/// probe. If no other request arrives meanwhile, the following ones are inline, and the interval between probes
+/// grows.
 ///
-/// The wait is short. After a late one, all are handed over for a while, and for twice as long
-/// after each that follows: what hangs takes a tenth of the loop's time at first, and soon none. What was
-/// awaited in vain is done twice, so none is awaited either until one that was handed over was quick.
+/// An inline wait is short. After one times out, all requests are handed over for a pause that doubles with each
+/// further time-out, so a hung disk takes at most 10 % of the loop's time. A timed-out request is executed twice,
+/// so inline waits resume only after a fast probe.
 public final class InlineWaits {
-    /// The longest wait.
+    /// The longest inline wait, in nanoseconds.
     public static final long NANOS = 2_000_000;
 
     private static final long PAUSE_NANOS = 10 * NANOS;
@@ -21,39 +21,38 @@ public final class InlineWaits {
     /// The longest pause is 10 s.
     private static final int LATE_MAX = 9;
 
-    /// Up to 1024 in a row are not handed over.
+    /// Allows up to 1024 inline requests between probes.
     private static final int CALM_MAX = 7;
 
-    /// So many have to be under way alone after one that was not.
+    /// How many probes must run alone after one that did not.
     private static final int CROWD = 8;
 
-    /// Requests that were handed over and have begun.
+    /// The handed-over requests in flight.
     private final AtomicInteger underWay = new AtomicInteger();
 
-    // Threads that race to set these cost a detour.
+    // Races on these fields cost only an unnecessary hand-over.
 
-    /// One was handed over and has not begun.
+    /// Whether a request has been handed over but has not started.
     private volatile boolean handingOver;
 
-    /// Another request came while one was under way.
+    /// Whether a request arrived while another was in flight.
     private volatile boolean crowded;
 
-    /// How many are not handed over before the next one is.
+    /// The inline requests left before the next probe.
     private volatile int alone;
 
-    /// How many were handed over in a row that were alone, less [#CROWD] after one that was not.
+    /// The consecutive probes that ran alone, minus [#CROWD] after one that did not.
     private volatile int calm;
 
-    /// When the last one began that was handed over.
+    /// When the last handed-over request started.
     private volatile long beganNanos;
 
     private volatile long pausedUntilNanos = System.nanoTime();
 
-    /// How many were late in a row.
+    /// The consecutive time-outs.
     private volatile int late;
 
-    /// Whether the request that has just come may be awaited. If not, or if that comes to nothing,
-    /// call [#handsOver].
+    /// Returns whether the new request may be awaited inline. If not, or if the wait times out, call [#handsOver].
     public boolean mayWait() {
         int left = alone;
         if (handingOver || underWay.get() > 0) {
@@ -67,12 +66,12 @@ public final class InlineWaits {
         return true;
     }
 
-    /// A request that was awaited has ended.
+    /// Records that an inline wait succeeded.
     public void inTime() {
         late = 0;
     }
 
-    /// A request that was awaited has not ended.
+    /// Records that an inline wait timed out.
     public void late() {
         int times = late;
         alone = 0;
@@ -80,19 +79,19 @@ public final class InlineWaits {
         late = Math.min(times + 1, LATE_MAX);
     }
 
-    /// A request is being handed over.
+    /// Records that a request is being handed over.
     public void handsOver() {
         handingOver = true;
     }
 
-    /// A request begins that was handed over.
+    /// Records that a handed-over request has started.
     public void begins() {
         underWay.getAndIncrement();
         beganNanos = System.nanoTime();
         handingOver = false;
     }
 
-    /// It has ended.
+    /// Records that a handed-over request has completed.
     public void ends() {
         if (underWay.decrementAndGet() == 0) {
             int times = crowded ? -CROWD : Math.min(calm + 1, CALM_MAX);

@@ -2,34 +2,32 @@ package dev.lockstep.block;
 
 import org.jspecify.annotations.Nullable;
 
-/// A device whose bytes lie in a child as they are, so that it can tell where: an image in its
-/// file.
+/// A device that can map its offsets to host offsets, as an image does to its file.
 public interface Located {
-    /// Where a stretch lies.
+    /// The mapping of a range.
     ///
-    /// @param length how much of it is alike and lies in one piece, at least 1
-    /// @param position where in the child, or -1 if its bytes lie nowhere as they are, because they
-    ///     are compressed or not there
-    /// @param child the name of the edge to the child: `file`, `data-file`
-    /// @param device the child, where that name does not tell which of several files it is
+    /// @param length how many bytes are mapped contiguously and alike, at least 1
+    /// @param position the offset in the child, or -1 if the data is compressed or unallocated
+    /// @param child the name of the edge to the child: `file` or `data-file`
+    /// @param device the child, if the name does not identify which of several files it is
     record Place(
             long length,
             long position,
             String child,
             @Nullable BlockDevice device) {
-        /// One behind an edge of the image.
+        /// Creates a mapping to a named child.
         public Place(long length, long position, String child) {
             this(length, position, child, null);
         }
 
-        /// One in any of the image's files.
+        /// Creates a mapping to one of the image's files.
         public Place(long length, long position, BlockDevice device) {
             this(length, position, "file", device);
         }
     }
 
-    /// Tells where `[offset, offset + length)` begins to lie.
+    /// Returns the mapping of the start of `[offset, offset + length)`.
     ///
-    /// @throws BlockException if that cannot be found out
+    /// @throws BlockException if the metadata cannot be read
     Place locate(long offset, long length) throws BlockException;
 }

@@ -8,21 +8,17 @@ import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import org.jspecify.annotations.Nullable;
 
-/// Bytes on their way between a file and a socket, which need not be copied to a buffer in between:
-/// a pipe of the kernel, which holds references to pages.
+/// A kernel pipe for zero-copy transfers between a file and a socket with `splice`. Not thread-safe.
 ///
-/// Pages that were lent show what is written to the file later, until the peer has taken them. So a
-/// pipe is for answers to a read that is still in flight for whoever asked, and which may show what
-/// is written meanwhile; not for devices that see to it that their readers do not see it.
-///
-/// One thread uses it at a time.
+/// The pipe holds references to the file's pages, so it reflects later writes until the peer has received them. Use
+/// it only for a read that is still in flight and may return concurrently written data, never for a device that
+/// isolates its readers from writes.
 public final class PagePipe implements Closeable {
-    /// The most that is lent at once: so little that looking for the pages and handing them over
-    /// takes some 30 us.
+    /// The largest transfer, in bytes. Finding and splicing that many pages takes about 30 us.
     public static final int LENT_BYTES_MAX = 256 << 10;
 
-    /// A slot for each page that is lent, one for what was put before, one for a range that begins
-    /// within a page; and the number of slots is a power of two.
+    /// A slot for each page, one for the preceding header and one for an unaligned start, rounded up to a power of
+    /// two.
     private static final int CAPACITY_BYTES = 2 * LENT_BYTES_MAX;
 
     private static final int O_NONBLOCK = 04000;
@@ -36,7 +32,7 @@ public final class PagePipe implements Closeable {
     private static final Libc.Function WRITE = Libc.function("write");
     private static final Libc.Function SPLICE = Libc.function("splice");
 
-    // Where things lie in the memory of one.
+    // The layout of the native memory: errno, then the file offset.
     private static final int OFFSET = Long.BYTES;
     private static final int BYTES = 2 * Long.BYTES;
 
@@ -51,7 +47,7 @@ public final class PagePipe implements Closeable {
         this.in = in;
     }
 
-    /// Makes an empty one, or none if the system has no more to give to this user.
+    /// Creates an empty pipe, or returns null if the user's limit for pipes is reached.
     public static @Nullable PagePipe open() {
         try (Arena arena = Arena.ofConfined()) {
             MemorySegment ends = arena.allocate(2L * Integer.BYTES, Long.BYTES);
@@ -68,20 +64,19 @@ public final class PagePipe implements Closeable {
         }
     }
 
-    /// How many bytes it holds.
+    /// Returns the number of bytes in the pipe.
     public int held() {
         return held;
     }
 
-    /// Puts copies of the remaining bytes of a direct buffer, as many as there is room for.
+    /// Copies as much of a direct buffer into the pipe as fits.
     ///
-    /// @return how many that were; the buffer's position does not move
+    /// @return the number of bytes copied; the buffer's position is unchanged
     public int put(ByteBuffer direct) {
         return gained(WRITE.call(errno, in, address(direct), direct.remaining(), 0, 0, 0));
     }
 
-    /// Fills a direct buffer with what it holds, which must be as much; the buffer's position does
-    /// not move.
+    /// Fills a direct buffer from the pipe, which must hold enough bytes. The buffer's position is unchanged.
     public void take(ByteBuffer direct) {
         long address = address(direct);
         for (int left = direct.remaining(); left > 0; ) {
@@ -95,26 +90,25 @@ public final class PagePipe implements Closeable {
         }
     }
 
-    /// Puts the pages of an open file that hold `[offset, offset + length)`. This waits for the
-    /// disk where they are not cached.
+    /// Splices `[offset, offset + length)` of a file into the pipe. Blocks if the pages are not cached.
     ///
     /// @param length at most [#LENT_BYTES_MAX]
-    /// @return false if not all are there; the pipe is then of no more use
+    /// @return false if the transfer was short; the pipe is then unusable
     public boolean lend(int fd, long offset, int length) {
         memory.putLong(OFFSET, offset);
         long from = errno.address() + OFFSET;
         return gained(SPLICE.call(errno, fd, from, in, 0, length, SPLICE_F_NONBLOCK)) == length;
     }
 
-    /// Takes up to `length` bytes from a socket, as many as have come and there is room for. That a
-    /// socket has failed or has ended is for its next reader to find out.
+    /// Splices up to `length` available bytes from a socket. An error or end of stream is left to the socket's next
+    /// reader.
     public void receive(int socket, int length) {
         int _ = gained(SPLICE.call(errno, socket, 0, in, 0, length, SPLICE_F_NONBLOCK));
     }
 
-    /// Writes `length` of the bytes that it holds to an open file.
+    /// Splices up to `length` bytes from the pipe into a file.
     ///
-    /// @return how many were written, and are gone from here; 0 if it failed
+    /// @return the number of bytes written and removed from the pipe; 0 on failure
     public int store(int fd, long offset, int length) {
         memory.putLong(OFFSET, offset);
         int done = (int) SPLICE.call(errno, out, 0, fd, errno.address() + OFFSET, length, 0);
@@ -122,9 +116,9 @@ public final class PagePipe implements Closeable {
         return Math.max(0, done);
     }
 
-    /// Hands over what a socket takes without waiting.
+    /// Splices as much into a socket as it accepts without blocking.
     ///
-    /// @return how many bytes that was, or minus the number of the error
+    /// @return the number of bytes sent, or a negated errno
     public int sendTo(int socket) {
         int flags = SPLICE_F_MOVE | SPLICE_F_NONBLOCK;
         int done = (int) SPLICE.call(errno, out, 0, socket, 0, held, flags);
@@ -146,7 +140,7 @@ public final class PagePipe implements Closeable {
         return MemorySegment.ofBuffer(direct).address();
     }
 
-    /// Drops what it holds.
+    /// Closes the pipe and drops its contents.
     @Override
     public void close() {
         int _ = Libc.call("close", in);

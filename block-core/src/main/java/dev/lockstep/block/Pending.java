@@ -1,21 +1,21 @@
 package dev.lockstep.block;
 
-/// A request that was begun and whose outcome is still to be fetched.
+/// A request in flight.
 ///
-/// Who began it calls [#await] exactly once, whatever happens meanwhile; until that has returned,
-/// the request's buffer belongs to the device.
+/// The submitter must call [#await] exactly once, even after another failure. The device owns the request's buffer
+/// until that call returns.
 public interface Pending {
-    /// One that was done at once.
+    /// A request that has already succeeded.
     Pending DONE = () -> {};
 
-    /// Returns when the request is done.
+    /// Waits for the request to complete.
     ///
     /// @throws BlockException if it failed
     void await() throws BlockException;
 
-    /// Waits a moment, on a thread that others wait for.
+    /// Waits at most `nanos` nanoseconds; for callers on an event loop.
     ///
-    /// @return whether the request has succeeded, so that [#await] is not to be called any more
+    /// @return whether the request has succeeded, in which case [#await] must not be called
     default boolean succeedsWithin(long nanos) {
         return false;
     }

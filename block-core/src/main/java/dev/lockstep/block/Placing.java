@@ -1,18 +1,15 @@
 package dev.lockstep.block;
 
-/// A device that gives data its place when it is first written, so that the order of writes is the
-/// order on the medium; and that can be told to do so beforehand. Whoever writes many things at
-/// once and wants them in order places them in order, and then writes them as it comes.
+/// An allocating device: one that assigns host space on the first write, so that write order determines the layout.
+/// A caller that writes concurrently can allocate in order first, and then write in any order.
 ///
-/// A [dev.lockstep.block.graph.Gate] is one too, whatever is behind it.
+/// A [dev.lockstep.block.graph.Gate] always implements it, whatever its device is.
 public interface Placing {
-    /// Whether the order of writes matters here at all.
+    /// Returns whether the device allocates on write.
     boolean placesOnWrite();
 
-    /// Gives a range its place. What it reads as does not change.
+    /// Allocates a range without changing its contents.
     ///
-    /// @return false if that is not possible without writing data: then the write that comes
-    /// decides
-    ///     where it lies
+    /// @return false if that would require writing data; the next write then allocates the range
     boolean place(long offset, long length) throws BlockException;
 }

@@ -5,30 +5,30 @@ import java.util.concurrent.ArrayBlockingQueue;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
 
-/// States that are costly to make and used by one thread at a time.
+/// A thread-safe pool of objects that are costly to create and are used by one thread at a time.
 public final class Pool<S> {
-    /// As many as can be computing at once.
+    /// The number of processors.
     public static final int CORES = Runtime.getRuntime().availableProcessors();
 
     private final Queue<S> idle;
     private final Supplier<S> make;
     private final Consumer<S> drop;
 
-    /// What is done with a state.
+    /// An operation on a pooled object.
     @FunctionalInterface
     public interface Use<S, T> {
-        /// Does it. The state may be left as it happens to be.
+        /// Runs the operation. It need not reset the object.
         T with(S state) throws BlockException;
     }
 
-    /// A pool that keeps so many states while they are idle.
+    /// Creates a pool that keeps at most `idleMax` idle objects, and passes further ones to `drop`.
     public Pool(int idleMax, Supplier<S> make, Consumer<S> drop) {
         idle = new ArrayBlockingQueue<>(idleMax);
         this.make = make;
         this.drop = drop;
     }
 
-    /// Does something with one that nobody else uses meanwhile.
+    /// Runs an operation with exclusive use of an object.
     public <T> T use(Use<S, T> use) throws BlockException {
         S state = take();
         try {
@@ -38,13 +38,13 @@ public final class Pool<S> {
         }
     }
 
-    /// One that nobody else uses until it is given back.
+    /// Returns an object for exclusive use until [#giveBack].
     public S take() {
         S found = idle.poll();
         return found == null ? make.get() : found;
     }
 
-    /// Gives it back.
+    /// Returns an object to the pool.
     public void giveBack(S state) {
         if (!idle.offer(state)) {
             drop.accept(state);

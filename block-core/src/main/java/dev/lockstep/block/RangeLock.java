@@ -18,7 +18,7 @@ import org.jspecify.annotations.Nullable;
 /// the servers bound; locking walks it once and so does releasing. An uncontended lock and release
 /// allocate one object and take one short mutex twice.
 public final class RangeLock {
-    /// Guards: the list from `oldest` to `newest` and the fields of its holds that say so.
+    /// Guards the list from `oldest` to `newest`, and the links and counters of its holds.
     private final ReentrantLock mutex = new ReentrantLock();
 
     private final long roundMask;
@@ -38,27 +38,27 @@ public final class RangeLock {
         this.roundMask = granularity - 1L;
     }
 
-    /// Waits until nobody else holds any byte of the range exclusively.
+    /// Locks a range for reading; waits for overlapping exclusive holds.
     public Hold shared(long offset, long length) {
         return acquire(offset, length, false);
     }
 
-    /// Waits until nobody else holds any byte of the range.
+    /// Locks a range for writing; waits for all overlapping holds.
     public Hold exclusive(long offset, long length) {
         return acquire(offset, length, true);
     }
 
-    /// Like [#shared], but returns null where that would have to wait, or might have to.
+    /// Locks like [#shared], or returns null if that might block.
     public @Nullable Hold tryShared(long offset, long length) {
         return tryAcquire(offset, length, false);
     }
 
-    /// Like [#exclusive], but returns null where that would have to wait, or might have to.
+    /// Locks like [#exclusive], or returns null if that might block.
     public @Nullable Hold tryExclusive(long offset, long length) {
         return tryAcquire(offset, length, true);
     }
 
-    /// How many holders and waiters there are.
+    /// Returns the number of holders and waiters.
     int entries() {
         mutex.lock();
         try {
@@ -170,7 +170,7 @@ public final class RangeLock {
         /// How many earlier holds conflict with this one: it is granted at zero.
         private int blockers;
 
-        /// Whoever waits for the grant; null once granted.
+        /// The waiting thread; null once granted.
         private volatile @Nullable Thread waiter;
 
         private Hold(long offset, long length, boolean exclusive) {
@@ -189,8 +189,7 @@ public final class RangeLock {
             LockSupport.unpark(thread);
         }
 
-        /// An interrupt does not end the wait: the request behind it must not be half done. It is
-        /// kept for whoever looks next.
+        /// Waits uninterruptibly, so that no request is left half done. The interrupt status is preserved.
         private void awaitGrant() {
             boolean interrupted = false;
             while (waiter != null) {

@@ -3,7 +3,7 @@ package dev.lockstep.block;
 import java.util.EnumSet;
 import java.util.Set;
 
-/// How a write or a zero is to be done.
+/// The flags of a write or zero request.
 public enum WriteFlag {
     /// The request is durable when it returns (force unit access).
     FUA,

@@ -3,26 +3,25 @@ package dev.lockstep.block;
 import java.nio.ByteBuffer;
 import org.jspecify.annotations.Nullable;
 
-/// Finds out whether a buffer holds nothing but zeroes, fills buffers with them, and writes them.
+/// Detects, fills and writes zeroes.
 public final class Zeroes {
     private static final ByteBuffer BLOCK = ByteBuffer.allocateDirect(64 << 10).asReadOnlyBuffer();
 
     private static final int LARGE_BYTES = 1 << 20;
 
-    /// What [#write] writes, aligned for any disk. Touching a MiB takes milliseconds, and few
-    /// programs need it: it is made for whoever is the first, or again if there was no memory.
+    /// The source of [#write], aligned for any disk. It is allocated on first use, because that takes milliseconds.
     private static volatile @Nullable ByteBuffer large;
 
-    /// Takes a piece of a range as zeroes in memory.
+    /// The destination of [#write].
     @FunctionalInterface
     public interface Writer {
-        /// Writes them.
+        /// Writes a buffer of zeroes at `offset`.
         void write(long offset, ByteBuffer zeroes) throws BlockException;
     }
 
     private Zeroes() {}
 
-    /// Has a range written with zeroes, one MiB at the most at a time.
+    /// Writes zeroes to a range, at most 1 MiB at a time.
     public static void write(long offset, long length, Writer writer) throws BlockException {
         ByteBuffer zeroes = large();
         for (long done = 0; done < length; ) {
@@ -44,20 +43,18 @@ public final class Zeroes {
         return zeroes;
     }
 
-    /// Whether every remaining byte is zero. Data is recognised within its first few bytes.
+    /// Returns whether all remaining bytes are zero.
     public static boolean fill(ByteBuffer buffer) {
         return firstOther(buffer) < 0;
     }
 
-    /// Whether `length` bytes from the index `start` on are all zero. Most data shows in the first
-    /// few, for which no view of the buffer is made.
+    /// Returns whether the `length` bytes at index `start` are zero. Does not allocate if the first eight are not.
     public static boolean fill(ByteBuffer buffer, int start, int length) {
         boolean shows = length >= Long.BYTES && buffer.getLong(start) != 0;
         return !shows && fill(buffer.slice(start, length));
     }
 
-    /// How many zeroes come before the first other byte, counted from the position, or -1 if there
-    /// is nothing else.
+    /// Returns the index of the first non-zero byte relative to the position, or -1.
     public static int firstOther(ByteBuffer buffer) {
         for (int at = buffer.position(); at < buffer.limit(); at += BLOCK.capacity()) {
             int length = Math.min(BLOCK.capacity(), buffer.limit() - at);
@@ -69,7 +66,7 @@ public final class Zeroes {
         return -1;
     }
 
-    /// Puts zeroes into the rest of a buffer, whose position is at its limit afterwards.
+    /// Fills the rest of a buffer with zeroes, and advances its position to the limit.
     public static void put(ByteBuffer buffer) {
         while (buffer.hasRemaining()) {
             buffer.put(BLOCK.slice(0, Math.min(BLOCK.capacity(), buffer.remaining())));

@@ -25,7 +25,7 @@ import org.junit.jupiter.api.extension.ParameterContext;
 import org.junit.jupiter.api.extension.ParameterResolver;
 import org.junit.platform.commons.support.AnnotationSupport;
 
-/// Hands each test an NBD server of its own, as a parameter of type [TestServer].
+/// Gives each test an NBD server of its own, as a parameter of type [TestServer].
 ///
 /// ```java
 /// class CopyTest {
@@ -37,9 +37,7 @@ import org.junit.platform.commons.support.AnnotationSupport;
 ///
 ///     @Test
 ///     void a_disk_is_copied(TestServer server) throws Exception {
-///         Process copy =
-///                 new ProcessBuilder("nbdcopy", "" + server.uri(), "" +
-/// server.uri("empty")).start();
+///         Process copy = new ProcessBuilder("nbdcopy", "" + server.uri(), "" + server.uri("empty")).start();
 ///         assertEquals(0, copy.waitFor());
 ///         assertArrayEquals(server.bytes("", 0, 1 << 20), server.bytes("empty", 0, 1 << 20));
 ///     }
@@ -58,11 +56,11 @@ public final class NbdServerExtension implements BeforeEachCallback, AfterEachCa
         BlockDevice open() throws Exception;
     }
 
-    /// What a test is given.
+    /// The configuration of a test's server.
     ///
-    /// @param disks by the names of their exports
-    /// @param unixSocket whether the server listens on one rather than on TCP
-    /// @param forgiving whether clients may break the protocol
+    /// @param disks by export name
+    /// @param unixSocket whether the server listens on a Unix socket rather than on TCP
+    /// @param forgiving whether protocol violations are ignored
     record Setup(
             Map<String, Disk> disks,
             Set<Degradation> degradations,
@@ -88,12 +86,12 @@ public final class NbdServerExtension implements BeforeEachCallback, AfterEachCa
         return new NbdServerExtension().with("", disk);
     }
 
-    /// Serves zeroes in memory.
+    /// Serves an empty in-memory disk.
     public static NbdServerExtension memory(long bytes) {
         return serving(() -> new MemoryDevice(bytes));
     }
 
-    /// Serves what a test knows to expect.
+    /// Serves an in-memory disk with the given contents.
     public static NbdServerExtension containing(byte[] bytes) {
         byte[] contents = bytes.clone();
         return serving(() -> {
@@ -103,19 +101,19 @@ public final class NbdServerExtension implements BeforeEachCallback, AfterEachCa
         });
     }
 
-    /// Serves random bytes in memory, the same for the same seed.
+    /// Serves an in-memory disk of pseudo-random bytes, which the seed determines.
     public static NbdServerExtension random(int bytes, long seed) {
         byte[] contents = new byte[bytes];
         new Random(seed).nextBytes(contents);
         return containing(contents);
     }
 
-    /// Serves a raw image. Unlike the others, it is the same file for each test.
+    /// Serves a raw image. All tests share the file, so writes persist between them.
     public static NbdServerExtension file(Path image) {
         return serving(() -> FileDevice.open(FileOptions.of(image)));
     }
 
-    /// Serves one more disk, or another one under the same name.
+    /// Adds an export, or replaces the one of that name.
     public NbdServerExtension with(String export, Disk disk) {
         Map<String, Disk> disks = new LinkedHashMap<>(setup.disks);
         disks.put(export, disk);
@@ -123,13 +121,13 @@ public final class NbdServerExtension implements BeforeEachCallback, AfterEachCa
                 new Setup(disks, setup.degradations, setup.faults, setup.unixSocket, setup.forgiving));
     }
 
-    /// Does without parts of the protocol.
+    /// Disables protocol features, as in an older server.
     public NbdServerExtension without(Degradation... these) {
         return new NbdServerExtension(
                 new Setup(setup.disks, Set.of(these), setup.faults, setup.unixSocket, setup.forgiving));
     }
 
-    /// Does something wrong in each test, as [ServerFault#parse] reads it.
+    /// Injects a fault in each test, in the syntax of [ServerFault#parse].
     public NbdServerExtension withFault(String fault) {
         return new NbdServerExtension(new Setup(
                 setup.disks,
@@ -145,7 +143,7 @@ public final class NbdServerExtension implements BeforeEachCallback, AfterEachCa
         return new NbdServerExtension(new Setup(setup.disks, setup.degradations, setup.faults, true, setup.forgiving));
     }
 
-    /// Bears clients that break the protocol.
+    /// Does not fail a test whose client violates the protocol.
     public NbdServerExtension forgiving() {
         return new NbdServerExtension(new Setup(setup.disks, setup.degradations, setup.faults, setup.unixSocket, true));
     }
@@ -191,7 +189,8 @@ public final class NbdServerExtension implements BeforeEachCallback, AfterEachCa
     private TestServer server(ExtensionContext context) {
         TestServer server = store(context).get(this, TestServer.class);
         if (server == null) {
-            throw new IllegalStateException("a server is there during a test, not before it");
+            throw new IllegalStateException(
+                    "a TestServer is available only during a test, not in a constructor or a @BeforeAll method");
         }
         return server;
     }

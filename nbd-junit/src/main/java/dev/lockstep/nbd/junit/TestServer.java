@@ -23,7 +23,7 @@ import java.util.concurrent.BlockingDeque;
 import java.util.concurrent.LinkedBlockingDeque;
 import org.jspecify.annotations.Nullable;
 
-/// The server of one test, with its disks. See [NbdServerExtension].
+/// The NBD server of one test, with its disks. See [NbdServerExtension].
 public final class TestServer {
     /// Bounds the memory that a long test uses.
     private static final int REQUESTS_MAX = 1 << 20;
@@ -64,22 +64,22 @@ public final class TestServer {
         return new TestServer(server, disks, setup.forgiving(), folder);
     }
 
-    /// Where a client finds the default export. Its `toString` is what programs take.
+    /// Returns the URI of the default export. Pass its `toString()` to other programs.
     public NbdUri uri() {
         return uri("");
     }
 
-    /// Where a client finds an export.
+    /// Returns the URI of an export.
     public NbdUri uri(String export) {
         return new NbdUri(address, export);
     }
 
-    /// The server itself.
+    /// Returns the underlying server.
     public NbdServer server() {
         return server;
     }
 
-    /// What lies in a disk, past the server and its faults.
+    /// Reads an export's disk directly, bypassing the server and its faults.
     public byte[] bytes(String export, long offset, int length) throws BlockException {
         BlockDevice disk = disks.get(export);
         if (disk == null) {
@@ -90,12 +90,12 @@ public final class TestServer {
         return bytes.array();
     }
 
-    /// What lies in the default export's disk, past the server and its faults.
+    /// Reads the default export's disk directly, bypassing the server and its faults.
     public byte[] bytes(long offset, int length) throws BlockException {
         return bytes("", offset, length);
     }
 
-    /// Does something wrong from now on, as [ServerFault#parse] reads it.
+    /// Injects a fault into future requests, in the syntax of [ServerFault#parse].
     public InjectedFault inject(String fault) {
         return server.inject(ServerFault.parse(fault));
     }
@@ -118,9 +118,9 @@ public final class TestServer {
         requests.clear();
     }
 
-    /// Closes everything.
+    /// Closes the server and the disks.
     ///
-    /// @throws AssertionError if a client broke the protocol
+    /// @throws AssertionError if a client violated the protocol
     void finish() throws IOException {
         server.close();
         for (BlockDevice disk : disks.values()) {

@@ -22,7 +22,7 @@ import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// The extension with other people's clients.
+/// The extension with QEMU's and libnbd's clients.
 class NbdServerExtensionTest {
     @RegisterExtension
     static final NbdServerExtension NBD = NbdServerExtension.random(1 << 20, 7)
@@ -48,7 +48,7 @@ class NbdServerExtensionTest {
 
     @Test
     @NeedsPeers
-    void what_the_server_does_without_is_not_there(TestServer server) throws Exception {
+    void a_disabled_feature_is_not_advertised(TestServer server) throws Exception {
         Output info = run("nbdinfo", server.uri().toString());
         assertTrue(info.text.contains("can_zero: false"), info.text);
     }
@@ -67,13 +67,13 @@ class NbdServerExtensionTest {
     @ParameterizedTest
     @ValueSource(ints = {1, 2})
     @NeedsPeers
-    void parameters_of_others_do_not_get_in_its_way(int number, TestServer server) throws Exception {
+    void works_in_a_parameterized_test(int number, TestServer server) throws Exception {
         assertTrue(qemuIo(server, "read 0 " + number + "k").text.contains("ops; "));
     }
 
     @Test
     @NeedsPeers
-    void a_unix_socket_will_do() {
+    void listens_on_a_unix_socket() {
         assertEquals(new InnerRun(1, List.of()), InnerRun.of(UnixCase.class));
     }
 
