@@ -23,10 +23,10 @@ import java.util.Set;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.jspecify.annotations.Nullable;
 
-/// A disk that holds some clusters itself and reads the others from its backing device. See the
-/// package's description for its locks.
+/// A copy-on-write overlay: it holds some clusters in a store and reads the others from its backing
+/// device. Thread-safe; the package description explains the locks.
 public final class BufferOverlay implements BlockDevice, Layer, Located {
-    /// After this many extents the answer stops short.
+    /// The most extents that one call returns.
     private static final int EXTENTS_MAX = 1024;
 
     private final String name;
@@ -44,9 +44,9 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
 
     private volatile @Nullable Arrival arrival;
 
-    /// Hears of clusters that are in the store for the first time.
+    /// A listener for clusters that enter the store.
     public interface Arrival {
-        /// Called before they count as held, while nobody else can read or preserve them. It may wait.
+        /// Called before the range counts as held, while it is locked exclusively. May block.
         void of(long offset, long length);
     }
 
@@ -68,15 +68,14 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
         budget.charge(heldBytes());
     }
 
-    /// An overlay that holds nothing yet, and nothing any more once its process has ended.
+    /// Creates an empty volatile overlay.
     ///
-    /// @param name for people: `hidden buffer of vm1`
-    /// @param backing what is read where nothing is held; never written to
-    /// @param store where clusters are held, at least as large as `backing`, behind whose end
-    ///     zeroes are read; what it contains does not matter. It is part of this device, which
-    ///     closes it
-    /// @param clusterBytes how much is held or not held at once, a power of two up to 256 KiB
-    /// @param budget what held clusters are charged to
+    /// @param name used in messages, for example `hidden buffer of vm1`
+    /// @param backing read where no cluster is held; never written
+    /// @param store holds the clusters; its contents are ignored. It must be at least as large as
+    ///     `backing`, beyond whose end the overlay reads zeroes. Closing the overlay closes it
+    /// @param clusterBytes a power of two, at most 256 KiB
+    /// @param budget charged for held clusters
     public BufferOverlay(String name, Gate backing, BlockDevice store, int clusterBytes, ByteBudget budget) {
         if (Integer.bitCount(clusterBytes) != 1 || clusterBytes > CopyBuffers.BYTES) {
             throw new IllegalArgumentException("clusters of %d bytes".formatted(clusterBytes));
@@ -88,11 +87,11 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
         this(name, backing, new VolatileStore(store, clusterBytes), budget);
     }
 
-    /// An overlay over what a store holds, durably.
+    /// Opens an overlay on a durable store.
     ///
-    /// @param backing what is read where nothing is held; never written to. Where it is shorter
-    ///     than the overlay, or null, zeroes are read
-    /// @param budget what held clusters are charged to
+    /// @param backing read where no cluster is held; never written. Beyond its end, or if it is null,
+    ///     the overlay reads zeroes
+    /// @param budget charged for held clusters
     public static BufferOverlay open(String name, @Nullable Gate backing, DurableStore store, ByteBudget budget) {
         return new BufferOverlay(name, backing, store, budget);
     }
@@ -121,12 +120,12 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
                 below.sharedFlush());
     }
 
-    /// How much is held or not held at once.
+    /// Returns the cluster size in bytes.
     public int clusterBytes() {
         return clusterBytes;
     }
 
-    /// Has somebody hear of all that comes to be held from now on.
+    /// Sets the listener for clusters that are stored from now on.
     public void tell(Arrival listener) {
         arrival = listener;
     }
@@ -157,12 +156,11 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
         return place.kept().allSet(cluster(offset), clusterAfter(offset + length));
     }
 
-    /// Makes sure that every cluster which the range touches is held, by copying what the backing
-    /// device has; durably, if this overlay is. On return, changing the backing device in that
-    /// range changes nothing here, not even for a read that began before, nor after a power cut.
-    /// Those who wait for that share a sync.
+    /// Copies the clusters of a range that are not held from the backing device, durably if the store
+    /// is durable. Afterwards the backing device may be changed there without affecting any read of the
+    /// overlay, even one in flight or after a power failure. Concurrent callers share a sync.
     ///
-    /// @throws BlockException if a cluster could not be copied, or there is no room
+    /// @throws BlockException if a cluster cannot be copied, or the budget is exhausted
     public void preserve(long offset, long length) throws BlockException {
         if (preserved(offset, length)) {
             return;
@@ -209,9 +207,9 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
         return stop;
     }
 
-    /// Holds no longer the clusters that lie wholly in the range: the backing device shows there.
-    /// What is to show is on the backing device by now. This touches only the map in memory, which
-    /// a flush makes durable; space in the store comes back with [#trim] or when it is closed.
+    /// Drops the clusters that lie wholly in a range, so that the backing device shows there. The
+    /// caller has written their current data to it. Only the map in memory changes; a flush makes that
+    /// durable, and [#trim] or [#close] frees the space.
     public void drop(long offset, long length) {
         long end = offset + length;
         long first = clusterAfter(offset);
@@ -256,8 +254,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
         change("zero", offset, length, () -> store.zero(offset, length, flags));
     }
 
-    /// Discards what is held. What is not stays as it is: a hole here would show the backing
-    /// device, not zeroes.
+    /// Discards only held clusters. Elsewhere a hole would show the backing device, not zeroes.
     @Override
     public void discard(long offset, long length) throws BlockException {
         long end = offset + length;
@@ -267,8 +264,8 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
         }
     }
 
-    /// Makes durable what was written, and which clusters are held; of a volatile overlay nothing
-    /// survives a restart whatever is flushed. Flushes that wait share a sync.
+    /// Flushes the data and the map. A volatile overlay still does not survive a restart. Concurrent
+    /// flushes share a sync.
     @Override
     public void flush() throws BlockException {
         flusher.flush();
@@ -291,7 +288,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
         return found;
     }
 
-    /// What is held lies in the data file where it lies on the disk.
+    /// A held cluster has the same offset in the data file as on the disk.
     @Override
     public Place locate(long offset, long length) {
         boolean here = held.get(cluster(offset));
@@ -331,7 +328,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
             try {
                 done = store.writeNow(offset, source);
             } finally {
-                settle(offset, end, charge, done);
+                finishCharge(offset, end, charge, done);
             }
             return done;
         }
@@ -342,7 +339,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
         place.nameBacking(file == null ? "" : file, format == null ? "" : format);
     }
 
-    /// Gives up everything at once, durably, and then the space that it took.
+    /// Durably drops all clusters at once, then frees their space.
     @Override
     public void makeEmpty() throws BlockException {
         long bytes = heldBytes();
@@ -351,7 +348,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
         trim();
     }
 
-    /// Gives back the store's space of what is not held. No request is in flight.
+    /// Frees the store's space for clusters that are not held. No request may be in flight.
     public void trim() throws BlockException {
         for (long at = 0; at < size; ) {
             long run = endOfRun(at, size, false);
@@ -362,7 +359,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
         }
     }
 
-    /// Gives back everything at once, however much is held; a durable overlay's files keep it.
+    /// Releases the budget and a volatile store. A durable store's files keep their contents.
     @Override
     public void close() throws BlockException {
         if (!closed.getAndSet(true)) {
@@ -377,7 +374,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
                 .toList();
     }
 
-    /// What a writing request does to the store.
+    /// The part of a write or zero request that changes the store.
     private interface Change {
         void apply() throws BlockException;
     }
@@ -397,13 +394,12 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
                 change.apply();
                 done = true;
             } finally {
-                settle(start, end, charge, done);
+                finishCharge(start, end, charge, done);
             }
         }
     }
 
-    /// Copies up what the first and the last cluster have beside `[from, to)`, unless they are
-    /// held.
+    /// Copies up the parts of the first and last cluster outside `[from, to)`, unless they are held.
     private void fillEdges(long start, long from, long to, long end) throws BlockException {
         if (start < from && !held.get(cluster(start))) {
             copyUp(start, from);
@@ -424,7 +420,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
         }
     }
 
-    /// Reserves room for the clusters of a range that are not held. The range is held exclusively.
+    /// Reserves budget for the clusters of an exclusively locked range that are not held.
     private long charge(String operation, long start, long end) throws BlockException {
         long charge = missingBytes(start, end);
         if (!budget.reserve(charge)) {
@@ -439,12 +435,12 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
         return charge;
     }
 
-    /// Ends what [#charge] began: the clusters are held now, or the room is given back.
-    private void settle(long start, long end, long charge, boolean done) {
+    /// Marks the range as held if `done`, and releases the unused part of the reservation.
+    private void finishCharge(long start, long end, long charge, boolean done) {
         budget.release(charge - (done ? hold(start, end) : 0));
     }
 
-    /// Has a range held that the caller has locked, and returns how many bytes of it were not.
+    /// Marks a locked range as held, and returns how many of its bytes were not held before.
     private long hold(long start, long end) {
         Arrival listener = arrival;
         for (long at = start; listener != null && at < end; ) {
@@ -468,7 +464,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
         return missing << clusterBits;
     }
 
-    /// Where the run of clusters that are held, or are not, ends that begins at `at`; at most
+    /// Returns the end of the run of held (if `here`) or missing clusters that starts at `at`; at most
     /// `end`.
     private long endOfRun(long at, long end, boolean here) {
         if (at == end) {

@@ -12,22 +12,22 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.UUID;
 
-/// Where overlays keep the clusters that they hold. A store is as volatile as the map of the
-/// overlay above it: it is gone when it is closed or when its process ends, however that ends.
+/// Creates the storage of volatile buffers. A store disappears when it is closed or its process ends,
+/// even by a crash.
 public interface BufferStore {
-    /// Makes an empty store of `size` bytes, of which only what is written takes space.
+    /// Creates an empty sparse store of `size` bytes.
     BlockDevice create(String name, long size) throws BlockException;
 
-    /// Stores in RAM, outside the Java heap.
+    /// Returns a source of stores in RAM, outside the Java heap.
     static BufferStore inMemory() {
         return FileDevice::inMemory;
     }
 
-    /// Stores that are sparse files without a name on the file system of `folder`, which is created
-    /// if it is missing. They are never synced.
+    /// Returns a source of unnamed sparse files in a directory, which is created if it is missing. They
+    /// are never synced.
     static BufferStore inFolder(Path folder) {
         return (name, size) -> SplitFile.open(size, (_, bytes) -> {
-            // Others may make one of the same name in this folder at the same time.
+            // Other processes may create a store of the same name in this directory.
             Path path = folder.resolve("%s.%s.buffer".formatted(name, UUID.randomUUID()));
             try {
                 Files.createDirectories(folder);

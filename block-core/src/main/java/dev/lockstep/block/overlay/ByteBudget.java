@@ -2,10 +2,10 @@ package dev.lockstep.block.overlay;
 
 import java.util.concurrent.atomic.AtomicLong;
 
-/// How many bytes one or more overlays may hold together.
+/// A limit on the bytes that one or more buffers hold together. Thread-safe.
 ///
-/// The warning runs each time the use rises above four fifths of the limit, on the thread whose
-/// request did it; so it must be quick and must not block.
+/// The warning runs on the requesting thread each time the use rises above 80 % of the limit. It must
+/// not block.
 public final class ByteBudget {
     private final long limit;
     private final long warningLevel;
@@ -34,7 +34,7 @@ public final class ByteBudget {
         return used.get();
     }
 
-    /// Takes bytes from the budget. Returns false, having taken none, if fewer are left.
+    /// Reserves bytes. Returns false, and reserves nothing, if fewer are left.
     boolean reserve(long bytes) {
         long before = used.get();
         while (bytes <= limit - before) {
@@ -50,7 +50,7 @@ public final class ByteBudget {
         return false;
     }
 
-    /// Takes what is held already, even if it is more than is left.
+    /// Charges bytes that are already stored, even beyond the limit.
     void charge(long bytes) {
         used.addAndGet(bytes);
     }

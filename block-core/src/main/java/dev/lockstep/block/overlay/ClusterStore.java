@@ -5,43 +5,44 @@ import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.graph.Gate;
 import org.jspecify.annotations.Nullable;
 
-/// Where an overlay keeps the clusters that it holds, and which those are.
+/// The clusters of an overlay, and the map of which ones are present.
 sealed interface ClusterStore permits VolatileStore, DurableStore {
-    /// The length of the disk.
+    /// Returns the size of the disk in bytes.
     long size();
 
-    /// How much is held or not held at once.
+    /// Returns the cluster size in bytes.
     int clusterBytes();
 
-    /// Where held clusters lie, each where it lies on the disk; at least as long as that.
+    /// Returns the device that has each held cluster at its offset on the disk.
     Gate data();
 
     /// The clusters that are held.
     ClusterBitmap held();
 
-    /// Those of them that are held for as long as this store lasts: a volatile one until its
-    /// process ends, and a durable one through a power cut. They may be fewer than is known.
+    /// Returns the held clusters that are known to be as durable as the store; possibly not all of
+    /// them.
     ClusterBitmap kept();
 
-    /// Holds clusters, which are in [#data] as a whole. Returns how many of them it did not hold.
+    /// Marks the clusters `[from, to)`, which are complete in [#data], as held. Returns how many were
+    /// not held.
     long hold(long from, long to);
 
-    /// Holds clusters no longer. What is to show there is below by now. Returns how many of them it
+    /// Drops the clusters `[from, to)`, whose data is on the backing device. Returns how many were
     /// held.
     long drop(long from, long to);
 
-    /// Makes durable what was written, held and dropped before, if this store can. After a failure
-    /// the next call does what this one left undone; what its files have lost they remember.
+    /// Makes earlier writes, holds and drops durable, if the store is. After a failure the next call
+    /// retries, unless a file has lost data.
     ///
-    /// @param backing what shows where nothing is held, or null if that is zeroes
+    /// @param backing flushed before drops are stored; null if there is none
     void sync(@Nullable Gate backing) throws BlockException;
 
-    /// Holds nothing any more, at once and durably if this store can.
+    /// Drops all clusters atomically, and durably if the store is durable.
     void empty() throws BlockException;
 
-    /// Records another image below, durably.
+    /// Durably records another backing file.
     ///
-    /// @param format its format, or empty if that is to be guessed
+    /// @param format its format; empty to probe it
     void nameBacking(String file, String format) throws BlockException;
 
     /// Whether nothing may be written.
@@ -49,6 +50,6 @@ sealed interface ClusterStore permits VolatileStore, DurableStore {
         return data().capabilities().readOnly();
     }
 
-    /// Releases what belongs to the store alone.
+    /// Closes what the store owns.
     void close() throws BlockException;
 }

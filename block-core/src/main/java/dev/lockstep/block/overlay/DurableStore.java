@@ -14,20 +14,20 @@ import java.util.List;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
-/// A store that outlives its process and a power cut: a data file, and a map file that says which
-/// clusters of it count. `docs/overlay-format.md` has the bytes and the rules.
+/// An overlay's store that survives a restart and a power failure: a data file, and a map file of the
+/// valid clusters. `docs/overlay-format.md` has the format.
 ///
-/// Both files are the caller's, who closes them. In memory it takes a bit for each cluster that was
-/// ever held, and as much again where [BufferOverlay#preserve] is used.
+/// The caller closes both files. The store takes one bit of memory per cluster, and a second where
+/// [BufferOverlay#preserve] is used.
 public final class DurableStore implements ClusterStore {
-    /// Where the map's sectors begin: behind the header's slots.
+    /// The offset of the first map sector, after the header slots.
     private static final long SECTORS_AT = MapHeader.SLOTS * MapHeader.SLOT_BYTES;
 
-    /// As many sectors as are read or written in one step: 64 KiB.
+    /// Sectors read or written in one step: 64 KiB.
     private static final int STEP_SECTORS = 128;
 
-    /// As many sectors as one sync of the data may cover: 512 KiB of memory. They stand for 248 GiB
-    /// in clusters of 64 KiB.
+    /// The most sectors that one flush of the data covers: 512 KiB of memory, for 248 GiB in 64 KiB
+    /// clusters.
     private static final int ROUND_SECTORS = 1024;
 
     /// No sector.
@@ -38,12 +38,12 @@ public final class DurableStore implements ClusterStore {
     private final ClusterBitmap held;
     private final ClusterBitmap kept;
 
-    /// The sectors of the map in which bits changed since they were last taken for writing. A bit
-    /// changes first and is marked then.
+    /// The map sectors that changed since they were last copied for writing. A sector is marked after
+    /// its bit changes.
     private final ClusterBitmap changed;
 
-    /// Whether clusters were ever dropped, and the backing device is to be flushed first. It is set
-    /// before their bits are cleared.
+    /// Whether clusters were dropped, so that a sync must flush the backing device first. Set before
+    /// their bits are cleared.
     private volatile boolean dropping;
 
     /// Guards: header, broken, unsynced, and what is written to the map.
@@ -51,8 +51,7 @@ public final class DurableStore implements ClusterStore {
 
     private volatile MapHeader header;
 
-    /// Why nothing can be made durable any more: after a header that may have been stored or not,
-    /// nobody knows which sectors count.
+    /// Set if a header write failed. The valid generation is then unknown, so every later sync fails.
     private @Nullable BlockException broken;
 
     /// Whether sectors were written to the map that it has not synced.
@@ -67,9 +66,9 @@ public final class DurableStore implements ClusterStore {
         this.changed = new ClusterBitmap(sectors(header));
     }
 
-    /// Makes an overlay that holds nothing. What the files held before is lost.
+    /// Creates an empty overlay. The previous contents of the files are lost.
     ///
-    /// @throws BlockException if a file cannot be made as long as it has to be
+    /// @throws BlockException if a file cannot be resized
     public static void create(Gate map, Gate data, MapHeader header) throws BlockException {
         map.resize(0);
         map.flush();
@@ -93,7 +92,7 @@ public final class DurableStore implements ClusterStore {
 
     /// Reads the header of a map file.
     ///
-    /// @throws BlockException if it is none, or damaged
+    /// @throws BlockException if the file is not a map, or is damaged
     public static MapHeader header(Gate map) throws BlockException {
         String file = map.description();
         ByteBuffer slots = ByteBuffer.allocate((int) Math.min(SECTORS_AT, map.size()));
@@ -130,11 +129,11 @@ public final class DurableStore implements ClusterStore {
         return store;
     }
 
-    /// What a check finds.
+    /// The result of a check.
     ///
-    /// @param clusters how many clusters the disk has
+    /// @param clusters the number of clusters of the disk
     /// @param held how many of them are held
-    /// @param damage what is wrong, a sentence each; empty if nothing is
+    /// @param damage one message for each fault
     public record Health(long clusters, long held, List<String> damage) {}
 
     /// Looks for damage.
@@ -181,9 +180,9 @@ public final class DurableStore implements ClusterStore {
                 "%s: an overlay's file of %d bytes should have %d".formatted(file.description(), file.size(), bytes));
     }
 
-    /// Reads the map from a sector on, but for its holes.
+    /// Reads the map from sector `first` on, skipping holes.
     ///
-    /// @return the first sector that is damaged, or [#NONE]
+    /// @return the first damaged sector, or [#NONE]
     private long load(long first) throws BlockException {
         ByteBuffer step = ByteBuffer.allocate(STEP_SECTORS * MapSector.BYTES);
         step.order(ByteOrder.LITTLE_ENDIAN);
@@ -209,14 +208,14 @@ public final class DurableStore implements ClusterStore {
         return SECTORS_AT + sector * MapSector.BYTES;
     }
 
-    /// Takes the space of the whole map of a store that never held anything. From then on clusters
-    /// are dropped, and the store is made empty, on a full file system too.
+    /// Allocates the whole map of a new store, so that dropping and emptying work on a full file
+    /// system.
     public void reserve() throws BlockException {
         map.zero(SECTORS_AT, mapBytes(header) - SECTORS_AT, WriteFlag.NONE);
         empty();
     }
 
-    /// What the map file says.
+    /// Returns the current header.
     public MapHeader header() {
         return header;
     }
@@ -266,13 +265,12 @@ public final class DurableStore implements ClusterStore {
         changed.set(from / MapSector.CLUSTERS, (to - 1) / MapSector.CLUSTERS + 1);
     }
 
-    /// The data of clusters that a sector claims is durable before the sector is written, and so is
-    /// what shows where it claims them no longer. Not twice at a time.
+    /// Flushes the data, and the backing device if clusters were dropped, before it writes the map.
     @Override
     public void sync(@Nullable Gate backing) throws BlockException {
         lock.lock();
         try {
-            checkWhole();
+            checkHeaderKnown();
             long next = 0;
             do {
                 next = syncSome(next, backing);
@@ -286,12 +284,12 @@ public final class DurableStore implements ClusterStore {
         }
     }
 
-    /// Writes the sectors that changed, from one on, as many as are taken at once. Those that could
-    /// not be written count as changed again.
+    /// Writes one batch of changed sectors from `first` on. After a failure they count as changed
+    /// again.
     ///
-    /// @return where to go on
+    /// @return the sector at which to continue
     private long syncSome(long first, @Nullable Gate backing) throws BlockException {
-        Taken taken = take(first);
+        SectorBatch taken = take(first);
         boolean done = false;
         try {
             if (dropping && backing != null) {
@@ -309,9 +307,9 @@ public final class DurableStore implements ClusterStore {
         return taken.next;
     }
 
-    /// Takes the sectors that changed, from one on, up to [#ROUND_SECTORS] of them.
-    private Taken take(long first) {
-        Taken taken = new Taken(Math.min(ROUND_SECTORS, changed.count()));
+    /// Copies up to [#ROUND_SECTORS] changed sectors from `first` on.
+    private SectorBatch take(long first) {
+        SectorBatch taken = new SectorBatch(Math.min(ROUND_SECTORS, changed.count()));
         long at = changed.nextSet(first);
         for (; at < changed.size() && taken.count < taken.numbers.length; at = changed.nextSet(at)) {
             changed.clear(at);
@@ -321,14 +319,14 @@ public final class DurableStore implements ClusterStore {
         return taken;
     }
 
-    /// Sectors as they were at one moment.
-    private final class Taken {
+    /// A snapshot of map sectors.
+    private final class SectorBatch {
         private final long[] numbers;
         private final ByteBuffer bytes;
         private int count;
         private long next;
 
-        Taken(long most) {
+        SectorBatch(long most) {
             numbers = new long[(int) most];
             bytes = ByteBuffer.allocate(numbers.length * MapSector.BYTES);
             bytes.order(ByteOrder.LITTLE_ENDIAN);
@@ -363,12 +361,12 @@ public final class DurableStore implements ClusterStore {
         empty(header.name());
     }
 
-    /// Holds nothing any more, under another name. One write, however much is held. Whoever has an
-    /// overlay over this store makes that empty first.
+    /// Drops all clusters and sets a new name, with one write. An overlay on this store must be emptied
+    /// first.
     public void empty(MapHeader.Name name) throws BlockException {
         lock.lock();
         try {
-            checkWhole();
+            checkHeaderKnown();
             store(header.emptied(name));
             held.clear();
             kept.clear();
@@ -383,7 +381,7 @@ public final class DurableStore implements ClusterStore {
     public void nameBacking(String file, String format) throws BlockException {
         lock.lock();
         try {
-            checkWhole();
+            checkHeaderKnown();
             store(header.above(file, format));
         } finally {
             lock.unlock();
@@ -398,7 +396,7 @@ public final class DurableStore implements ClusterStore {
         header = next;
     }
 
-    private void checkWhole() throws BlockException {
+    private void checkHeaderKnown() throws BlockException {
         if (broken != null) {
             throw broken;
         }

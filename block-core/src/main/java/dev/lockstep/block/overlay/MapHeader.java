@@ -9,17 +9,17 @@ import java.nio.charset.StandardCharsets;
 import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
 
-/// What a map file says of its overlay: one header slot, as `docs/overlay-format.md` has it.
+/// The contents of one header slot of an overlay's map file. `docs/overlay-format.md` has the layout.
 ///
-/// @param sequence counts the headers that were written; the higher of two holds
-/// @param generation counts how often the overlay was made empty; a map sector of another one says
-///     nothing
-/// @param size the length of the disk in bytes
-/// @param clusterBytes how much is held or not held at once
-/// @param name whatever the overlay's owner calls what it holds
-/// @param backingFile what shows where nothing is held, or empty
-/// @param backingFormat its format, or empty if that is to be guessed
-/// @param dataFile where clusters are held
+/// @param sequence incremented with each header write; the slot with the higher one is current
+/// @param generation incremented when the overlay is emptied; map sectors of earlier generations are
+///     void
+/// @param size the size of the disk in bytes
+/// @param clusterBytes the cluster size
+/// @param name an identifier chosen by the overlay's owner
+/// @param backingFile the backing file; empty for none
+/// @param backingFormat its format; empty to probe it
+/// @param dataFile the name of the data file
 public record MapHeader(
         long sequence,
         long generation,
@@ -32,8 +32,7 @@ public record MapHeader(
     /// The first bytes of a map file.
     public static final String MAGIC = "LSTPOVLY";
 
-    /// A bit each in memory are 512 MiB at most, when all of a disk of 256 TiB in clusters of 64
-    /// KiB is held.
+    /// Limits the map in memory to 512 MiB. That is 256 TiB in 64 KiB clusters.
     public static final long CLUSTERS_MAX = 1L << 32;
 
     /// Below it a sector of the map would stand for less data than a seek costs.
@@ -42,7 +41,7 @@ public record MapHeader(
     /// A whole cluster is copied in one step.
     public static final int CLUSTER_BYTES_MAX = CopyBuffers.BYTES;
 
-    /// As qcow2 has it.
+    /// The same limit as in qcow2.
     public static final int NAME_BYTES_MAX = 1023;
 
     static final int SLOT_BYTES = 4096;
@@ -52,9 +51,9 @@ public record MapHeader(
     private static final int NAMES_AT = 72;
     private static final int CHECKSUM_AT = SLOT_BYTES - Integer.BYTES;
 
-    /// Twenty-four bytes of the owner's.
+    /// An identifier of 24 bytes.
     public record Name(long high, long low, long number) {
-        /// Nobody's.
+        /// The absence of a name.
         public static final Name NONE = new Name(0, 0, 0);
     }
 
@@ -66,9 +65,9 @@ public record MapHeader(
         }
     }
 
-    /// The header of a new overlay.
+    /// Returns the header of a new overlay.
     ///
-    /// @throws BlockException with one sentence if there cannot be such an overlay
+    /// @throws BlockException if a size or a name is out of range
     public static MapHeader create(
             long size, int clusterBytes, String backingFile, String backingFormat, String dataFile)
             throws BlockException {
@@ -95,13 +94,13 @@ public record MapHeader(
         return null;
     }
 
-    /// The next header, of a map that holds nothing.
+    /// Returns the next header, with a new generation.
     MapHeader emptied(Name next) {
         return new MapHeader(
                 sequence + 1, generation + 1, size, clusterBytes, next, backingFile, backingFormat, dataFile);
     }
 
-    /// The next header, above another backing file.
+    /// Returns the next header, with another backing file.
     ///
     /// @throws BlockException if a name is too long
     MapHeader above(String file, String format) throws BlockException {
@@ -114,7 +113,7 @@ public record MapHeader(
         return (size + clusterBytes - 1) / clusterBytes;
     }
 
-    /// Where its slot begins.
+    /// Returns the offset of this header's slot.
     long slotOffset() {
         return sequence % SLOTS * SLOT_BYTES;
     }
@@ -137,9 +136,9 @@ public record MapHeader(
         return slot.clear();
     }
 
-    /// The header of one slot, or null if it is damaged.
+    /// Decodes a slot; null if its checksum is wrong.
     ///
-    /// @throws BlockException if it is whole, and nothing that this program understands
+    /// @throws BlockException if the checksum is right but the version or the contents are invalid
     static @Nullable MapHeader decode(ByteBuffer bytes, String file) throws BlockException {
         ByteBuffer slot = bytes.slice().order(ByteOrder.LITTLE_ENDIAN);
         if (slot.limit() < SLOT_BYTES || !isMagic(slot) || slot.getInt(CHECKSUM_AT) != checksum(slot)) {
@@ -180,7 +179,7 @@ public record MapHeader(
                 && slot.slice(0, MAGIC.length()).equals(ByteBuffer.wrap(MAGIC.getBytes(StandardCharsets.US_ASCII)));
     }
 
-    /// One that goes on counting for as long as anybody likes.
+    /// Returns whether a counter is too far from overflow ever to reach it.
     private static boolean isCount(long number) {
         return number >= 0 && number < Long.MAX_VALUE / 2;
     }

@@ -4,8 +4,8 @@ import dev.lockstep.block.bitmap.ClusterBitmap;
 import java.nio.ByteBuffer;
 import java.util.zip.CRC32C;
 
-/// One sector of a map: what a disk writes at once or not at all, so it is of one moment. Its
-/// layout is in `docs/overlay-format.md`.
+/// One 512-byte sector of a map, which a disk writes atomically. `docs/overlay-format.md` has the
+/// layout.
 final class MapSector {
     static final int BYTES = 512;
 
@@ -17,7 +17,7 @@ final class MapSector {
     private static final int CHECKSUM_AT = 12;
     private static final int BITS_AT = 16;
 
-    /// What a sector says.
+    /// The result of decoding a sector.
     enum Meaning {
         /// Which clusters are held.
         MAP,
@@ -39,7 +39,7 @@ final class MapSector {
         out.putInt(start + CHECKSUM_AT, checksum(out, start));
     }
 
-    /// Reads sector `number` from the next bytes of a buffer, and sets what it says in `held`.
+    /// Decodes sector `number` from the next bytes of a buffer, and sets its bits in `held`.
     static Meaning decode(ByteBuffer in, long generation, long number, ClusterBitmap held) {
         int start = in.position();
         in.position(start + BYTES);

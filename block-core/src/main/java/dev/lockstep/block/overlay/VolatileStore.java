@@ -7,8 +7,8 @@ import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.graph.Gate;
 import org.jspecify.annotations.Nullable;
 
-/// A store that is gone when it is closed or when its process ends. The device belongs to it; what
-/// that contains in the beginning does not matter.
+/// A store that ends when it is closed or its process exits. It owns its device, whose initial contents
+/// are ignored.
 record VolatileStore(Gate data, long size, int clusterBytes, ClusterBitmap held) implements ClusterStore {
     VolatileStore(BlockDevice device, int clusterBytes) {
         this(new Gate(device), device.size(), clusterBytes, new ClusterBitmap(Math.ceilDiv(device.size(), (long)
@@ -42,7 +42,7 @@ record VolatileStore(Gate data, long size, int clusterBytes, ClusterBitmap held)
 
     @Override
     public void nameBacking(String file, String format) throws BlockException {
-        throw new BlockException(Kind.UNSUPPORTED, "an overlay that goes with its process names no image below it");
+        throw new BlockException(Kind.UNSUPPORTED, "a temporary overlay cannot record a backing file");
     }
 
     @Override

@@ -1,49 +1,36 @@
-/// Buffers on top of a disk: copy-on-write, kept only as long as they are useful.
+/// Copy-on-write overlays, and the before-images of a checkpoint. `docs/overlay-format.md` has the file
+/// formats.
 ///
-/// A [dev.lockstep.block.overlay.BufferOverlay] holds clusters in a store of its own (a sparse file
-/// or memory) and is transparent elsewhere: what it does not hold is read from its backing device,
-/// which it never writes to. Replication stacks two of them on the secondary's disk: the *hidden*
-/// buffer holds old bytes that the primary has since overwritten
-/// ([dev.lockstep.block.filter.copybeforewrite] puts them there), and the *active* buffer above it
-/// holds what the secondary's own guest wrote. A checkpoint drops both in one step by putting fresh
-/// ones in their place, whatever they hold.
+/// A [dev.lockstep.block.overlay.BufferOverlay] holds clusters in its own store, a sparse file or memory,
+/// and reads all others from its backing device, which it never writes. It serves as the active disk of
+/// a pair's secondary, as the target of [dev.lockstep.block.filter.copybeforewrite], and as an image
+/// format. A [dev.lockstep.block.overlay.BeforeImageLog] is the hidden disk of a pair's secondary.
 ///
-/// **The map is a bitmap in memory**; it has a bit for every cluster that the store holds. A bit is
-/// set only by a thread that holds the cluster exclusively, and only after the whole cluster is in
-/// the store. Dropping clears it and touches nothing else; the bytes stay in the store unseen until
-/// it is closed or trimmed, so that dropping cannot fail and is cheap enough for a guest's write
-/// path.
+/// **The map** of an overlay is a bitmap in memory with one bit per cluster. A bit is set only under an
+/// exclusive lock on the cluster, and only after the whole cluster is in the store. Dropping a cluster
+/// just clears its bit, so it cannot fail; the space is freed when the store is trimmed or closed.
 ///
-/// **Volatile or durable.** A *volatile* store is gone with its process, and its map is that bitmap
-/// alone. A [dev.lockstep.block.overlay.DurableStore] is a sparse data file and a map file
-/// (`docs/overlay-format.md`); the overlay above either is the same. It is also an image format by
-/// itself, for disks whose own format has no copy-on-write. Its rules:
+/// **Durability.** A volatile store ends with its process. A [dev.lockstep.block.overlay.DurableStore]
+/// is a sparse data file and a map file, with these rules:
 ///
-/// - The bits in memory run ahead of those in the map file. A sync writes the sectors of the map
-///   that changed: it takes a copy of them, makes the data durable, writes the copy, and makes that
-///   durable. So a sector never claims a cluster whose data a power cut could take away.
-/// - A sector that no longer claims a dropped cluster is written only after the backing device is
-///   flushed, for that is where the guest's bytes are by then.
-/// - Flushes that wait share one sync; so do those who preserve.
-/// - A sector carries the generation of the map, so that one write of the header voids all of them:
-///   however much is held, an overlay is emptied at once.
+/// - A sync copies the changed sectors of the map, flushes the data, writes the copies and flushes the
+///   map. A sector therefore never claims a cluster whose data a power failure could lose.
+/// - A sector that drops a cluster is written only after the backing device has been flushed.
+/// - Concurrent flushes share one sync.
+/// - Each sector carries the map's generation, so one header write empties the overlay.
 ///
-/// **Locks.** An overlay has one [dev.lockstep.block.RangeLock], and it is about clusters that are
-/// not held:
+/// **Locks.** An overlay has one [dev.lockstep.block.RangeLock], which protects clusters that are not
+/// held. A request that touches only held clusters takes no lock.
 ///
-/// - A read that finds every cluster held needs no lock. Any other holds its range shared *from
-///   before its lookup to the end of its read of the backing device*.
-/// - A write to clusters that are all held needs no lock. Any other holds its clusters exclusively
-///   from the lookup, while it fills the parts of clusters that it does not cover from the backing
-///   device and stores its own bytes, until the bits are set. Without it, two writers of one
-///   cluster would each fill over what the other wrote.
-/// - Preserving copies clusters up from the backing device under the same exclusive hold.
+/// - A read holds its range shared from the lookup to the end of its read of the backing device.
+/// - A write holds its clusters exclusively while it fills their remainder from the backing device,
+///   stores its data and sets the bits. Otherwise two writers of one cluster would overwrite each other.
+/// - Preserving copies clusters from the backing device under the same exclusive lock.
 ///
-/// An upper overlay reads its backing overlay while it holds a range of its own lock, and never the
-/// other way round: locks are taken from the top of the stack to the bottom.
+/// In a stack of overlays, locks are taken from top to bottom.
 ///
-/// **Room.** What an overlay holds is charged to a [dev.lockstep.block.overlay.ByteBudget] before
-/// it is stored. A request that does not fit fails with `NO_SPACE` and has changed nothing.
+/// **Space.** Data is charged to a [dev.lockstep.block.overlay.ByteBudget] before it is stored. A request
+/// that does not fit fails with `NO_SPACE` and leaves the contents unchanged.
 @NullMarked
 package dev.lockstep.block.overlay;
 

@@ -32,11 +32,14 @@ record CommitListener(Node node, ReplicationDevice device) implements LiveListen
     public void ended(LiveJob job) {
         BlockException failure = job.error();
         if (failure != null) {
-            LOG.warn("node '{}' goes on with its images: {}", node, failure.getMessage());
+            LOG.warn(
+                    "node '{}': the commit failed, so it continues on its active and hidden disks: {}",
+                    node,
+                    failure.getMessage());
             device.enter(Stage.UNCOMMITTED);
             device.remember(failure);
         } else if (!job.isCancelled()) {
-            LOG.info("node '{}' has its disk to itself", node);
+            LOG.info("node '{}': the failover is committed to the secondary disk", node);
         }
     }
 }

@@ -19,11 +19,11 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
 
-/// All replicated disks of a graph. They start, checkpoint and stop together, in one change of the
-/// graph: a checkpoint is one moment for all of them.
+/// Controls all `replication` nodes of a graph. They start, checkpoint and stop in one graph
+/// transaction, so a checkpoint is consistent across them.
 public final class Replication implements AutoCloseable {
-    /// How long a step waits for the requests in flight before it gives up and changes nothing.
-    private static final Duration PATIENCE = Duration.ofSeconds(10);
+    /// How long a step waits for requests in flight before it fails without a change.
+    private static final Duration DRAIN_TIMEOUT = Duration.ofSeconds(10);
 
     private static final String NOT_STARTED = "replication has not been started";
 
@@ -47,31 +47,31 @@ public final class Replication implements AutoCloseable {
         void run() throws BlockException;
     }
 
-    /// Does something with a secondary's images.
+    /// Prepares a secondary's images for a step.
     private interface Opening {
         void open(SecondaryDisk images) throws BlockException;
     }
 
-    /// The same while nothing is in flight.
+    /// Changes a secondary's images while they are drained.
     private interface Step {
         void apply(SecondaryDisk images, Change change) throws BlockException;
     }
 
-    /// Those of a graph, whenever they are added.
+    /// Creates the controller of a graph's present and future `replication` nodes.
     ///
-    /// @param names finds the node that a `top-id` names
+    /// @param names resolves a `top-id`
     public Replication(Graph graph, Function<String, @Nullable Node> names) {
         this.graph = graph;
         this.names = names;
     }
 
-    /// Starts all but those that a failover has promoted. Until the next checkpoint a secondary
-    /// shows the disk as it is now.
+    /// Starts all nodes that have not been promoted. The current disk contents become the first
+    /// checkpoint.
     ///
-    /// @param mode what they are
-    /// @throws BlockException if one cannot start; then none has
+    /// @param mode the mode that all of them must have
+    /// @throws BlockException if one cannot start; then none has started
     public void start(Mode mode) throws BlockException {
-        alone(() -> {
+        runExclusively(() -> {
             List<Disk> disks = disks(EnumSet.range(Stage.NEW, Stage.STOPPED));
             List<SecondaryDisk> images = new ArrayList<>();
             for (Disk disk : disks) {
@@ -95,34 +95,33 @@ public final class Replication implements AutoCloseable {
             throw disk.invalid("replication is running already");
         }
         Node top = names.apply(disk.device().topId());
-        if (disk.isSecondary() && (top == null || !leads(top, disk.node()))) {
-            throw disk.invalid("its top-id is '%s', which is no node above it"
+        if (disk.isSecondary() && (top == null || !reaches(top, disk.node()))) {
+            throw disk.invalid("its top-id is '%s', which is not a node above it"
                     .formatted(disk.device().topId()));
         }
     }
 
-    private boolean leads(Node from, Node to) {
+    private boolean reaches(Node from, Node to) {
         return from.equals(to)
                 || from.children().values().stream()
                         .map(graph::target)
-                        .anyMatch(next -> next != null && leads(next, to));
+                        .anyMatch(next -> next != null && reaches(next, to));
     }
 
-    /// Has the secondaries show their disks as they are now, and forget what their guests wrote.
+    /// Takes a checkpoint: the secondaries show their current disks and discard their guests' writes.
     public void checkpoint() throws BlockException {
-        alone(() -> {
+        runExclusively(() -> {
             checkStarted();
             change(running(), _ -> {}, (images, _) -> images.renew());
         });
     }
 
-    /// Ends replication.
+    /// Stops replication.
     ///
-    /// @param failover whether a secondary keeps the checkpoint and what its guest wrote since:
-    ///     while that is brought onto the disk the guest goes on, and who wrote to the disk before
-    ///     is refused. Otherwise it has the disk as it is now
+    /// @param failover if true, a secondary commits the checkpoint and its guest's writes to the disk
+    ///     in the background, and rejects the primary's writes. Otherwise it keeps the disk as it is
     public void stop(boolean failover) throws BlockException {
-        alone(() -> {
+        runExclusively(() -> {
             if (failover) {
                 failOver();
                 return;
@@ -144,7 +143,7 @@ public final class Replication implements AutoCloseable {
                     "failover of " + disk.node(),
                     "commit",
                     JobTerms.ALONE,
-                    promoted.commit(PATIENCE),
+                    promoted.commit(DRAIN_TIMEOUT),
                     new CommitListener(disk.node(), disk.device()));
             disk.device().enter(Stage.PROMOTED);
             commits.add(job);
@@ -161,7 +160,7 @@ public final class Replication implements AutoCloseable {
         }
     }
 
-    /// Ends what goes on behind guests. Their images have everything.
+    /// Cancels running commits. No data is lost: it stays in the active and hidden disks.
     @Override
     public void close() {
         for (LiveJob job : commits) {
@@ -170,11 +169,11 @@ public final class Replication implements AutoCloseable {
             } catch (BlockException _) {
                 // It has ended.
             }
-            job.awaitEnd(PATIENCE);
+            job.awaitEnd(DRAIN_TIMEOUT);
         }
     }
 
-    /// What went wrong with a disk since its start, for people; null if nothing has.
+    /// Returns a message about the first failed disk; null if none has failed.
     public @Nullable String problem() {
         for (Disk disk : disks(EnumSet.allOf(Stage.class))) {
             String found = problem(disk);
@@ -230,14 +229,14 @@ public final class Replication implements AutoCloseable {
         return found;
     }
 
-    /// Opens what is needed for each, and then does a step with all while nothing is in flight.
+    /// Prepares each disk, then applies a step to all of them in one transaction.
     private void change(List<SecondaryDisk> disks, Opening opening, Step step) throws BlockException {
         try {
             for (SecondaryDisk disk : disks) {
                 opening.open(disk);
             }
             Node[] touched = disks.stream().map(SecondaryDisk::disk).toArray(Node[]::new);
-            try (Change change = graph.change(PATIENCE, touched)) {
+            try (Change change = graph.change(DRAIN_TIMEOUT, touched)) {
                 for (SecondaryDisk disk : disks) {
                     step.apply(disk, change);
                 }
@@ -245,12 +244,12 @@ public final class Replication implements AutoCloseable {
             }
         } finally {
             for (SecondaryDisk disk : disks) {
-                disk.settle();
+                disk.releaseOpened();
             }
         }
     }
 
-    private void alone(Action action) throws BlockException {
+    private void runExclusively(Action action) throws BlockException {
         if (!busy.compareAndSet(false, true)) {
             throw new BlockException(Kind.INVALID, "another command is changing the replication: try again");
         }

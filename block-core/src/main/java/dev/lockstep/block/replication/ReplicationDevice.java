@@ -18,31 +18,30 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 
-/// One replicated disk. What it does with a request depends on which side it is and on how far
-/// [Replication] has brought it. See the package's description.
+/// The device of one `replication` node. Its behaviour depends on its mode and on the stage that
+/// [Replication] has set.
 public final class ReplicationDevice extends FilterDevice implements Drainable, WriteTracker {
-    /// How long a change of the graph waits for a copy that does not answer: half of its patience.
+    /// How long a graph change waits for an unresponsive replica: half of the drain time-out.
     private static final int ANSWER_SECONDS = 5;
 
-    /// Which side a disk is.
+    /// The role of a node.
     public enum Mode {
-        /// Sends what is written to the other side.
+        /// Forwards writes to the secondary.
         PRIMARY,
         /// Shows the disk as it was at the last checkpoint, and keeps what is written apart.
         SECONDARY
     }
 
-    /// How far it is.
+    /// The life cycle of a node.
     enum Stage {
         /// Not started: nothing is there to be read or written.
         NEW,
         RUNNING,
         /// Ended without a failover.
         STOPPED,
-        /// A failover has made the secondary a disk of its own.
+        /// Promoted by a failover.
         PROMOTED,
-        /// The same, but its images could not be brought onto the disk. The guest goes on with
-        /// them.
+        /// Promoted, but the commit failed. The guest continues on the active and hidden disks.
         UNCOMMITTED
     }
 
@@ -54,7 +53,7 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
     private final Mode mode;
     private final String topId;
 
-    /// The ends of the drains that go on.
+    /// One latch for each drain in progress.
     private final Queue<CountDownLatch> drains = new ConcurrentLinkedQueue<>();
 
     private final AtomicReference<@Nullable BlockException> failure = new AtomicReference<>();
@@ -85,7 +84,7 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
         return stage == Stage.RUNNING;
     }
 
-    /// Forgets what went wrong before.
+    /// Enters a stage and clears the recorded failure.
     void enter(Stage next) {
         failure.set(null);
         stage = next;
@@ -120,7 +119,7 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
         source.position(source.limit());
     }
 
-    /// A copy is not asked whether it is quick.
+    /// A primary ignores [WriteFlag#FAST].
     @Override
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
         checkWritable("zero", offset, length);
@@ -151,8 +150,7 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
         return isReadable() && child.writeNow(offset, source);
     }
 
-    /// A copy that hangs must not keep its guest's graph from changing, least of all from being rid
-    /// of the copy.
+    /// A replica that hangs must not block a graph change, such as its own removal.
     @Override
     public void beginDrain() {
         CountDownLatch end = new CountDownLatch(1);
@@ -177,11 +175,10 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
         }
         file.fail(new BlockException(
                 Kind.TIMEOUT,
-                "the copy did not answer for %d s when the graph was to change: add it anew"
-                        .formatted(ANSWER_SECONDS)));
+                "the replica did not respond for %d s during a graph change; add it again".formatted(ANSWER_SECONDS)));
     }
 
-    /// A copy that fails never fails the guest of a primary.
+    /// Runs a request. A primary records a failure instead of passing it to the guest.
     private void pass(Request request) throws BlockException {
         try {
             request.run();
@@ -199,14 +196,14 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
 
     private void checkReadable(String operation, long offset, long length) throws BlockException {
         if (mode == Mode.PRIMARY) {
-            throw refused(operation, offset, length, "a primary's copy is written to only");
+            throw refused(operation, offset, length, "a primary's replication node is write-only");
         }
         checkWritable(operation, offset, length);
     }
 
     private void checkWritable(String operation, long offset, long length) throws BlockException {
         if (!isReadable() && stage != Stage.RUNNING) {
-            throw refused(operation, offset, length, "replication does not run");
+            throw refused(operation, offset, length, "replication is not running");
         }
     }
 

@@ -24,7 +24,7 @@ import java.util.List;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 
-/// What a secondary's node stands on, as it is in the graph at this moment. While replication runs,
+/// The images below a secondary's node, as currently found in the graph. While replication runs,
 /// two filters are among the images:
 ///
 ///        the guest                              the primary
@@ -56,7 +56,7 @@ final class SecondaryDisk {
     private final @Nullable Node snapshot;
     private final @Nullable Node saving;
 
-    /// What the next change puts in.
+    /// The nodes that the next transaction inserts.
     private @Nullable Opened addition;
 
     /// Finds the images and filters below a node.
@@ -94,7 +94,7 @@ final class SecondaryDisk {
         return new BlockException(Kind.INVALID, "node '%s': %s".formatted(node.name(), reason));
     }
 
-    /// What the primary writes to.
+    /// Returns the secondary disk, which the primary writes to.
     Node disk() {
         return disk;
     }
@@ -105,7 +105,7 @@ final class SecondaryDisk {
         return saving != null && saving.bare() instanceof CopyBeforeWrite filter ? filter.refusal() : null;
     }
 
-    /// Checks that the images can do what is asked of them.
+    /// Checks that the images have equal sizes, are writable, and can be emptied.
     void check() throws BlockException {
         for (Node node : List.of(active, hidden, disk)) {
             BlockDevice device = node.device();
@@ -148,7 +148,7 @@ final class SecondaryDisk {
                 Inherited.NOTHING);
     }
 
-    /// Opens a way to the secondary disk through which nothing can be written, for [#fence].
+    /// Opens a read-only node above the secondary disk, for [#fence].
     void openFence() throws BlockException {
         addition = DRIVERS.open(
                 graph,
@@ -164,14 +164,14 @@ final class SecondaryDisk {
         change.replace(hidden, upper);
     }
 
-    /// Takes the filters out, without a failover: everybody has the secondary disk as it is.
+    /// Removes the filters without a failover. All users then see the current secondary disk.
     void stop(Change change) throws BlockException {
         renew();
         takeOut(change, disk);
     }
 
-    /// Takes the filters out, and keeps those who wrote to the secondary disk from doing so. What
-    /// was saved is durable then, as the guest takes it for its disk.
+    /// Flushes the hidden disk, removes the filters, and makes the secondary disk read-only for the
+    /// primary.
     void fence(Change change) throws BlockException {
         hidden.device().flush();
         takeOut(change, Objects.requireNonNull(addition).root());
@@ -184,8 +184,8 @@ final class SecondaryDisk {
         }
     }
 
-    /// Leaves what was opened to its users, or closes it if it has none.
-    void settle() throws BlockException {
+    /// Hands the nodes that were opened over to their users, or closes them if they have none.
+    void releaseOpened() throws BlockException {
         Opened opened = addition;
         addition = null;
         if (opened != null) {
@@ -198,10 +198,10 @@ final class SecondaryDisk {
         }
     }
 
-    /// Begins to bring the images onto the secondary disk, which takes their place in the end.
-    LiveWork commit(Duration patience) throws BlockException {
+    /// Returns the job that commits the images to the secondary disk and then replaces them with it.
+    LiveWork commit(Duration timeout) throws BlockException {
         LiveOptions options =
-                new LiveOptions(graph, "failover of " + active, LAYERS, LiveOptions.Requests.DEFAULT, "", patience);
+                new LiveOptions(graph, "failover of " + active, LAYERS, LiveOptions.Requests.DEFAULT, "", timeout);
         return new MirrorWork(options, active, disk, MirrorOptions.BACKGROUND);
     }
 

@@ -1,26 +1,22 @@
-/// Block replication by hand, as QEMU has it: the driver `replication`, for managers that run two
-/// machines in lockstep and say themselves when there is a checkpoint and when a failover.
+/// QEMU's `replication` block driver, for COLO managers that order checkpoints and failovers themselves.
 ///
 ///     mode      primary or secondary
-///     file      a primary's copy, mostly over NBD; a secondary's active disk, whose backing image
-///               is the hidden disk, whose backing image is the secondary disk
-///     top-id    the node that a secondary's guest uses
+///     file      primary: the replica, usually over NBD. Secondary: the active disk, backed by the
+///               hidden disk, which is backed by the secondary disk
+///     top-id    the node that the secondary's guest uses
 ///
-/// A **primary**'s node is a child of its guest's quorum, beside the disk itself. It can only be
-/// written to, and a write that fails is remembered, but fails no guest.
+/// A **primary** node is a child of its guest's quorum, beside the local disk. It is write-only. A
+/// failed write is recorded but does not fail the guest's request.
 ///
-/// A **secondary** exports the secondary disk to the primary. Its own guest goes on seeing that
-/// disk as it was at the last checkpoint, and its own writes since, whatever the primary writes. At
-/// a failover that is brought onto the disk while the guest goes on.
+/// A **secondary** exports the secondary disk to the primary. Its guest sees that disk as of the last
+/// checkpoint, plus its own writes. A failover commits that state to the disk while the guest runs.
 ///
-/// [dev.lockstep.block.replication.Replication] does all of it with what is there anyway:
-/// [dev.lockstep.block.filter.copybeforewrite] saves what a primary's write changes,
-/// [dev.lockstep.block.filter.snapshotaccess] shows it, and a [dev.lockstep.block.job.MirrorWork]
-/// ends a failover.
+/// [dev.lockstep.block.replication.Replication] combines existing parts:
+/// [dev.lockstep.block.filter.copybeforewrite] saves before-images,
+/// [dev.lockstep.block.filter.snapshotaccess] exposes them, and a mirror job commits them.
 ///
-/// The replicated pair saves old bytes with the same filter. Its commit is another one, because its
-/// buffers have a limit and go with their process: they must shrink at every write, and a flush has
-/// to wait for the end. The images here keep everything until then, and it need not.
+/// The pair (`lockstep colo`) does not use this driver. Its buffers are limited in size and may be
+/// volatile, so it has its own before-image log and its own commit.
 @NullMarked
 package dev.lockstep.block.replication;
 

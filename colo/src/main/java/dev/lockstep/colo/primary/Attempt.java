@@ -7,10 +7,10 @@ import dev.lockstep.block.Pending;
 import dev.lockstep.block.graph.Gate;
 import org.jspecify.annotations.Nullable;
 
-/// One request on both children: begun on the peer, done on the local disk, awaited on the peer. No
-/// failure of one keeps the other from being tried, and nothing is thrown before both are done.
+/// One request on both disks: started on the peer, run locally, then awaited on the peer. Failures are
+/// recorded, not thrown, and one does not stop the other disk's request.
 final class Attempt {
-    /// Who was attached when the request was made, or null if nobody was.
+    /// The peer that was attached when the request began; null if there was none.
     final @Nullable AttachedPeer replica;
 
     @Nullable
@@ -35,7 +35,7 @@ final class Attempt {
         void run() throws BlockException;
     }
 
-    /// Has both children at work at once. Returns when both are done.
+    /// Runs the request on both disks concurrently, and returns when both have finished.
     Attempt runTogether(BeginOnPeer onPeer, OnLocal onLocal) {
         begin(onPeer);
         try {
@@ -56,25 +56,25 @@ final class Attempt {
         return this;
     }
 
-    /// Begins the request on the peer and waits a moment for it, after the local disk has done it.
+    /// Starts the request on the peer, after the local disk has completed it, and waits up to 2 ms.
     ///
-    /// @return whether the peer has done it too; if not, [#awaitPeer] is still to be called
+    /// @return whether the peer succeeded in that time; if not, the caller must call [#awaitPeer]
     boolean succeedsSoon(BeginOnPeer onPeer) {
         begin(onPeer);
         return pending != null && pending.succeedsWithin(InlineWaits.NANOS);
     }
 
-    /// Whether the local disk said, having changed nothing, that it cannot do such a request.
+    /// Returns whether the local disk rejected the request as unsupported, without changing anything.
     boolean refused() {
         return localFailure != null && localFailure.kind() == Kind.UNSUPPORTED;
     }
 
-    /// Whether the peer has it too.
+    /// Returns whether the peer completed the request.
     boolean onPeer() {
         return replica != null && peerFailure == null;
     }
 
-    /// Whether both children have it.
+    /// Returns whether both disks completed the request.
     boolean onBoth() {
         return onPeer() && localFailure == null;
     }

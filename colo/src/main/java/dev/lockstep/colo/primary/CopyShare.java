@@ -5,12 +5,14 @@ import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.LockSupport;
 import java.util.concurrent.locks.ReentrantLock;
 
-/// Leaves the disks and the link to a guest for half of the time while they are copied: after each
-/// burst of steps none begins for as long as the burst took. A guest that rests is left nothing.
+/// Limits resync I/O to a 50 % duty cycle while the guest is active.
+///
+/// Resync requests run in bursts of about 20 ms, each followed by a pause of the same length. If the
+/// guest has issued no request for 500 ms, resync runs at full speed. Thread-safe.
 final class CopyShare {
     private static final long BURST_NANOS = TimeUnit.MILLISECONDS.toNanos(20);
 
-    /// After so long without a request a guest counts as resting.
+    /// The guest counts as idle after this long without a request.
     private static final long IDLE_NANOS = TimeUnit.MILLISECONDS.toNanos(500);
 
     private volatile boolean guestSeen;
@@ -21,7 +23,7 @@ final class CopyShare {
     private final Condition burstEnded = lock.newCondition();
     private int steps;
 
-    /// When the burst began that is under way, or else when the next one may.
+    /// When the current burst began; between bursts, when the next may begin.
     private long burstNanos = System.nanoTime();
 
     private long guestNanos = burstNanos - IDLE_NANOS;
@@ -40,7 +42,7 @@ final class CopyShare {
         }
     }
 
-    /// @return how many nanoseconds the guest has left; 0 if the step has begun
+    /// Returns 0 if the step may begin, or else the nanoseconds until the next burst.
     private long tryEnter() {
         lock.lock();
         try {

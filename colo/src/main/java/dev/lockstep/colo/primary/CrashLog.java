@@ -27,16 +27,15 @@ final class CrashLog implements AutoCloseable {
     private final Path file;
     private final WriteIntentBitmap log;
 
-    /// The log of a disk in a file, which is removed when it says nothing.
+    /// Takes ownership of an open log. Its file is deleted on closing if it has no baseline.
     CrashLog(Path file, RegionLog log, long diskBytes) {
         this.file = file;
         this.log = new WriteIntentBitmap(file, log, diskBytes, CrashLog::warn);
     }
 
-    /// Opens the log of a disk, or begins one. Null if there is no room for it.
+    /// Opens or creates the bitmap of a disk. Returns null if the file cannot be written.
     ///
-    /// @throws IOException also if the file is something else, or cannot be removed: it might be
-    ///     believed later
+    /// @throws IOException if the file is not a bitmap, or if it is unusable and cannot be deleted
     static @Nullable CrashLog open(Path file, long diskBytes, long... starts) throws IOException {
         try {
             return new CrashLog(file, RegionLog.open(file, diskBytes, starts), diskBytes);
@@ -51,10 +50,12 @@ final class CrashLog implements AutoCloseable {
     }
 
     private static void warn(BlockException cause) {
-        LOG.warn("after a crash of this side everything is copied: {}", cause.getMessage());
+        LOG.warn(
+                "the write-intent bitmap is disabled, so a crash of this node requires a full resync: {}",
+                cause.getMessage());
     }
 
-    /// The generation in which the peer was whole, if what it may lack since then is marked.
+    /// Returns the generation in which the peer was last in sync, if the marks cover all changes since.
     Optional<Nonce> wholeIn() {
         UUID known = log.baseline();
         return known.equals(RegionLog.NOTHING)
@@ -62,7 +63,7 @@ final class CrashLog implements AutoCloseable {
                 : Optional.of(new Nonce(known.getMostSignificantBits(), known.getLeastSignificantBits()));
     }
 
-    /// The same with what is marked.
+    /// Returns the baseline generation together with the marked regions.
     Optional<Diverged> diverged() {
         BitSet marked = new BitSet();
         for (long region = log.nextMarked(0); region < log.regions(); region = log.nextMarked(region + 1)) {
@@ -81,15 +82,14 @@ final class CrashLog implements AutoCloseable {
         return log.markNow(offset, length);
     }
 
-    /// The same. On return it is on stable storage.
+    /// Durably marks a range that is about to be written.
     void mark(long offset, long length) throws BlockException {
         log.mark(offset, length);
     }
 
-    /// Has the log speak of a peer that was whole in another generation, or of none. Whoever calls
-    /// this and [#tidy] takes turns.
+    /// Sets or removes the baseline. Must not run concurrently with [#tidy].
     ///
-    /// @return whether it spoke of something else, so that everything is marked now
+    /// @return whether a new baseline was set, which marks every region
     boolean follow(Optional<Nonce> wholeIn) throws BlockException {
         if (log.isDisabled() || wholeIn.equals(wholeIn())) {
             return false;
@@ -102,11 +102,10 @@ final class CrashLog implements AutoCloseable {
         return wholeIn.isPresent() && !log.isDisabled();
     }
 
-    /// Clears marks.
+    /// Clears the marks of regions that are in sync.
     ///
-    /// @param all also those where the guest has written since this was called last
-    /// @param hold keeps everybody from writing to a region that the peer has; null if it may lack
-    ///     something there
+    /// @param all whether to include regions written since the previous call
+    /// @param hold locks a region against writes; returns null if it may be out of sync
     void tidy(boolean all, LongFunction<RangeLock.@Nullable Hold> hold) throws BlockException {
         if (log.isDisabled()) {
             return;
@@ -123,12 +122,12 @@ final class CrashLog implements AutoCloseable {
         log.flush();
     }
 
-    /// A log that says nothing is removed.
+    /// Closes the bitmap, and deletes its file if it has no baseline.
     @Override
     public void close() throws IOException {
-        boolean speaks = wholeIn().isPresent();
+        boolean hasBaseline = wholeIn().isPresent();
         log.close();
-        if (!speaks) {
+        if (!hasBaseline) {
             Files.deleteIfExists(file);
         }
     }

@@ -7,22 +7,21 @@ import dev.lockstep.block.graph.Gate;
 import java.util.Set;
 import java.util.concurrent.Semaphore;
 
-/// What a guest's export leads to: the guest's edge, which long zeroes and discards pass in steps.
+/// Splits long zero and discard requests of the guest.
 ///
-/// A checkpoint waits for what is in flight at the edge, and until it is taken the secondary keeps
-/// what that overwrites. So however much a guest discards at once, no more than [#STEP_BYTES] of it
-/// are in flight, and checkpoints fit in between.
+/// A checkpoint waits for the requests in flight, and the secondary must save what they overwrite. At
+/// most [#STEP_BYTES] of such requests are therefore in flight, and checkpoints fit between the steps.
 public final class GuestSteps extends FilterDevice {
-    /// A step must end well within the I/O deadline of the peer, which saves what it overwrites: at
-    /// 100 MB/s this takes a third of a second.
+    /// A step must finish well within the peer's I/O time-out. At 100 MB/s it takes a third of a
+    /// second.
     static final int STEP_BYTES = 32 << 20;
 
-    /// What the secondary keeps at least of whatever is overwritten.
+    /// The unit in which steps are counted, which limits the number of small ones.
     private static final int CLUSTER_BYTES = 64 << 10;
 
     private final Semaphore clusters = new Semaphore(STEP_BYTES / CLUSTER_BYTES, true);
 
-    /// Steps through a guest's edge.
+    /// Creates a splitter in front of the guest's gate.
     public GuestSteps(Gate guest) {
         super(guest);
     }
@@ -31,8 +30,7 @@ public final class GuestSteps extends FilterDevice {
         void run(long offset, long length, boolean first) throws BlockException;
     }
 
-    /// A device that is fast at first is fast throughout, and only the first step may be refused:
-    /// after it something has changed.
+    /// Only the first step may be rejected as not fast, because later ones follow a change.
     @Override
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
         Set<WriteFlag> rest = WriteFlag.without(flags, WriteFlag.FAST);

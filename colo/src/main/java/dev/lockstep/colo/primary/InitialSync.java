@@ -18,18 +18,18 @@ import java.util.Deque;
 import java.util.concurrent.atomic.LongAdder;
 import org.jspecify.annotations.Nullable;
 
-/// Copies the local disk of a pair, or what its peer may lack of it, to the peer that is attached,
+/// A full or partial resync: copies the local disk, or its out-of-sync ranges, to the attached peer
 /// while the guest runs.
 ///
-/// A step holds its range from the local read to the peer's reply, and a write holds its range
-/// until it is on both disks, so neither can put old bytes over new ones. What the peer held before
-/// is unknown, so zeroes are sent too, as zeroes that may unmap.
+/// A step locks its range from the local read to the peer's reply, and a guest's write locks its range
+/// until it is on both disks. Neither can therefore overwrite newer data. Holes are zeroed on the peer
+/// unless it has holes there too.
 final class InitialSync {
-    /// Large enough that the network and not the number of requests is the limit, small enough that
-    /// a guest's write behind it waits a millisecond on a link of 10 Gbit/s.
+    /// Large enough to saturate the link, and small enough to delay a guest's write by only 1 ms at 10
+    /// Gbit/s.
     private static final int STEP_BYTES = 1 << 20;
 
-    /// Their buffers, 16 MiB at most, are the memory of a sync.
+    /// Each step has a buffer, so a resync takes at most 16 MiB.
     private static final int STEPS_IN_FLIGHT = 16;
 
     /// How much is zeroed in one request: a guest's write may wait for it.
@@ -48,12 +48,12 @@ final class InitialSync {
     private final Deque<Extent> peerExtents = new ArrayDeque<>();
     private final long begunNanos = System.nanoTime();
 
-    /// What is copied; null for everything.
+    /// The clusters to copy; null for the whole disk.
     private volatile @Nullable ClusterBitmap lacking;
 
-    /// A sync that [#run] runs once.
+    /// Creates a resync, which may be run once.
     ///
-    /// @param onlyLacking whether the peer holds everything but what was noted as lacking
+    /// @param onlyLacking whether to copy only the out-of-sync clusters
     InitialSync(PairDevice pair, boolean onlyLacking) {
         this.pair = pair;
         this.onlyLacking = onlyLacking;
@@ -61,22 +61,22 @@ final class InitialSync {
         copy = new DeviceCopy(source, new Zeroes(), pair.size(), OPTIONS);
     }
 
-    /// Copies. On return the peer holds all that the local disk holds.
+    /// Runs the resync. On return the peer is in sync.
     ///
-    /// @throws BlockException if a local read failed, the peer failed, or the sync was cancelled;
-    ///     the peer is then no copy of anything
+    /// @throws BlockException if a local read or the peer failed, or the resync was cancelled; the peer
+    ///     is then inconsistent
     void run() throws BlockException {
         lacking = pair.beginCopy(onlyLacking);
         copy.run();
         pair.copied();
     }
 
-    /// Ends the copy soon. Its requests in flight are waited for by [#run].
+    /// Cancels the resync. [#run] waits for the requests in flight.
     void cancel(String reason) {
         copy.cancel(new BlockException(Kind.GONE, reason));
     }
 
-    /// How far it is.
+    /// Returns the progress.
     Status.SyncProgress progress() {
         long copied = doneBytes();
         long total = totalBytes();
@@ -90,7 +90,7 @@ final class InitialSync {
         return done.sum();
     }
 
-    /// How many there are to copy.
+    /// Returns the number of bytes to copy.
     long totalBytes() {
         ClusterBitmap only = lacking;
         return only == null ? pair.size() : Lacking.bytes(only, pair.size());
@@ -129,7 +129,7 @@ final class InitialSync {
         return peerExtents.getFirst();
     }
 
-    /// What is read goes to the peer in the same step.
+    /// The copy's source. Each read also writes to the peer, under one lock.
     private final class Steps extends FilterDevice {
         Steps() {
             super(pair);
@@ -153,7 +153,8 @@ final class InitialSync {
         }
     }
 
-    /// What is not read, because it is zeroes, as long as the guest writes nothing there.
+    /// The copy's sink. It handles only holes, and copies data if the guest has written there
+    /// meanwhile.
     private final class Zeroes implements Sink {
         @Override
         public void write(long offset, ByteBuffer bytes) {

@@ -15,8 +15,7 @@ import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
 
-/// The two disks of a pair past its guest, whose writes to a range wait while that is copied or
-/// compared.
+/// Copies and compares ranges of the two disks. The guest's writes to a range wait meanwhile.
 final class Twins {
     private final Gate local;
     private final Lacking lacking;
@@ -37,7 +36,8 @@ final class Twins {
         if (decisions.policy().replica() == null) {
             return;
         }
-        // A write that was late is awaited by nobody whom a drain waits for.
+        // Wait for inline writes that timed out: they finish in the background, outside the guest's
+        // gate.
         ranges.exclusive(0, local.size()).close();
         ClusterBitmap differing = lacking.differing;
         ByteBuffer buffer = CopyBuffers.allocate(Lacking.CLUSTER_BYTES);
@@ -54,7 +54,7 @@ final class Twins {
         }
     }
 
-    /// Reads as much as the buffer has room for, and writes it to the peer.
+    /// Copies as many bytes as remain in the buffer from the local disk to the peer.
     void copy(long offset, ByteBuffer buffer) throws BlockException {
         try (var _ = ranges.exclusive(offset, buffer.remaining())) {
             copyHeld(offset, buffer);
@@ -73,7 +73,7 @@ final class Twins {
                 return false;
             }
             onPeer(offset, length, peer -> {
-                // The peer would fill its buffers with the zeroes that it has there.
+                // Zeroing a hole would only use the peer's buffers.
                 if (!readsAsZeroes(peer, offset, length)) {
                     peer.zero(offset, length, WriteFlag.UNMAP);
                 }
@@ -96,9 +96,9 @@ final class Twins {
         }
     }
 
-    /// Whether both disks hold the same in a range of the length of both buffers. If not, the peer
-    /// is given what the local disk holds, if that is wanted. A place that the peer cannot read is
-    /// no reason to give it up.
+    /// Compares a range that is as long as each buffer. A read error of the peer does not detach it.
+    ///
+    /// @param repair whether to copy the range to the peer if it differs
     boolean areEqual(long offset, ByteBuffer ours, ByteBuffer theirs, boolean repair) throws BlockException {
         int length = ours.remaining();
         try (var _ = ranges.exclusive(offset, length)) {

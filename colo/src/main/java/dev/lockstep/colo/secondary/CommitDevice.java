@@ -15,20 +15,16 @@ import java.util.Set;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// The guest's disk while its buffers are committed: active over hidden over the disk file, where
-/// everything that changes goes to the disk file.
+/// The guest's disk during a failover to the checkpoint. Reads see the active disk over the hidden disk
+/// over the real one; all changes go to the real one.
 ///
-/// **Invariant.** For each cluster, what the guest sees is in the topmost buffer that holds it, or
-/// else on the disk. A cluster leaves the buffers only after what the guest is to see of it has
-/// been written to the disk, and none ever enters; so a cluster that was once seen to be unbuffered
-/// needs no lock at all, and the number of buffered clusters only falls.
+/// **Invariant.** A range leaves the buffers only after its current data has been written to the disk,
+/// and none enters. A range that is not buffered therefore needs no lock.
 ///
-/// **Locks.** Committing a cluster, and writing to a buffered one, holds it exclusively from
-/// reading the merged view to dropping it from both buffers. Reading a buffered one holds it
-/// shared.
+/// **Locks.** Committing or writing a buffered range holds its clusters exclusively, from reading the
+/// buffers to dropping it from both. Reading holds them shared.
 ///
-/// A write that fails on the way leaves the cluster in its buffer: the guest goes on reading what
-/// it read before.
+/// A failed write leaves the range in the buffers, so the guest still reads the old data.
 final class CommitDevice implements BlockDevice {
     private static final Logger LOG = LoggerFactory.getLogger(CommitDevice.class);
 
@@ -52,9 +48,9 @@ final class CommitDevice implements BlockDevice {
         return disk.size();
     }
 
-    /// The edge to the disk emulates what the disk lacks, so that all of it is native here: a write
-    /// that is to be durable at once must not wait until everything is committed. Over durable
-    /// buffers it is durable only once they no longer claim its clusters, so it takes a flush.
+    /// FUA is native over volatile buffers, so that such a write does not wait for the whole commit.
+    /// Over durable buffers a write is durable only once they have recorded the drop, which takes a
+    /// flush.
     @Override
     public Capabilities capabilities() {
         Capabilities below = disk.capabilities();
@@ -108,8 +104,8 @@ final class CommitDevice implements BlockDevice {
         }
     }
 
-    /// Discards only what is not buffered: below a buffered cluster lie bytes that this guest must
-    /// never see, and dropping the cluster could show them.
+    /// Ignores a discard of buffered data. The disk below it has data from after the checkpoint, which
+    /// the guest must not see.
     @Override
     public void discard(long offset, long length) throws BlockException {
         if (!layers.holdsAny(offset, length)) {
@@ -117,8 +113,8 @@ final class CommitDevice implements BlockDevice {
         }
     }
 
-    /// What it covers is on stable storage when the disk and durable buffers are. Where the buffers
-    /// are lost with this process, or cannot be flushed, it is once nobody needs them any more.
+    /// Flushes durable buffers and the disk. If the buffers are volatile or cannot be flushed, waits
+    /// for the end of the commit instead.
     @Override
     public void flush() throws BlockException {
         if (!flushBuffers()) {
@@ -163,7 +159,7 @@ final class CommitDevice implements BlockDevice {
     @Override
     public void close() {}
 
-    /// How far the commit is.
+    /// Returns the progress of the commit.
     CommitProgress progress() {
         return progress;
     }
@@ -206,8 +202,8 @@ final class CommitDevice implements BlockDevice {
         }
     }
 
-    /// A write covers its first and last cluster in part only: the rest of them goes to the disk
-    /// first, so that the whole range can leave the buffers together.
+    /// Commits the clusters that a write covers only in part, so that all of its range can then be
+    /// dropped.
     private void commitEdges(long offset, long length) throws BlockException {
         long end = offset + length;
         long first = clusterStart(offset);

@@ -5,16 +5,16 @@ import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
-/// How far the commit of the buffers has come, for those who wait for its end.
+/// The state of a commit, for flushes that wait for its end. Thread-safe.
 final class CommitProgress {
-    /// Guards: settled, failure. `changed` wakes whoever waits for the end.
+    /// Guards `settled` and `failure`.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final Condition changed = lock.newCondition();
     private boolean settled;
     private @Nullable BlockException failure;
 
-    /// Everything is on the disk, and no restart will look for the buffers.
+    /// Records that the commit is complete and that a restart no longer needs the buffers.
     void settled() {
         lock.lock();
         try {
@@ -26,7 +26,7 @@ final class CommitProgress {
         }
     }
 
-    /// A round succeeded. Who asks for the end waits for it again, as it is near.
+    /// Records that a pass succeeded. Flushes wait for the end again instead of failing.
     void written() {
         lock.lock();
         try {
@@ -36,7 +36,7 @@ final class CommitProgress {
         }
     }
 
-    /// A round failed. It stays so for those who ask until a later round succeeds.
+    /// Records that a pass failed. Flushes fail until a later one succeeds.
     void failed(BlockException cause) {
         lock.lock();
         try {
@@ -47,10 +47,9 @@ final class CommitProgress {
         }
     }
 
-    /// Returns once everything is on the disk for good.
+    /// Waits until the commit is complete.
     ///
-    /// @throws BlockException if the last round failed, because nobody can say when the next will
-    ///     succeed
+    /// @throws BlockException if the last pass failed
     void awaitSettled() throws BlockException {
         lock.lock();
         try {

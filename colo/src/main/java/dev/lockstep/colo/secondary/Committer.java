@@ -13,19 +13,18 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// One round over everything that is buffered, in ascending order, to bring it onto the disk.
+/// One pass over the buffers, in ascending order, that writes them to the disk.
 ///
-/// Where a stretch cannot be written it goes on with the next, so that one bad spot keeps as little
-/// as possible off the disk; the round as a whole has then failed, and another one does the rest.
+/// If a range fails, the pass continues with the next one and fails at the end. Another pass retries
+/// what is left.
 final class Committer {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 
-    /// What one step writes: large enough for a disk to stream, small enough that a guest who needs
-    /// one of its clusters waits a few milliseconds.
+    /// Large enough for a disk to stream, and small enough to delay a guest's request by only
+    /// milliseconds.
     private static final int STEP_BYTES = 1 << 20;
 
-    /// Steps under way at once: one reads the buffers while others are at the disk. Their memory is
-    /// 4 MiB.
+    /// Concurrent steps, each with a buffer of [#STEP_BYTES].
     private static final int STREAMS = 4;
 
     private final CommitDevice device;
@@ -44,12 +43,12 @@ final class Committer {
         this.disk = disk;
     }
 
-    /// Returns when the buffers are empty and all that was in them is on stable storage.
+    /// Returns when the buffers are empty and the disk is flushed.
     ///
-    /// Volatile buffers that were empty before have nothing more to give to a disk that still
-    /// cannot be flushed: the guest has that disk then, and hears of it at its own flushes.
+    /// If volatile buffers were already empty, a failed flush is only logged. A retry could not help,
+    /// and the guest's own flushes report the error.
     ///
-    /// @throws BlockException if something could not be written; the rest has been
+    /// @throws BlockException if a range could not be written; all others have been
     void run() throws BlockException {
         boolean last = !layers.isDurable() && layers.isEmpty();
         try {
