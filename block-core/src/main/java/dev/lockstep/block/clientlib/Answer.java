@@ -15,13 +15,14 @@ import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
 
-/// The answer to a request, which a library gives by calling back on a thread of its own.
+/// The completion of an asynchronous request, which a client library signals by a callback on its
+/// own thread.
 public final class Answer {
     private static final Map<Long, Answer> AWAITED = new ConcurrentHashMap<>();
     private static final int PARAMETERS = 5;
     private static final AtomicLong TOKENS = new AtomicLong();
 
-    /// Has one permit once it has come.
+    /// Holds one permit once the request has completed.
     private final Semaphore given = new Semaphore(0);
 
     /// Published by the permit.
@@ -29,17 +30,17 @@ public final class Answer {
 
     private Answer() {}
 
-    /// Begins a request.
+    /// Submits a request.
     @FunctionalInterface
     public interface Beginning {
-        /// Hands it to the library.
+        /// Passes the request to the library.
         ///
-        /// @param token what [#give] is to be called with
-        /// @return minus an error number if the library did not take it, so that no answer comes
+        /// @param token the value that the callback passes to [#give]
+        /// @return a negated error number if the library rejected the request; no callback follows
         long begin(long token);
     }
 
-    /// Begins a request, whose memory belongs to the library until the answer has come.
+    /// Submits a request. Its buffer belongs to the library until it completes.
     static Answer to(Beginning request) {
         Answer answer = new Answer();
         long token = TOKENS.incrementAndGet();
@@ -51,17 +52,17 @@ public final class Answer {
         return answer;
     }
 
-    /// Parks until it has come, however long that takes and even if interrupted.
+    /// Waits for completion, without a time-out and despite interrupts.
     ///
-    /// @return what it gave, or minus an error number
+    /// @return the request's result, or a negated error number
     long await() {
         given.acquireUninterruptibly();
         given.release();
         return result;
     }
 
-    /// Parks for no longer than that.
-    boolean comesWithin(long nanos) {
+    /// Waits at most `nanos` and returns whether the request has completed.
+    boolean completesWithin(long nanos) {
         try {
             if (!given.tryAcquire(nanos, TimeUnit.NANOSECONDS)) {
                 return false;
@@ -74,7 +75,7 @@ public final class Answer {
         }
     }
 
-    /// Answer a request.
+    /// Completes the request that has this token.
     public static void give(long token, long result) {
         Answer answer = AWAITED.remove(token);
         if (answer != null) {
@@ -83,17 +84,17 @@ public final class Answer {
         }
     }
 
-    /// What a library calls, with up to five integers or addresses. Where C passes fewer, the last
-    /// ones are anything. What it throws ends the process.
+    /// A function that a library calls with up to five integers or addresses. Parameters that C
+    /// does not pass are undefined. An exception ends the process.
     @FunctionalInterface
     public interface Callback {
-        /// Is called on a thread of the library.
+        /// Runs on a thread of the library.
         ///
-        /// @return for C, which may not look at it
+        /// @return the C function's result, if it has one
         long call(long a, long b, long c, long d, long e);
     }
 
-    /// The address of a C function that calls `callback`. It lasts as long as the process.
+    /// Returns the address of a C function that calls `callback`. It is never freed.
     @SuppressWarnings("restricted")
     public static long callback(Callback callback) {
         MemoryLayout[] parameters = new MemoryLayout[PARAMETERS];

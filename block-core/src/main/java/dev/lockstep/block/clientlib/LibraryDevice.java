@@ -27,15 +27,14 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.ReentrantLock;
 
-/// A disk behind a client library, as a block device.
+/// A block device for a disk that is accessed through a storage system's client library.
 ///
-/// A request to a storage system that does not answer waits for as long as its library does.
+/// Requests have no time-out other than the library's own.
 public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignment {
     private static final int SECTOR_BYTES = 512;
     private static final int PREFERRED_BYTES = 4096;
 
-    /// Heap buffers are copied in steps of this size, and long ranges zeroed: no step holds a
-    /// server up.
+    /// Heap buffers are copied to native memory in steps of this size.
     private static final int BOUNCE_BYTES = 1 << 20;
 
     private static final long RANGE_BYTES = 64 << 20;
@@ -49,10 +48,11 @@ public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignm
     private final LoneRequests lone;
     private final AtomicBoolean closed = new AtomicBoolean();
 
-    /// Guards: growth, which must never make the disk shorter.
+    /// Serializes growth, so that a late caller cannot shrink the disk.
     private final ReentrantLock growing = new ReentrantLock();
 
-    /// How many changes have ended, and how many had before the last flush began.
+    /// The number of completed writes, zeroes and discards. `flushedChanges` is its value when the
+    /// last successful flush began.
     private final AtomicLong changes = new AtomicLong();
 
     private volatile long flushedChanges;
@@ -62,16 +62,15 @@ public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignm
     /// The disk's exact length in bytes, of which `size` is the next multiple of a sector.
     private volatile long exactBytes;
 
-    /// Hands one step of a request to the library.
+    /// Submits one step of a long request.
     @FunctionalInterface
     private interface Step {
         long begin(long token, long offset, long length);
     }
 
-    /// Opens a disk and takes it over.
+    /// Opens a disk and takes ownership of it.
     ///
-    /// @param opening may block; it runs on a thread that may
-    /// @param readOnly whether nothing may be written to it
+    /// @param opening runs on a thread that may block
     public static LibraryDevice open(IoCall<LibraryDisk> opening, boolean readOnly) throws BlockException {
         return open(opening, readOnly, false);
     }
@@ -132,8 +131,7 @@ public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignm
         return size;
     }
 
-    /// The storage that it takes, or -1 if that cannot be told. It asks the storage system, which
-    /// may block.
+    /// Returns the allocated storage in bytes, or -1 if it is unknown. May block.
     public long allocatedBytes() {
         try {
             return closed.get() ? -1 : pool.call(disk::allocatedBytes);
@@ -189,9 +187,10 @@ public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignm
         }
     }
 
-    /// Makes a request that may wait, after any late write of its range.
+    /// Submits a request and waits for it. Any overlapping inline write that timed out completes
+    /// first.
     ///
-    /// @return what the answer gave, or minus an error number
+    /// @return the request's result, or a negated error number
     private long await(long offset, long length, Answer.Beginning request) {
         waits.begins();
         try {
@@ -240,7 +239,7 @@ public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignm
             count = operation == Request.WRITE && count == 0 ? left : count;
             done += count;
             if (operation == Request.READ && count < left && offset + done > size - SECTOR_BYTES) {
-                // A disk that ends within a sector reads as zeroes from there.
+                // The rest of a partial last sector reads as zeroes.
                 memory.asSlice(done).fill((byte) 0);
                 return;
             }
@@ -262,7 +261,7 @@ public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignm
         }
     }
 
-    /// Where the storage cannot release space, it keeps it.
+    /// Does nothing if the storage system cannot release space.
     @Override
     public void discard(long offset, long length) throws BlockException {
         try {
@@ -306,8 +305,7 @@ public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignm
         flushedChanges = covered;
     }
 
-    /// A library may answer a write that it still holds back, and where data lies is asked of the
-    /// servers: they have to know of the write first.
+    /// Flushes first: the library may cache writes, but allocation is queried from the servers.
     @Override
     public List<Extent> extents(long offset, long length) throws BlockException {
         syncIfChanged();
@@ -354,12 +352,12 @@ public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignm
         }
     }
 
-    /// What tells it from another one that was there, or will be, under the same name.
+    /// Returns an ID that distinguishes this disk from earlier and later ones with the same name.
     public String id() throws BlockException {
         return pool.call(disk::id);
     }
 
-    /// Whether it was made when it was opened.
+    /// Returns whether opening created the disk.
     public boolean isNew() {
         return disk.isNew();
     }
@@ -369,7 +367,7 @@ public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignm
         close(false);
     }
 
-    /// Closes it, and takes it away from the storage system.
+    /// Closes the disk and deletes it from the storage system.
     public void delete() throws BlockException {
         close(true);
     }

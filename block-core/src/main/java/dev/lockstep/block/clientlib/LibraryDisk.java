@@ -4,33 +4,33 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import java.util.List;
 
-/// An open disk, as the client library of a storage system offers it.
+/// An open disk in a storage system's client library.
 ///
-/// What begins a request returns at once, with minus an error number if it was refused; its answer
-/// is minus an error number, or how many bytes were transferred, or 0. The other calls may block,
-/// and run on a thread that may.
+/// Methods with a token submit a request and return at once, with a negated error number if the
+/// library rejects it. The request completes through [Answer#give] with a negated error number, the
+/// number of bytes transferred, or 0. All other methods may block, and run on a platform thread.
 public interface LibraryDisk {
-    /// What this is and where, for people.
+    /// Returns the disk's name for messages.
     String description();
 
-    /// Reads into memory. At the disk's end the answer is short.
+    /// Reads into native memory. A read that passes the end of the disk is short.
     long read(long token, long offset, long address, long length);
 
-    /// Writes from memory. The answer 0 says that all of it was written.
+    /// Writes from native memory. A result of 0 means that everything was written.
     long write(long token, long offset, long address, long length);
 
-    /// Makes a range read as zeroes, all of which keeps its space.
+    /// Zeroes a range and keeps it allocated.
     long zero(long token, long offset, long length);
 
-    /// Makes a range read as zeroes and releases its space.
+    /// Zeroes a range and releases its space.
     long unmap(long token, long offset, long length);
 
-    /// Releases the space of a range, as far as that is cheap.
+    /// Releases the space of a range where that is cheap.
     default long discard(long token, long offset, long length) {
         return unmap(token, offset, length);
     }
 
-    /// Makes everything durable that was written before.
+    /// Makes all completed writes durable.
     long flush(long token);
 
     /// A kind of asynchronous request.
@@ -56,29 +56,29 @@ public interface LibraryDisk {
         return 1;
     }
 
-    /// How long it is, or minus an error number.
+    /// Returns the size in bytes, or a negated error number.
     long length() throws BlockException;
 
-    /// How many bytes of storage it takes, or -1 if that cannot be told.
+    /// Returns the allocated storage in bytes, or -1 if it is unknown.
     long allocatedBytes() throws BlockException;
 
-    /// Makes it longer or shorter.
+    /// Grows or shrinks the disk.
     ///
-    /// @return minus an error number if that failed
+    /// @return a negated error number on failure
     long resize(long bytes) throws BlockException;
 
-    /// What a range is made of, as [dev.lockstep.block.BlockDevice#extents].
+    /// Returns the extents of a range, as [dev.lockstep.block.BlockDevice#extents] does.
     List<Extent> extents(long offset, long length) throws BlockException;
 
-    /// What tells it from another one of the same name.
+    /// Returns an ID that distinguishes this disk from others with the same name.
     String id() throws BlockException;
 
-    /// Whether it was made when it was opened.
+    /// Returns whether opening created the disk.
     boolean isNew();
 
-    /// Lets go of it.
+    /// Closes the disk.
     ///
-    /// @param delete whether it is taken away from the storage system then
-    /// @return minus an error number if that failed
+    /// @param delete whether to delete it from the storage system afterwards
+    /// @return a negated error number on failure
     long close(boolean delete) throws BlockException;
 }

@@ -7,25 +7,26 @@ import java.nio.ByteBuffer;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
-/// Requests for which an event loop awaits the library itself, as [InlineWaits] allows.
+/// Runs small requests at queue depth 1 directly on the event loop, for as long as [InlineWaits]
+/// allows.
 ///
-/// What takes longer than the wait is handed over and made again. The library still uses its memory,
-/// which is therefore not the caller's; and a write may still arrive, so changes of its range wait
-/// for it.
+/// A request that takes longer is repeated on the blocking path. The library still owns the first
+/// attempt's buffer, so that buffer is never the caller's. A write that timed out may still take
+/// effect, so later requests for its range wait for it.
 final class LoneRequests {
     private static final int BYTES_MAX = 64 << 10;
 
     private final LibraryDisk disk;
     private final InlineWaits waits;
 
-    /// Guards: the bytes. Nobody waits for it.
+    /// Guards `bytes`. Only acquired with `tryLock`.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final ByteBuffer bytes = CopyBuffers.allocate(BYTES_MAX);
     private final long address = MemorySegment.ofBuffer(bytes).address();
     private volatile @Nullable Late late;
 
-    /// The last request that was not answered in time.
+    /// The last request that timed out.
     private record Late(Answer answer, long offset, long end) {}
 
     LoneRequests(LibraryDisk disk, InlineWaits waits) {
@@ -33,9 +34,9 @@ final class LoneRequests {
         this.waits = waits;
     }
 
-    /// Fills the buffer, or writes it.
+    /// Reads into the buffer or writes it.
     ///
-    /// @return false if the request is to be handed over; the buffer has not changed
+    /// @return false if the caller must use the blocking path; the buffer is unchanged
     boolean transfer(boolean write, long offset, ByteBuffer buffer) {
         if (buffer.remaining() > BYTES_MAX || Thread.currentThread().isVirtual()) {
             return false;
@@ -55,7 +56,7 @@ final class LoneRequests {
 
     private boolean await(boolean write, long offset, ByteBuffer buffer) {
         Late last = late;
-        if (last != null && !last.answer.comesWithin(0)) {
+        if (last != null && !last.answer.completesWithin(0)) {
             return false;
         }
         int length = buffer.remaining();
@@ -64,7 +65,7 @@ final class LoneRequests {
         }
         Answer answer = Answer.to(token ->
                 write ? disk.write(token, offset, address, length) : disk.read(token, offset, address, length));
-        if (!answer.comesWithin(InlineWaits.NANOS)) {
+        if (!answer.completesWithin(InlineWaits.NANOS)) {
             late = new Late(answer, offset, write ? offset + length : offset);
             waits.late();
             return false;
@@ -81,7 +82,7 @@ final class LoneRequests {
         return true;
     }
 
-    /// Returns when no late write can change a range any more.
+    /// Waits for a write that timed out, if it overlaps the range.
     void awaitLate(long offset, long length) {
         Late last = late;
         if (last != null && Math.max(offset, last.offset) < Math.min(offset + length, last.end)) {
@@ -89,7 +90,7 @@ final class LoneRequests {
         }
     }
 
-    /// Returns when the library uses nothing of this any more.
+    /// Waits until the library no longer uses the buffer.
     void close() {
         Late last = late;
         if (last != null) {

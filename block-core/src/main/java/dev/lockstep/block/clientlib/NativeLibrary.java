@@ -16,8 +16,8 @@ import java.nio.ByteOrder;
 import java.util.Arrays;
 import java.util.Collections;
 
-/// A shared library of the machine. As in [Libc], one signature serves all its functions: eight
-/// `long`s to a `long`, of which a function takes as many as it has parameters.
+/// A shared library that is loaded at run time. As in [Libc], all functions are called with one
+/// signature: eight `long` arguments and a `long` result. A function ignores the extra arguments.
 @SuppressWarnings("restricted") // the one class that binds functions of client libraries
 public final class NativeLibrary {
     private static final int PARAMETERS = 8;
@@ -32,23 +32,23 @@ public final class NativeLibrary {
 
     private final SymbolLookup symbols;
 
-    /// What a function returns.
+    /// How a function reports its result and errors.
     public enum Returns {
-        /// An `int`, which is negative where `errno` says why it failed.
+        /// An `int`; if it is negative, `errno` holds the error.
         INT,
-        /// The same as a `long`.
+        /// A `long`; if it is negative, `errno` holds the error.
         LONG,
-        /// An address, which is 0 where `errno` says why it failed.
+        /// An address; if it is 0, `errno` holds the error.
         ADDRESS,
-        /// An `int`, which is minus an error number if it failed.
+        /// An `int` that is a negated error number on failure.
         STATUS
     }
 
-    /// Where a function is.
+    /// A function of the library.
     public record Function(MemorySegment address, Returns returns) {
-        /// Calls it.
+        /// Calls the function.
         ///
-        /// @return minus an error number if it failed
+        /// @return its result, or a negated error number
         public long call(long... arguments) {
             try (Arena arena = Arena.ofConfined()) {
                 MemorySegment errno = arena.allocate(Libc.ERRNO_BYTES, Libc.ERRNO_BYTES);
@@ -72,7 +72,7 @@ public final class NativeLibrary {
             }
         }
 
-        /// Some failures leave no number.
+        /// Returns `errno`, or `EIO` for a failure that did not set it.
         private static int number(MemorySegment errno) {
             int number = errno.asByteBuffer().order(ByteOrder.nativeOrder()).getInt(0);
             return number == 0 ? EIO : number;
@@ -87,12 +87,12 @@ public final class NativeLibrary {
         this.symbols = symbols;
     }
 
-    /// Looks for a library as the dynamic linker does.
+    /// Loads a library from the dynamic linker's search path.
     ///
-    /// @param file its name with its version: `libz.so.1`
-    /// @param system what it is the client library of, for people
-    /// @param packageName the package of Debian that it is in
-    /// @throws BlockException if the machine has none
+    /// @param file the versioned file name, such as `libz.so.1`
+    /// @param system the storage system's name, for the error message
+    /// @param packageName the Debian package that contains the library
+    /// @throws BlockException if the library is not installed
     public static NativeLibrary load(String file, String system, String packageName) throws BlockException {
         try {
             return new NativeLibrary(SymbolLookup.libraryLookup(file, Arena.global()));
@@ -118,7 +118,7 @@ public final class NativeLibrary {
         }
     }
 
-    /// A function of this name.
+    /// Looks up a function by name.
     public Function find(String name, Returns returns) throws BlockException {
         return new Function(
                 symbols.find(name)

@@ -1,15 +1,14 @@
-/// Disks in a storage system that is reached through its own client library.
+/// Disks that are accessed through a storage system's client library.
 ///
-/// - [NativeLibrary] finds the library when its first disk is opened, and says which package it is
-///   in where the machine has none.
-/// - [LibraryDisk] is what such a library can do with an open disk: one class a system, a few calls
-///   long.
-/// - [LibraryDevice] makes a block device of it.
+/// - [NativeLibrary] loads the library when its first disk is opened, and names the package to
+///   install if it is missing.
+/// - [LibraryDisk] is the interface that each storage system implements.
+/// - [LibraryDevice] adapts it to a block device.
 ///
-/// **Threads.** Requests are begun with the library's asynchronous calls, which return at once, and
-/// the virtual thread that asked parks until the library calls back ([Answer]): a quarter to twice
-/// as many small reads a second as when threads of a pool wait in its blocking calls. What is rare
-/// does that. A small request that comes alone is awaited by the event loop ([LoneRequests]).
+/// **Threads.** Requests use the library's asynchronous calls, and the calling virtual thread parks
+/// until the callback ([Answer]). That gives more IOPS for small reads than blocking calls in a
+/// thread pool, which only rare operations use. At queue depth 1, the event loop waits for a small
+/// request itself ([LoneRequests]).
 @NullMarked
 package dev.lockstep.block.clientlib;
 

@@ -1,16 +1,16 @@
 package dev.lockstep.block.file;
 
-/// How much the host may hold back of what was written. The names are those of QEMU's `cache=`.
+/// How a file is cached on the host. The names are those of QEMU's `cache=`.
 public enum CacheMode {
-    /// Through the page cache; durable after a flush.
+    /// Buffered I/O; durable after a flush.
     WRITEBACK(false, false),
-    /// Past the page cache (`O_DIRECT`); durable after a flush, since the drive has a cache too.
+    /// Direct I/O (`O_DIRECT`); durable after a flush, because the drive has its own cache.
     NONE(true, false),
-    /// Through the page cache; every write is durable when it returns.
+    /// Buffered I/O; every write is durable when it returns.
     WRITETHROUGH(false, true),
-    /// Past the page cache; every write is durable when it returns.
+    /// Direct I/O; every write is durable when it returns.
     DIRECTSYNC(true, true),
-    /// Through the page cache; a flush does nothing. For data that may be lost with the host.
+    /// Buffered I/O; flushes are ignored. A host crash may lose any write.
     UNSAFE(false, false);
 
     private final boolean direct;
@@ -21,7 +21,7 @@ public enum CacheMode {
         this.writeThrough = writeThrough;
     }
 
-    /// Whether it goes past the page cache.
+    /// Returns whether the mode uses direct I/O.
     public boolean direct() {
         return direct;
     }

@@ -2,20 +2,20 @@ package dev.lockstep.block.file;
 
 import java.util.concurrent.locks.LockSupport;
 
-/// What one thread awaits and another brings about. What was written before [#complete] is seen
-/// after [#await].
+/// A one-time signal from any thread to the thread that created it. Writes before [#complete] are
+/// visible after [#await].
 public final class Completion {
     private final Thread waiter = Thread.currentThread();
     private volatile boolean done;
 
-    /// Wakes the thread that made this.
+    /// Wakes the creating thread.
     public void complete() {
         done = true;
         LockSupport.unpark(waiter);
     }
 
-    /// Waits even if interrupted, because the buffers belong to the call until it returns. The
-    /// interrupt is kept for whoever looks next.
+    /// Waits despite interrupts, because the request still owns its buffers. Restores the interrupt
+    /// status before it returns.
     public void await() {
         boolean interrupted = false;
         while (!done) {

@@ -8,7 +8,8 @@ import java.util.Map;
 import java.util.function.Function;
 import java.util.stream.Collectors;
 
-/// What the error numbers of Linux mean to us. They are the same on x86_64 and aarch64.
+/// Linux error numbers with their messages and error kinds. The numbers are the same on x86_64 and
+/// aarch64.
 enum Errno {
     EPERM(1, Kind.DENIED, "Operation not permitted"),
     ENOENT(2, Kind.INVALID, "No such file or directory"),
@@ -60,7 +61,7 @@ enum Errno {
         this.text = text;
     }
 
-    /// The result of [Posix] that is this failure.
+    /// Returns the negated number, as [Posix] reports this error.
     int result() {
         return -number;
     }
@@ -70,18 +71,19 @@ enum Errno {
         return result == -number;
     }
 
-    /// Whether a result of [Posix] says that file system or device cannot do what was asked.
+    /// Returns whether a result of [Posix] means that the file system or device lacks the
+    /// operation.
     static boolean isUnsupported(long result) {
         return EOPNOTSUPP.is(result) || ENOSYS.is(result) || ENOTTY.is(result);
     }
 
-    /// What sort of failure a result of [Posix] is.
+    /// Returns the error kind of a failed result of [Posix].
     static Kind kind(long result) {
         Errno errno = BY_NUMBER.get((int) -result);
         return errno == null ? Kind.IO : errno.kind;
     }
 
-    /// Says a failed result of [Posix] in words.
+    /// Returns the message for a failed result of [Posix].
     static String text(long result) {
         Errno errno = BY_NUMBER.get((int) -result);
         return errno == null ? "error " + -result : errno.text;

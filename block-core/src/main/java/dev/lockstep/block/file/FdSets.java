@@ -7,8 +7,9 @@ import java.util.Map;
 import java.util.TreeMap;
 import java.util.concurrent.locks.ReentrantLock;
 
-/// Open files that somebody handed to this process, in numbered sets: `/dev/fdset/N` is the name of
-/// whichever file of set N was opened as it is needed. So a process can use what it may not open.
+/// The process's fd sets: numbered groups of descriptors that a management program has passed in.
+/// Opening `/dev/fdset/N` uses the member of set N whose access mode matches, so the process can
+/// use files that it has no permission to open.
 public final class FdSets {
     private static final String PREFIX = "/dev/fdset/";
     private static final int F_GETFL = 3;
@@ -16,16 +17,16 @@ public final class FdSets {
     private static final int F_DUPFD_CLOEXEC = 1030;
     private static final int ACCESS_MASK = 3;
 
-    /// Guards: sets.
+    /// Guards `SETS`.
     private static final ReentrantLock LOCK = new ReentrantLock();
 
     private static final Map<Long, List<Member>> SETS = new TreeMap<>();
 
     private FdSets() {}
 
-    /// A file of a set.
+    /// A descriptor in a set.
     ///
-    /// @param opaque what whoever added it wants to know it by; may be empty
+    /// @param opaque the client's label for it; may be empty
     public record Member(int fd, String opaque) {}
 
     /// All sets, by their numbers.
@@ -40,10 +41,10 @@ public final class FdSets {
         }
     }
 
-    /// Adds a file, which belongs to its set from now on.
+    /// Adds a descriptor, which the set then owns.
     ///
-    /// @param id the set; negative for a new one
-    /// @return the set
+    /// @param id the set, or negative for a new one
+    /// @return the set's number
     public static long add(long id, Member member) {
         LOCK.lock();
         try {
@@ -58,10 +59,10 @@ public final class FdSets {
         }
     }
 
-    /// Removes a file, or all of a set. Who has opened it keeps it.
+    /// Closes one descriptor or a whole set. Nodes that have opened the file are not affected.
     ///
-    /// @param fd its number, or negative for all
-    /// @return whether there was one
+    /// @param fd the descriptor, or negative for all
+    /// @return whether anything was removed
     public static boolean remove(long id, int fd) {
         LOCK.lock();
         try {
@@ -84,9 +85,9 @@ public final class FdSets {
         return name.startsWith(PREFIX);
     }
 
-    /// Opens a file, which may be one of a set.
+    /// Opens a path or an fd set.
     ///
-    /// @return its descriptor, or a negated error number
+    /// @return a descriptor, or a negated error number
     static int open(String name, int flags) {
         if (!contains(name)) {
             return Posix.open(name, flags, 0);
@@ -112,7 +113,7 @@ public final class FdSets {
         }
     }
 
-    /// Another descriptor of an open file, if that was opened as it is needed.
+    /// Returns a new descriptor for the file of `fd`, if its access mode matches `flags`.
     ///
     /// @return the descriptor, or a negated error number
     static int copy(int fd, int flags) {
@@ -134,7 +135,7 @@ public final class FdSets {
         return copy;
     }
 
-    /// Another descriptor of an open file, or a negated error number.
+    /// Duplicates a descriptor. Returns a negated error number on failure.
     static int copy(int fd) {
         int copy = Libc.call("fcntl", fd, F_DUPFD_CLOEXEC, 0);
         return copy < 0 ? Errno.EMFILE.result() : copy;

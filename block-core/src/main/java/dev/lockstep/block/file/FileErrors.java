@@ -6,11 +6,11 @@ import java.nio.file.FileAlreadyExistsException;
 import java.nio.file.FileSystemException;
 import java.nio.file.NoSuchFileException;
 
-/// What the JDK's file exceptions mean. Of the common ones the message is the file's name alone.
+/// Readable causes for the JDK's file exceptions, whose message is often only the file name.
 public final class FileErrors {
     private FileErrors() {}
 
-    /// The reason in the words of the C library, without the file.
+    /// Returns the cause as `strerror` words it, without the file name.
     public static String reason(IOException e) {
         return switch (e) {
             case NoSuchFileException _ -> "No such file or directory";

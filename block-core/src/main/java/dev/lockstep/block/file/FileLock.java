@@ -9,21 +9,20 @@ import java.util.Set;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Supplier;
 
-/// QEMU's locks on an image, so that two programs never write to it at once.
+/// QEMU's image locks, which keep two programs from writing to one image.
 ///
-/// They are locks of open file descriptions on single bytes, and all of them are shared locks: one
-/// byte for each permission that a program *uses*, and one for each that it *does not let others
-/// use*. Taking them never conflicts. Whoever has taken its own looks whether the opposite byte of
-/// any of them is locked by somebody else, and if so lets go. Both may do so if they come at the
-/// same moment; that both go on is impossible.
+/// They are shared open file description (OFD) locks on single bytes: one for each permission that
+/// a program uses, and one for each that it does not share. Taking them never conflicts. After
+/// taking its own, a program checks whether another holds the opposite byte of any of them, and
+/// backs off if so. In a race both may back off, but both cannot succeed.
 final class FileLock {
-    /// What a user of an image can do with it, as QEMU numbers it.
+    /// The permissions on an image, with QEMU's numbers.
     private enum Permission {
-        /// Read, and rely on what was read.
+        /// Read consistent data.
         CONSISTENT_READ(0, "consistent read"),
         /// Change the contents.
         WRITE(1, "write"),
-        /// Write what is already there, as copy-on-read does.
+        /// Write data that the image already shows, as copy-on-read does.
         WRITE_UNCHANGED(2, "write unchanged"),
         /// Change the length.
         RESIZE(3, "resize");
@@ -51,21 +50,21 @@ final class FileLock {
     private final int fd;
     private final FileOptions options;
 
-    /// Guards: both fields below, and the order in which bytes are locked. Held for no request.
+    /// Guards `present`, `closed` and the order of lock calls. Not held during I/O.
     private final ReentrantLock changing = new ReentrantLock();
 
     private Claim present = Claim.NOTHING;
     private boolean closed;
 
-    /// Locks nothing yet.
+    /// Creates an instance that holds no locks.
     FileLock(int fd, FileOptions options) {
         this.fd = fd;
         this.options = options;
     }
 
-    /// Locks what a claim needs, and nothing else.
+    /// Takes the locks that a claim needs and releases all others.
     ///
-    /// @return whether nothing was locked before
+    /// @return whether no lock was held before
     boolean claim(Supplier<Claim> needed) throws BlockException {
         changing.lock();
         try {
@@ -86,8 +85,8 @@ final class FileLock {
         }
     }
 
-    /// Closes the descriptor and lets go of its locks, which would otherwise last for as long as
-    /// anybody has a copy of it: so does each process that this one starts, for a moment.
+    /// Releases the locks and closes the descriptor. Closing alone would keep them while a
+    /// duplicate exists, as one briefly does in every child process.
     void close() {
         changing.lock();
         try {

@@ -6,7 +6,7 @@ import dev.lockstep.block.file.FileOptions.Locking;
 import dev.lockstep.block.graph.Claimable.Claim;
 import java.nio.file.Path;
 
-/// Opens files, and says in one sentence why one cannot be opened.
+/// Opens and creates files, with errors that name the cause and the remedy.
 final class FileOpener {
     private static final int NEW_FILE_MODE = 0644;
 
@@ -37,7 +37,7 @@ final class FileOpener {
         });
     }
 
-    /// Makes a new file of `length` bytes that takes no space yet.
+    /// Creates a sparse file of `length` bytes.
     static void create(Path path, long length) throws BlockException {
         int flags = Posix.O_RDWR | Posix.O_CREAT | Posix.O_EXCL | Posix.O_CLOEXEC;
         int fd = Posix.open(path.toString(), flags, NEW_FILE_MODE);
@@ -52,7 +52,7 @@ final class FileOpener {
         }
     }
 
-    /// Opens a new file of `length` bytes that lives in memory and ends with its descriptor.
+    /// Creates an anonymous memory file (memfd) of `length` bytes.
     static OpenFile inMemory(String name, long length) throws BlockException {
         int fd = Posix.memfdCreate(name);
         if (fd < 0) {
@@ -79,15 +79,15 @@ final class FileOpener {
             return file;
         } finally {
             if (!opened) {
-                // Processes that were started meanwhile have a copy, and it has the locks too.
+                // A child process started meanwhile holds a duplicate, which would keep the locks.
                 Posix.unlock(fd, 0, 0);
                 Posix.close(fd);
             }
         }
     }
 
-    /// Character devices are served as QEMU serves them: `/dev/null` is an empty disk, which
-    /// everybody may have at once. Those without a length are refused when that is asked for.
+    /// Accepts character devices as QEMU does: `/dev/null` is an empty disk without locks. A device
+    /// that has no size is rejected later.
     private static void checkType(Path path, Posix.Stat stat) throws BlockException {
         if (stat.directory()) {
             throw new BlockException(Kind.INVALID, "%s is a directory, not a disk image".formatted(path));

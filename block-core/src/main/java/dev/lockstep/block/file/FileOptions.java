@@ -2,88 +2,88 @@ package dev.lockstep.block.file;
 
 import java.nio.file.Path;
 
-/// Which file, and how it is used.
+/// The path of a file and how to open it.
 ///
 /// @param path a regular file or a block device
-/// @param readOnly nothing is written to it
-/// @param cache how much the host may hold back
+/// @param readOnly whether it is opened read-only
+/// @param cache the host cache mode
 /// @param locking whether the image is locked against other programs
-/// @param shareWriters the lock tolerates someone who writes to the image meanwhile, as with
-///     `qemu-img -U`; only for reading
-/// @param discard what a discard does
-/// @param aio how requests past the page cache are made
+/// @param shareWriters whether other programs may write meanwhile, as with `qemu-img -U`; requires
+///     `readOnly`
+/// @param discard how discard requests are handled
+/// @param aio how direct I/O is submitted
 public record FileOptions(
         Path path, boolean readOnly, CacheMode cache, Locking locking, boolean shareWriters, Discard discard, Aio aio) {
 
     /// Whether QEMU's byte-range locks are taken.
     public enum Locking {
-        /// Yes; a file system that has no locks is an error.
+        /// Lock; fail if the file system does not support locks.
         ON,
-        /// No.
+        /// Do not lock.
         OFF,
-        /// Yes, unless the file system has no locks.
+        /// Lock if the file system supports it.
         AUTO
     }
 
-    /// What a discard does.
+    /// How discard requests are handled.
     public enum Discard {
-        /// It releases the space.
+        /// Release the space.
         UNMAP,
-        /// Nothing.
+        /// Ignore the request.
         IGNORE
     }
 
-    /// How requests past the page cache are made. Those through it are made in threads, whatever
-    /// this says. The names are those of QEMU's `aio=`.
+    /// How direct I/O is submitted. Buffered I/O always uses threads. The names are those of QEMU's
+    /// `aio=`.
     public enum Aio {
-        /// The kernel carries them out by itself, where it can.
+        /// Linux native AIO where it is available, otherwise threads.
         AUTO,
-        /// The same.
+        /// Linux native AIO, with the same fallback as [#AUTO].
         NATIVE,
-        /// The same.
+        /// Accepted for compatibility with QEMU; behaves as [#AUTO].
         IO_URING,
-        /// Each in a thread that waits for it.
+        /// One blocking call per request in a thread pool.
         THREADS
     }
 
-    /// Checks that sharing is only asked for by readers.
+    /// Rejects `shareWriters` without `readOnly`.
     public FileOptions {
         if (shareWriters && !readOnly) {
             throw new IllegalArgumentException("shareWriters requires readOnly");
         }
     }
 
-    /// The defaults: to be written to, write-back, locked if possible, discards release space.
+    /// Returns the defaults: writable, write-back, locked if possible, and with discard enabled.
     public static FileOptions of(Path path) {
         return new FileOptions(path, false, CacheMode.WRITEBACK, Locking.AUTO, false, Discard.UNMAP, Aio.AUTO);
     }
 
-    /// The same, for reading only.
+    /// Returns a read-only copy.
     public FileOptions asReadOnly() {
         return new FileOptions(path, true, cache, locking, shareWriters, discard, aio);
     }
 
-    /// The same, for reading beside someone who may be writing.
+    /// Returns a read-only copy that allows other programs to write.
     public FileOptions sharedWithWriters() {
         return new FileOptions(path, true, cache, locking, true, discard, aio);
     }
 
-    /// The same with another cache mode.
+    /// Returns a copy with another cache mode.
     public FileOptions with(CacheMode mode) {
         return new FileOptions(path, readOnly, mode, locking, shareWriters, discard, aio);
     }
 
-    /// The same with another way of locking.
+    /// Returns a copy with another locking mode.
     public FileOptions with(Locking way) {
         return new FileOptions(path, readOnly, cache, way, shareWriters, discard, aio);
     }
 
-    /// The same with another meaning of discard.
+    /// Returns a copy with another discard mode.
     public FileOptions with(Discard meaning) {
         return new FileOptions(path, readOnly, cache, locking, shareWriters, meaning, aio);
     }
 
-    /// The same with requests past the page cache made in another way.
+    /// Returns a copy with another AIO mode.
     public FileOptions with(Aio way) {
         return new FileOptions(path, readOnly, cache, locking, shareWriters, discard, way);
     }

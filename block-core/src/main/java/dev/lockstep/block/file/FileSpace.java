@@ -9,16 +9,16 @@ import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// Which parts of a file take space: looking at that, and changing it.
+/// Queries and changes the allocation of a file: extents, hole punching and zeroing.
 ///
-/// What the file system or the drive turns out not to support is asked for once.
+/// An operation that the file system or drive does not support is tried only once.
 final class FileSpace {
-    /// The answer to one question; whoever wants more asks again. An extent is 32 bytes and costs a
-    /// system call or two, so a question costs at most 128 KiB and a few milliseconds.
+    /// The maximum number of extents per query. Each takes 32 bytes and up to two system calls, so
+    /// a query costs at most 128 KiB and a few milliseconds.
     private static final int EXTENTS_MAX = 4096;
 
-    /// Where a drive is told to zero or discard whole pages, none is left in the kernel's cache to
-    /// be merged with what the drive then holds.
+    /// Block devices are zeroed and discarded in whole pages, so that the page cache keeps no stale
+    /// part of a page.
     static final int PAGE_BYTES = Libc.PAGE_BYTES;
 
     /// How many pages a range touches.
@@ -35,8 +35,8 @@ final class FileSpace {
     private volatile boolean canZero = true;
     private volatile boolean canDiscard = true;
 
-    /// Where data were last found: some file systems walk through all of them to tell where they
-    /// end. It may say data of what was released since, which is never wrong.
+    /// The last data extent found. Some file systems scan a whole extent to find its end. The range
+    /// may have been released since, but reporting a hole as data is always safe.
     private volatile @Nullable Extent data;
 
     FileSpace(BlockDevice device, OpenFile file) {
@@ -44,16 +44,17 @@ final class FileSpace {
         this.file = file;
     }
 
-    /// Makes a range read as zeroes. On a block device it begins and ends with a page.
+    /// Zeroes a range. On a block device the range must be page-aligned.
     ///
-    /// @throws BlockException `UNSUPPORTED`, with nothing changed, if only writing would do it
+    /// @throws BlockException `UNSUPPORTED`, with nothing changed, if the range can only be zeroed
+    ///     by writing
     void zero(long offset, long length, boolean mayUnmap, boolean fast) throws BlockException {
         if (mayUnmap && canPunch) {
             int result = fallocate(PUNCH, offset, length);
             if (result == 0) {
                 return;
             }
-            canPunch = declined(result, "zero", offset, length);
+            canPunch = isStillSupported(result, "zero", offset, length);
         }
         if (canZero && !(file.device() && fast)) {
             int result = file.device()
@@ -62,7 +63,7 @@ final class FileSpace {
             if (result == 0) {
                 return;
             }
-            canZero = declined(result, "zero", offset, length);
+            canZero = isStillSupported(result, "zero", offset, length);
         }
         throw BlockException.at(Kind.UNSUPPORTED, device, "zero", offset, length, "fast zeroing is not supported");
     }
@@ -81,22 +82,23 @@ final class FileSpace {
             result = fallocate(PUNCH, offset, length);
         }
         if (result < 0) {
-            canDiscard = declined(result, "discard", offset, length);
+            canDiscard = isStillSupported(result, "discard", offset, length);
         }
     }
 
-    /// Says that the file has another length.
+    /// Invalidates the cached extent after a resize.
     void resized() {
         data = null;
     }
 
-    /// Whether a range is known to be data, without asking.
+    /// Returns whether the cached data extent covers a range.
     boolean isKnownData(long offset, long length) {
         Extent known = data;
         return known != null && known.offset() <= offset && offset + length <= known.end();
     }
 
-    /// Tells data from holes. A file that cannot say so is data throughout.
+    /// Returns the data and hole extents of a range. Without `SEEK_DATA` support, everything is
+    /// data.
     List<Extent> extents(long offset, long length, boolean firstOnly) {
         List<Extent> extents = new ArrayList<>();
         long end = offset + length;
@@ -115,8 +117,7 @@ final class FileSpace {
         }
         long next = Posix.lseek(file.fd(), position, Posix.SEEK_DATA);
         if (Errno.ENXIO.is(next)) {
-            // Somebody may have made the file shorter, and what is gone is no hole: reading it
-            // fails.
+            // What another program has truncated is not a hole: reading it must fail.
             return Posix.lseek(file.fd(), 0, Posix.SEEK_END) < file.length()
                     ? allData
                     : Extent.of(position, end - position, Extent.Kind.HOLE);
@@ -141,11 +142,11 @@ final class FileSpace {
         return result;
     }
 
-    /// Says what a call that failed means for the next one, where this one can be done without.
+    /// Classifies the failure of an optional operation, and throws if it is a real error.
     ///
-    /// @return false if the call is not supported; true if it was refused this time, as some are
-    ///     that are not aligned to the drive's liking, or while the drive is busy
-    private boolean declined(int result, String operation, long offset, long length) throws BlockException {
+    /// @return false if the operation is unsupported; true if only this call was rejected, for its
+    ///     alignment or because the drive is busy
+    private boolean isStillSupported(int result, String operation, long offset, long length) throws BlockException {
         if (Errno.isUnsupported(result)) {
             return false;
         }

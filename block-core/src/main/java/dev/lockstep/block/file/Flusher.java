@@ -6,15 +6,14 @@ import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
-/// Lets flushes that wait share one sync, and never forgets one that failed.
+/// Combines concurrent flushes into one sync, and remembers a failed sync.
 ///
-/// A flush is answered by a sync that *started* after the flush was asked for: one that is already
-/// running may have passed by what the flush must cover. So at most one sync runs, and all flushes
-/// that come meanwhile share the next.
+/// A flush needs a sync that starts after it was called, because a running sync may have missed its
+/// writes. At most one sync runs at a time, and all flushes that arrive meanwhile share the next.
 ///
-/// The kernel reports a failed write-back once, and drops the dirty pages or marks them clean; the
-/// next `fdatasync` succeeds without the data being there. Hence a failure is for good, unless the
-/// sync is one that does again what it could not do ([#retrying]).
+/// The kernel reports a write-back error only once and then drops the dirty pages, so the next
+/// `fdatasync` succeeds although data is lost. A failure is therefore permanent, unless the sync
+/// repeats the failed work ([#retrying]).
 public final class Flusher {
     /// Guards: all fields. Condition: `ended` wakes flushes when a sync ended.
     private final ReentrantLock lock = new ReentrantLock();
@@ -26,9 +25,9 @@ public final class Flusher {
     private long finished;
     private @Nullable BlockException failure;
 
-    /// Shares `sync`.
+    /// Creates a flusher for which a failed sync is permanent.
     ///
-    /// @param sync throws if not all of what was written before it is on stable storage
+    /// @param sync throws unless all earlier writes are on stable storage
     public Flusher(IoCall<@Nullable Void> sync) {
         this(sync, false);
     }
@@ -38,14 +37,14 @@ public final class Flusher {
         this.retries = retries;
     }
 
-    /// Shares a `sync` that, after one that failed, does what that one left undone, or fails too.
+    /// Creates a flusher for a sync that repeats whatever a failed sync left undone.
     public static Flusher retrying(IoCall<@Nullable Void> sync) {
         return new Flusher(sync, true);
     }
 
-    /// Returns when a sync that began after this call has ended.
+    /// Waits for a sync that starts after this call.
     ///
-    /// @throws BlockException if it failed, or any before it whose failure is for good
+    /// @throws BlockException if that sync fails, or an earlier one failed permanently
     public void flush() throws BlockException {
         lock.lock();
         try {

@@ -5,11 +5,11 @@ import java.nio.channels.FileChannel;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
 
-/// Makes durable that a file was made, renamed or deleted.
+/// Syncs a directory, which makes the creation, renaming or deletion of a file durable.
 public final class FolderSync {
     private FolderSync() {}
 
-    /// Stores which files lie beside one, and whether it does.
+    /// Syncs the directory that contains `file`.
     public static void around(Path file) throws IOException {
         Path folder = file.toAbsolutePath().resolveSibling("");
         try (FileChannel channel = FileChannel.open(folder, StandardOpenOption.READ)) {

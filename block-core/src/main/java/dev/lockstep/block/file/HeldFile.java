@@ -6,15 +6,16 @@ import java.nio.file.Path;
 import java.util.HashMap;
 import java.util.Map;
 
-/// A file that is closed to be opened anew. By then it may have another name, and its name may be
-/// another file's; but not for who opens it [#within] this.
+/// Keeps a file's identity while its node is reopened. The file may have been renamed or replaced
+/// since it was opened; code that runs [#within] this object still gets the same file for the old
+/// name.
 public final class HeldFile implements Reopenable.Hold {
     private static final ScopedValue<Map<String, HeldFile>> HELD = ScopedValue.newInstance();
 
     private final String name;
     private final int fd;
 
-    /// @param fd a descriptor of its own
+    /// @param fd a descriptor that this object owns
     HeldFile(String name, int fd) {
         this.name = name;
         this.fd = fd;
@@ -29,15 +30,15 @@ public final class HeldFile implements Reopenable.Hold {
         };
     }
 
-    /// A path to the file that a name means here.
+    /// Returns a path to the held file of this name, or the name itself if none is held.
     public static Path path(String name) {
         HeldFile held = HELD.orElse(Map.of()).get(name);
         return Path.of(held == null ? name : "/proc/self/fd/" + held.fd);
     }
 
-    /// Opens the file that a name means here.
+    /// Opens the held file of this name, or the path if none is held.
     ///
-    /// @return its descriptor, or a negated error number
+    /// @return a descriptor, or a negated error number
     static int open(String name, int flags) {
         HeldFile held = HELD.orElse(Map.of()).get(name);
         if (held == null) {
@@ -45,7 +46,7 @@ public final class HeldFile implements Reopenable.Hold {
         }
         int fd = Posix.open(path(name).toString(), flags, 0);
         if (fd < 0) {
-            // What somebody handed in, this process may not be allowed to open.
+            // The process may lack permission to open a file that was passed in.
             fd = FdSets.copy(held.fd, flags);
         }
         return fd < 0 && FdSets.contains(name) ? FdSets.open(name, flags) : fd;

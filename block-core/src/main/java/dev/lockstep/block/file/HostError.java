@@ -2,14 +2,14 @@ package dev.lockstep.block.file;
 
 import dev.lockstep.block.BlockException.Kind;
 
-/// An error number of Linux, for those who make errors up: 28 is `ENOSPC`.
+/// A Linux error number, such as 28 for `ENOSPC`.
 public record HostError(int number) {
-    /// What sort of failure it is.
+    /// Returns the error kind.
     public Kind kind() {
         return Errno.kind(-number);
     }
 
-    /// The same in words.
+    /// Returns the message.
     public String text() {
         return Errno.text(-number);
     }

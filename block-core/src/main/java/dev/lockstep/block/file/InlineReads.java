@@ -8,18 +8,19 @@ import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.util.concurrent.ConcurrentLinkedDeque;
 
-/// Reads past the page cache for which an event loop awaits the drive itself, as [InlineWaits]
-/// allows: to hand a read over takes as long as a fast drive does.
+/// Runs direct reads on the event loop, for as long as [InlineWaits] allows. Passing a read to
+/// another thread takes as long as a fast drive needs for it.
 ///
-/// What takes longer than the wait is handed over. The drive may still write to the memory that it
-/// was given; therefore that is a lane's own, which nobody uses until the drive has ended.
+/// A read that takes longer is repeated on the blocking path. The drive may still write to the
+/// first attempt's buffer, so each lane has its own buffer and is not reused until the read
+/// completes.
 final class InlineReads {
     private static final int BYTES_MAX = 64 << 10;
 
     /// How many event loops can wait at a time.
     private static final int LANES = 8;
 
-    /// Apart, because few programs need them.
+    /// Initialized lazily, because few programs use direct I/O.
     private static final class Lanes {
         static final ConcurrentLinkedDeque<Lane> IDLE = new ConcurrentLinkedDeque<>();
 
@@ -37,9 +38,9 @@ final class InlineReads {
 
     private final InlineWaits waits = new InlineWaits();
 
-    /// Fills the buffer, which may begin at any address.
+    /// Fills the buffer, which need not be aligned.
     ///
-    /// @return false if the read is to be handed over; the buffer has not changed
+    /// @return false if the caller must use the blocking path; the buffer is unchanged
     boolean read(int fd, long offset, ByteBuffer target) {
         if (target.remaining() > BYTES_MAX || Thread.currentThread().isVirtual()) {
             return false;
@@ -68,17 +69,17 @@ final class InlineReads {
         return done;
     }
 
-    /// A request begins that was handed over.
+    /// Records the start of a request on the blocking path.
     void begins() {
         waits.begins();
     }
 
-    /// It has ended.
+    /// Records the end of a request on the blocking path.
     void ends() {
         waits.ends();
     }
 
-    /// One read at a time, and the memory that it takes.
+    /// An AIO context and a buffer for one read at a time.
     private static final class Lane {
         private static final int EVENT = (int) Iocb.BYTES;
         private static final int TIMEOUT = EVENT + Iocb.EVENT_BYTES;
@@ -91,7 +92,7 @@ final class InlineReads {
         private final long buffer;
         private final ByteBuffer bytes;
 
-        /// The drive has not ended the last read.
+        /// Whether the last read timed out and is still in flight.
         private boolean late;
 
         Lane(long context) {
@@ -110,7 +111,7 @@ final class InlineReads {
             return !late || ends(0);
         }
 
-        /// Returns how many bytes were read, or something negative.
+        /// Returns the number of bytes read, or a negative value on failure or time-out.
         long read(int fd, long offset, int length) {
             request.set(Operation.READ, fd, buffer, length, offset);
             return Posix.ioSubmit(context, 1, request.list()) == 1 && ends(InlineWaits.NANOS)

@@ -5,55 +5,53 @@ import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.jspecify.annotations.Nullable;
 
-/// Makes writes to the page cache as long as they return at once.
+/// Runs buffered writes on threads that must not block, for as long as such writes return promptly.
 ///
-/// Buffered writes have no way of saying "only if you need not wait". But they wait in few cases:
-/// for another request that holds the file's lock in the kernel, and when too much of the cache is
-/// dirty. The first is known here, since all requests pass here. The second lasts for a while once
-/// it has begun: so a write that waited is followed by a pause in which none is tried.
+/// Linux has no non-blocking buffered write. A write blocks in two cases: another request holds the
+/// inode lock, or too many pages are dirty. The first is known here, because all requests pass
+/// through this class. The second persists for a while, so a write that blocked starts a pause
+/// during which no inline write is tried.
 ///
-/// A write may also take long because the thread lost its core, which on a busy machine is common
-/// and says nothing about the disk. The kernel counts how often a thread waited of its own accord,
-/// but asking costs as much as a tenth of a write. So a long write arouses suspicion, and only
-/// while there is suspicion the count is asked for; what shows in it leads to a pause. The pause is
-/// many times the wait, so that a disk that hangs takes little of its thread's time.
+/// A write may also be slow because its thread was preempted. The count of voluntary context
+/// switches distinguishes the two, but reading it costs 10 % of a write. It is therefore read only
+/// for one second after a slow write. The pause is many times the wait, so a hung disk takes little
+/// of the thread's time.
 ///
-/// A virtual thread that waits here takes its carrier with it. So few of them write at a time, and
-/// one carrier always stays for the others.
+/// A virtual thread that blocks here pins its carrier, so one carrier is always left free.
 final class InlineWrites {
-    /// Above this a write may have waited. Copying 64 KiB takes some 20 us; waiting for a disk
-    /// takes milliseconds.
+    /// A write that takes longer may have blocked. Copying 64 KiB takes about 20 us, and waiting
+    /// for a disk takes milliseconds.
     private static final long LONG_NANOS = 1_000_000;
 
-    /// Nobody is kept from a core for so long: no need for a second look.
+    /// A write that takes longer counts as blocked; preemption does not last that long.
     private static final long SURELY_WAITED_NANOS = 100_000_000;
 
     private static final long SUSPICION_NANOS = 1_000_000_000;
     private static final long PAUSE_MIN_NANOS = 10_000_000;
 
-    /// How far pauses are doubled. When the cache has room again, this much time is lost at most.
+    /// The limit for doubling pauses, and so the longest delay after the page cache has recovered.
     private static final long DOUBLED_PAUSE_MAX_NANOS = 1_000_000_000;
 
-    /// A thread loses at most a tenth of its time to waits.
+    /// The ratio of pause to wait: a thread spends at most 10 % of its time blocked.
     private static final long PAUSE_TO_WAIT = 10;
 
     private static final Semaphore SPARE_CARRIERS =
             new Semaphore(Runtime.getRuntime().availableProcessors() - 1);
 
-    /// Requests under way that may hold the file's lock while they wait for the disk.
+    /// The number of requests in flight that may hold the inode lock while they wait for the disk.
     private final AtomicInteger slowRequests = new AtomicInteger();
 
-    /// Before this time no write is tried. Threads that race to set these times are apart by no
-    /// more than a write.
+    /// No inline write is tried before this time. Racing updates differ by at most the duration of
+    /// a write.
     private volatile long pausedUntilNanos = System.nanoTime();
 
     private volatile long suspectedUntilNanos = pausedUntilNanos;
     private volatile long pauseNanos = PAUSE_MIN_NANOS;
 
-    /// Writes if that probably does not wait.
+    /// Writes if that is unlikely to block.
     ///
-    /// @param pipe holds the bytes; null if they are at `address`
-    /// @return how many bytes were written; negative if none
+    /// @param pipe holds the data; null if it is at `address`
+    /// @return the number of bytes written, or a negative value
     long write(int fd, @Nullable PagePipe pipe, long address, long length, long offset) {
         long begin = System.nanoTime();
         if (slowRequests.get() != 0 || begin - pausedUntilNanos < 0) {
@@ -95,7 +93,7 @@ final class InlineWrites {
         slowRequests.getAndDecrement();
     }
 
-    /// Waiting again soon after a pause doubles the next one.
+    /// Starts a pause, which doubles if the last one has only just ended.
     private void pause(long beginNanos, long endNanos) {
         boolean again = beginNanos - pausedUntilNanos < pauseNanos;
         long doubled = again ? Math.min(2 * pauseNanos, DOUBLED_PAUSE_MAX_NANOS) : PAUSE_MIN_NANOS;

@@ -8,20 +8,19 @@ import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import org.jspecify.annotations.Nullable;
 
-/// Makes system calls that block, on platform threads, while the virtual thread that asked parks.
+/// Runs blocking system calls on platform threads while the calling virtual thread parks.
 ///
-/// A native call pins its carrier, and there are only as many carriers as cores: without this, a
-/// few slow disks would stop every virtual thread of the process. Each device has an `IoPool` of
-/// its own, which bounds its calls in flight; the threads behind them are shared and come and go.
-/// So a disk that hangs keeps its own share of threads and takes none of another's.
+/// A native call pins its carrier, and there is one carrier per core, so a few slow disks could
+/// otherwise stop all virtual threads. Each device has its own `IoPool`, which limits its calls in
+/// flight; the threads are shared. A hung disk therefore cannot take another disk's threads.
 public final class IoPool {
-    /// Calls in flight a device. A disk reaches its best at a queue depth of 8 to 32; a thread
-    /// costs about 50 KiB of touched stack, so a device's share stays below 1 MiB.
+    /// The maximum number of calls in flight per device. Disks peak at a queue depth of 8 to 32. A
+    /// thread touches about 50 KiB of stack, so a device uses less than 1 MiB.
     static final int CALLS_IN_FLIGHT_MAX = 16;
 
     private static final long IDLE_SECONDS = 5;
 
-    /// Never more threads than devices times [#CALLS_IN_FLIGHT_MAX]: each has a permit.
+    /// Bounded by the permits: at most [#CALLS_IN_FLIGHT_MAX] threads per device.
     private static final ExecutorService THREADS = new ThreadPoolExecutor(
             0,
             Integer.MAX_VALUE,
@@ -32,7 +31,7 @@ public final class IoPool {
 
     private final Semaphore permits;
 
-    /// A share for one device.
+    /// Creates the pool of one device.
     public IoPool() {
         this(CALLS_IN_FLIGHT_MAX);
     }
@@ -41,7 +40,7 @@ public final class IoPool {
         permits = new Semaphore(callsInFlightMax);
     }
 
-    /// Makes the call and returns what it returns. On a platform thread it is made right here.
+    /// Runs the call and returns its result. A platform thread runs it directly.
     public <T extends @Nullable Object> T call(IoCall<T> call) throws BlockException {
         if (!Thread.currentThread().isVirtual()) {
             return call.run();
@@ -56,7 +55,7 @@ public final class IoPool {
         }
     }
 
-    /// A call on its way. Its outcome is published by its completion.
+    /// A submitted call. `completion` publishes its result.
     private static final class Task<T extends @Nullable Object> implements Runnable {
         private final IoCall<T> call;
         private final Completion completion = new Completion();

@@ -4,17 +4,18 @@ import java.lang.foreign.MemorySegment;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 
-/// A request as `io_submit` takes it, and the list of one that leads to it (linux/aio_abi.h):
+/// The control block of one `io_submit` request, with the one-element list that points to it
+/// (linux/aio_abi.h):
 ///
 ///     struct iocb { u64 data; u32 key, rw_flags; u16 opcode; s16 priority; u32 fd;
 ///                   u64 buffer, length; s64 offset; u64 reserved; u32 flags, eventfd; }
 ///
-/// What comes back is a `struct io_event { u64 data, obj; s64 res, res2; }`.
+/// The completion is a `struct io_event { u64 data, obj; s64 res, res2; }`.
 final class Iocb {
     static final long BYTES = 128;
     static final int EVENT_BYTES = 32;
 
-    /// Where an event has the result.
+    /// The offset of the result in an event.
     static final int EVENT_RESULT = 16;
 
     private static final int RW_FLAGS = 12;
@@ -25,7 +26,7 @@ final class Iocb {
     private static final int OFFSET = 40;
     private static final int LIST = 64;
 
-    /// What is asked for, with aio_abi.h's number.
+    /// An operation with its opcode from aio_abi.h.
     enum Operation {
         READ(0),
         WRITE(1);
@@ -40,8 +41,8 @@ final class Iocb {
     private final long address;
     private final ByteBuffer fields;
 
-    /// @param tag comes back with the event
-    /// @param memory [#BYTES] of it
+    /// @param tag is returned in the event's `data`
+    /// @param memory at least [#BYTES]
     Iocb(long tag, MemorySegment memory) {
         address = memory.address();
         fields = memory.asByteBuffer().order(ByteOrder.nativeOrder());
@@ -53,7 +54,7 @@ final class Iocb {
         fields.putLong(BUFFER, buffer).putLong(LENGTH, length).putLong(OFFSET, offset);
     }
 
-    /// The address of the list.
+    /// Returns the address of the one-element list for `io_submit`.
     long list() {
         return address + LIST;
     }

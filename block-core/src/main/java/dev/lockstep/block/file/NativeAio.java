@@ -8,17 +8,16 @@ import java.nio.ByteOrder;
 import java.util.concurrent.ConcurrentLinkedDeque;
 import org.jspecify.annotations.Nullable;
 
-/// Hands reads and writes past the page cache to the kernel (`io_submit`) while the virtual thread
-/// that asked parks. One thread, the reaper, awaits them all, and under load wakes many callers at
-/// a time; in [IoPool] each request would have a thread of its own wait for it.
+/// Submits direct reads and writes with Linux native AIO while the calling virtual thread parks.
+/// One reaper thread collects all completions, where [IoPool] needs a thread per request.
 ///
-/// The kernel is told not to wait, neither for a lock of the file nor for room in the drive's
-/// queue, since that would hold the caller's carrier. What it cannot begin so, it declines.
+/// Requests have `RWF_NOWAIT`, because waiting for the inode lock or the drive's queue would pin
+/// the caller's carrier. The kernel rejects a request that would have to wait.
 ///
-/// All devices share one instance. If one that hangs takes all [#IN_FLIGHT_MAX] slots, the others
-/// are declined and have their pools.
+/// All devices share one instance. If a hung device takes all [#IN_FLIGHT_MAX] slots, the others
+/// fall back to their thread pools.
 final class NativeAio {
-    /// Of the 65,536 that Linux allows all processes together by default.
+    /// By default Linux allows 65,536 requests for all processes together.
     private static final int IN_FLIGHT_MAX = 512;
 
     /// How many are reaped at a time.
@@ -40,8 +39,8 @@ final class NativeAio {
         Thread.ofPlatform().daemon().name("lockstep-aio").start(this::reap);
     }
 
-    /// The instance of this process; null if the kernel gives none, as in some sandboxes, or no
-    /// thread.
+    /// Returns the process's instance, or null if no AIO context or thread is available, as in some
+    /// sandboxes.
     static @Nullable NativeAio shared() {
         return SHARED;
     }
@@ -55,10 +54,10 @@ final class NativeAio {
         }
     }
 
-    /// Reads or writes. Offset, length and address fit the file's alignment.
+    /// Reads or writes. The offset, length and address must be aligned for the file.
     ///
-    /// @return how many bytes, or minus an error number. If that is not all of them, the blocking
-    ///     call has to show whether something is wrong.
+    /// @return the number of bytes, or a negated error number. After a short or failed transfer the
+    ///     caller repeats it with a blocking call, which reports any real error.
     long transfer(Operation operation, int fd, long address, long length, long offset) {
         Slot slot = idle.poll();
         if (slot == null) {
@@ -74,7 +73,7 @@ final class NativeAio {
         return result;
     }
 
-    /// Wakes callers, as long as the process lives.
+    /// Collects completions and wakes the callers. Never returns.
     private void reap() {
         MemorySegment memory = Arena.global().allocate(EVENTS_MAX * Iocb.EVENT_BYTES, Long.BYTES);
         ByteBuffer events = memory.asByteBuffer().order(ByteOrder.nativeOrder());
@@ -87,7 +86,7 @@ final class NativeAio {
         }
     }
 
-    /// A request's place.
+    /// The control block and result of one request.
     private static final class Slot {
         private final Iocb request;
         private volatile @Nullable Completion completion;

@@ -2,21 +2,21 @@ package dev.lockstep.block.file;
 
 import java.util.concurrent.atomic.AtomicLong;
 
-/// An open descriptor, and what is true of it for as long as it is open.
+/// An open descriptor and its properties.
 ///
-/// @param fd the descriptor; whoever holds this closes it
-/// @param device a device, whose length nobody here changes; otherwise a regular file
-/// @param inMemory its bytes are in memory (tmpfs, memfd), so no call on it waits for a disk
-/// @param noWait a read can be told not to wait for the disk
-/// @param end its length in bytes as it is known
-/// @param lock what keeps other programs out
-/// @param alignment what offsets, lengths and memory must be multiples of; 1 without `O_DIRECT`
+/// @param fd the descriptor, which the owner of this record closes
+/// @param device whether it is a device, which cannot be truncated, or a regular file
+/// @param inMemory whether it is on tmpfs or a memfd, so that no call waits for a disk
+/// @param noWait whether reads support `RWF_NOWAIT`
+/// @param end the last known length in bytes
+/// @param lock the image locks
+/// @param alignment for offsets, lengths and buffers, in bytes; 1 without `O_DIRECT`
 record OpenFile(
         int fd, boolean device, boolean inMemory, boolean noWait, AtomicLong end, FileLock lock, int alignment) {
-    /// What disks are counted in: a length that is no multiple is rounded up.
+    /// A disk's size is its file's length rounded up to a multiple of this.
     static final int SECTOR_BYTES = 512;
 
-    /// Enough for every drive, where neither kernel nor driver says what `O_DIRECT` needs.
+    /// The alignment for `O_DIRECT` if the kernel reports none. Sufficient for every drive.
     private static final int DIRECT_ALIGNMENT_FALLBACK = 4096;
 
     static OpenFile of(int fd, boolean direct, FileLock lock) {
@@ -26,25 +26,26 @@ record OpenFile(
                 fd,
                 !stat.regular(),
                 stat.regular() && (fileSystem == Posix.TMPFS_MAGIC || fileSystem == Posix.RAMFS_MAGIC),
-                !direct && canRefuseToWait(fd),
+                !direct && supportsNoWait(fd),
                 new AtomicLong(measure(fd)),
                 lock,
                 direct ? directAlignment(fd, stat) : 1);
     }
 
-    /// Whether a read can be told not to wait. Of a file that is not in the cache it then says so.
-    private static boolean canRefuseToWait(int fd) {
+    /// Returns whether reads support `RWF_NOWAIT`. `EAGAIN` means that they do and the data is not
+    /// cached.
+    private static boolean supportsNoWait(int fd) {
         long result = Posix.probeNoWait(fd);
         return result >= 0 || Errno.EAGAIN.is(result);
     }
 
-    /// Its length in bytes; negative is the number of the error why that is not known.
+    /// Returns the length in bytes, or a negated error number if it could not be measured.
     long length() {
         return end.get();
     }
 
-    /// Looks again how long it is. What has become shorter keeps its length: reading what was cut
-    /// off fails.
+    /// Adopts a larger length. A truncated file keeps its old length, so that reads of the missing
+    /// part fail.
     void remeasure() {
         end.accumulateAndGet(measure(fd), Math::max);
     }
@@ -58,7 +59,7 @@ record OpenFile(
         return Posix.lseek(fd, 0, Posix.SEEK_END);
     }
 
-    /// The length that is served. The bytes between the two read as zeroes until one is written.
+    /// Returns the disk's size: the length rounded up to a sector. The padding reads as zeroes.
     long size() {
         return (length() + SECTOR_BYTES - 1) & -SECTOR_BYTES;
     }

@@ -7,24 +7,23 @@ import java.nio.ByteOrder;
 import java.util.concurrent.atomic.AtomicReferenceArray;
 import org.jspecify.annotations.Nullable;
 
-/// Native memory that a system call needs besides its data: the error number, an `iovec`, a
-/// `rusage`. It is kept, so that a call allocates nothing.
+/// Reusable native memory for a system call's `errno`, `iovec` and `rusage`, so that calls do not
+/// allocate.
 ///
-/// A platform thread owns one for life. Virtual threads are too many and too short-lived for that:
-/// for the hot calls they borrow from a fixed set, and give back before they can be unmounted.
+/// Each platform thread owns one instance. Virtual threads are too numerous for that: on hot paths
+/// they borrow one from a fixed set, and return it before they can be unmounted.
 final class Scratch {
-    /// More than there can be carriers that are inside a call at once. A power of two.
+    /// A power of two larger than the number of carrier threads.
     private static final int LENT_MAX = 256;
 
-    // Where things lie in the memory of one: the error number first.
+    // Offsets in the memory of an instance. `errno` is at 0.
     private static final int IOVEC = Long.BYTES;
     private static final int RUSAGE = IOVEC + 2 * Long.BYTES;
 
     private static final int CACHE_RANGE = RUSAGE;
     private static final int CACHE_STAT = CACHE_RANGE + 2 * Long.BYTES;
 
-    /// Three cache lines: no two threads write to the same one. A `rusage`, which is the last, is
-    /// two times of two words each and fourteen words.
+    /// Three cache lines, so that threads share none. The `rusage` at the end takes 18 words.
     private static final long BYTES = 192;
 
     private static final long ALIGNMENT = 64;
@@ -34,7 +33,7 @@ final class Scratch {
     private static final ThreadLocal<Scratch> OF_THREAD =
             ThreadLocal.withInitial(() -> new Scratch(-1, Arena.ofAuto().allocate(BYTES, ALIGNMENT)));
 
-    /// Apart, because most commands never lend one.
+    /// Initialized lazily, because most commands never borrow an instance.
     private static final class ToLend {
         static final AtomicReferenceArray<@Nullable Scratch> ALL = lendable();
 
@@ -44,26 +43,28 @@ final class Scratch {
     /// The error number of a call.
     final MemorySegment errno;
 
-    /// The same memory, all of it. A buffer, because the JVM generates code for each type of value
-    /// that a segment is asked for.
+    /// A view of the whole memory. It is a buffer because the JVM generates code for each value
+    /// type that is accessed through a segment.
     private final ByteBuffer memory;
 
-    /// Its place among those [ToLend], or -1 if a thread owns it.
+    /// The index in [ToLend], or -1 if a thread owns this instance.
     private final int place;
 
-    /// @param memory [#BYTES] of it
+    /// @param memory at least [#BYTES]
     private Scratch(int place, MemorySegment memory) {
         this.place = place;
         errno = memory;
         this.memory = memory.asByteBuffer().order(ByteOrder.nativeOrder());
     }
 
-    /// The calling thread's own. On a virtual thread this allocates: for calls that are rare there.
+    /// Returns the calling thread's instance. On a virtual thread this allocates, so use it only
+    /// for rare calls.
     static Scratch ofThread() {
         return OF_THREAD.get();
     }
 
-    /// The calling thread's own, or one that is lent until [#giveBack]; null if all are lent.
+    /// Returns the platform thread's instance, or lends one until [#giveBack]. Returns null if none
+    /// is free.
     static @Nullable Scratch take() {
         Thread thread = Thread.currentThread();
         if (!thread.isVirtual()) {
@@ -85,20 +86,20 @@ final class Scratch {
         }
     }
 
-    /// What the call left: minus its error number if it failed.
+    /// Returns `result`, or the negated `errno` if the call failed.
     long resultOf(long result) {
         return result >= 0 ? result : -memory.getInt(0);
     }
 
-    /// The address of a `struct iovec { void *base; size_t length; }` of this content.
+    /// Fills in a `struct iovec { void *base; size_t length; }` and returns its address.
     long iovec(long address, long length) {
         memory.putLong(IOVEC, address);
         memory.putLong(IOVEC + Long.BYTES, length);
         return errno.address() + IOVEC;
     }
 
-    /// The address of a `struct cachestat_range { u64 offset, length; }` of this content. It takes
-    /// the place of a `rusage`, as does the answer.
+    /// Fills in a `struct cachestat_range { u64 offset, length; }` and returns its address. It and
+    /// the `cachestat` overlap the `rusage`.
     long cacheRange(long offset, long length) {
         memory.putLong(CACHE_RANGE, offset);
         memory.putLong(CACHE_RANGE + Long.BYTES, length);
@@ -110,7 +111,7 @@ final class Scratch {
         return errno.address() + CACHE_STAT;
     }
 
-    /// Its first field.
+    /// Returns `nr_cache` of the `cachestat`.
     long cachedPages() {
         return memory.getLong(CACHE_STAT);
     }
@@ -120,7 +121,7 @@ final class Scratch {
         return errno.address() + RUSAGE;
     }
 
-    /// Its field ru_nvcsw.
+    /// Returns `ru_nvcsw` of the `rusage`.
     long voluntarySwitches() {
         return memory.getLong(VOLUNTARY_SWITCHES);
     }

@@ -7,10 +7,10 @@ import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
 import java.nio.ByteBuffer;
 
-/// Reads and writes of a file that may wait for the disk, and end only when all is done or has
-/// failed. They are for the threads of an [IoPool].
+/// Blocking reads and writes of a file, repeated until they are complete or fail. They run on the
+/// threads of an [IoPool].
 final class Transfers {
-    /// Heap buffers are copied in steps of this size: large enough to be cheap a byte.
+    /// Heap buffers are copied to native memory in steps of this size.
     private static final int BOUNCE_BYTES = 256 << 10;
 
     private final BlockDevice device;
@@ -83,7 +83,7 @@ final class Transfers {
         }
     }
 
-    /// Writes what lies in memory.
+    /// Writes `count` bytes of native memory.
     void writeFully(long offset, long address, long count) throws BlockException {
         for (long done = 0; done < count; ) {
             long put = Posix.pwrite(file.fd(), address + done, count - done, offset + done);
@@ -97,7 +97,7 @@ final class Transfers {
         }
     }
 
-    /// Where the remaining bytes of a direct buffer are.
+    /// Returns the address of a direct buffer's position.
     static long address(ByteBuffer buffer) {
         return MemorySegment.ofBuffer(buffer).address();
     }

@@ -1,26 +1,23 @@
-/// Regular files and block devices of a Linux host.
+/// Regular files and block devices on a Linux host.
 ///
-/// [FileDevice] is the device; [FileOptions] says which file and how. Below it, one idea a class:
+/// [FileDevice] is the block device, and [FileOptions] its configuration. It is built from these
+/// classes:
 ///
-/// - [Posix] is the C header: each system call with its signature, no policy. [Errno] says what a
-///   failed one means.
-/// - [OpenFile] is an open descriptor and what is known of it for good: its length, where it lives
-///   (disk or memory), the alignment that `O_DIRECT` asks for. It loops over short transfers.
-/// - [FileOpener] opens, and explains in one sentence why it could not. [FileLock] keeps QEMU's
-///   byte-range locks, so that QEMU and we never write one image at the same time.
-/// - [InlineWrites] decides when a write to the page cache may be tried on a thread that must not
-///   block. Reads need no such guess: the kernel itself says whether a read would block.
-/// - [Flusher] lets the flushes that wait share one `fdatasync`, and remembers a failed one.
-/// - [IoPool] is where system calls that block are made, since a native call pins the carrier of a
-///   virtual thread. [NativeAio] spares requests past the page cache that: the kernel has many at
-///   once, and nobody's thread waits. [InlineReads] spares reads that come one at a time the way
-///   there: the event loop waits for the drive, but not for long.
+/// - [Posix] binds the system calls, and [Errno] interprets their errors.
+/// - [OpenFile] is a descriptor with its length, file system type and `O_DIRECT` alignment.
+/// - [FileOpener] opens files. [FileLock] holds QEMU's image locks, so that QEMU and Lockstep never
+///   write to one image at the same time.
+/// - [InlineWrites] decides when a buffered write may run on a thread that must not block. Reads
+///   use `RWF_NOWAIT` instead.
+/// - [Flusher] combines concurrent flushes into one `fdatasync`, and remembers a failed one.
+/// - [IoPool] runs blocking system calls, which would otherwise pin a carrier thread.
+/// - [NativeAio] submits direct I/O without a thread per request. At queue depth 1, [InlineReads]
+///   lets the event loop wait briefly for a direct read.
 ///
-/// A disk is as long as its file, rounded up to 512 bytes, also past the page cache: there the last
-/// block is written whole and what is too much is cut off.
+/// A disk's size is its file's length rounded up to 512 bytes. With direct I/O the last block is
+/// written whole and the excess is then truncated.
 ///
-/// What is cached where: with [CacheMode#WRITEBACK], the default, the kernel's page cache holds
-/// what a flush has not yet made durable.
+/// With [CacheMode#WRITEBACK], the default, writes stay in the page cache until a flush.
 @NullMarked
 package dev.lockstep.block.file;
 

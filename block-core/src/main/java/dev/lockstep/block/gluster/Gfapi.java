@@ -7,7 +7,8 @@ import dev.lockstep.block.clientlib.NativeLibrary.Function;
 import dev.lockstep.block.clientlib.NativeLibrary.Returns;
 import org.jspecify.annotations.Nullable;
 
-/// The part of glfs.h that disks need, as of GlusterFS 6. Files, volumes and texts are addresses.
+/// Bindings for the part of `glfs.h` (GlusterFS 6 and later) that disks need. Files, volumes and
+/// strings are passed as addresses.
 final class Gfapi {
     private static final int EIO = 5;
 
@@ -63,9 +64,9 @@ final class Gfapi {
     // int glfs_fsync(glfs_fd_t *, ...)
     final Function blockingFsync;
 
-    /// void (*glfs_io_cbk)(glfs_fd_t *, ssize_t result, struct glfs_stat *before, struct glfs_stat
-    /// *after, void *data): it answers the request whose token is the `data`.
-    final long answered;
+    /// The `glfs_io_cbk` that completes the request whose token is its `data` argument. It reports
+    /// every failure as `EIO`; see [GlusterFile#errorOf].
+    final long onCompletion;
 
     private Gfapi(NativeLibrary library) throws BlockException {
         create = library.find("glfs_new", Returns.ADDRESS);
@@ -92,15 +93,15 @@ final class Gfapi {
         blockingZerofill = library.find("glfs_zerofill", Returns.INT);
         blockingDiscard = library.find("glfs_discard", Returns.INT);
         blockingFsync = library.find("glfs_fsync", Returns.INT);
-        answered = Answer.callback((_, result, _, _, token) -> {
+        onCompletion = Answer.callback((_, result, _, _, token) -> {
             Answer.give(token, result < 0 ? -EIO : result);
             return 0;
         });
     }
 
-    /// The library, which is looked for when it is first needed.
+    /// Loads the library on first use.
     ///
-    /// @throws BlockException if the machine has none
+    /// @throws BlockException if it is not installed
     static Gfapi load() throws BlockException {
         Gfapi found = loaded;
         if (found == null) {
@@ -110,6 +111,6 @@ final class Gfapi {
         return found;
     }
 
-    /// Loaded twice at worst, which does no harm.
+    /// A race may load the library twice, which is harmless.
     private static volatile @Nullable Gfapi loaded;
 }

@@ -15,7 +15,7 @@ import java.util.List;
 import java.util.Queue;
 import java.util.concurrent.ConcurrentLinkedQueue;
 
-/// An open file of a volume.
+/// An open file on a GlusterFS volume.
 final class GlusterFile implements LibraryDisk {
     private static final int O_RDWR = 2;
     private static final int O_EXCL = 0200;
@@ -30,7 +30,7 @@ final class GlusterFile implements LibraryDisk {
     private static final int ENXIO = 6;
     private static final int STAT_BYTES = 256;
 
-    /// Of a `struct stat`, on x86_64 and aarch64.
+    /// Offsets in `struct stat`, on x86_64 and aarch64.
     private static final int STAT_BLOCKS = 64;
 
     private static final int STAT_INODE = 8;
@@ -45,7 +45,7 @@ final class GlusterFile implements LibraryDisk {
     private final Gfapi api;
 
     private final String path;
-    private final boolean fresh;
+    private final boolean created;
 
     /// A `glfs_fd_t *`.
     private final long file;
@@ -64,21 +64,21 @@ final class GlusterFile implements LibraryDisk {
     record Mode(boolean readOnly, boolean create, boolean direct) {}
 
     private GlusterFile(
-            String description, GlusterVolume volume, String path, boolean fresh, boolean direct, long file) {
+            String description, GlusterVolume volume, String path, boolean created, boolean direct, long file) {
         this.direct = direct;
         this.description = description;
         this.volume = volume;
         this.api = volume.api;
         this.path = path;
-        this.fresh = fresh;
+        this.created = created;
         this.file = file;
     }
 
-    /// Opens a file, which blocks.
+    /// Opens a file. Blocks.
     static GlusterFile open(String description, GlusterVolume.Key key, String path, Mode mode) throws BlockException {
         GlusterVolume volume = GlusterVolume.connect(key);
         long file = -EEXIST;
-        boolean fresh;
+        boolean created;
         try (Arena arena = Arena.ofConfined()) {
             long name = Libc.text(arena, path);
             int cache = mode.direct() ? O_DIRECT : 0;
@@ -86,7 +86,7 @@ final class GlusterFile implements LibraryDisk {
                 int flags = O_RDWR | O_EXCL | cache;
                 file = volume.api.creat.call(volume.address, name, flags, MODE_OF_NEW);
             }
-            fresh = file >= 0;
+            created = file >= 0;
             if (file == -EEXIST) {
                 file = volume.api.open.call(volume.address, name, (mode.readOnly() ? 0 : O_RDWR) | cache);
             }
@@ -95,7 +95,7 @@ final class GlusterFile implements LibraryDisk {
             volume.release();
             throw failure("open", description, file);
         }
-        return new GlusterFile(description, volume, path, fresh, mode.direct(), file);
+        return new GlusterFile(description, volume, path, created, mode.direct(), file);
     }
 
     @Override
@@ -105,27 +105,27 @@ final class GlusterFile implements LibraryDisk {
 
     @Override
     public long read(long token, long offset, long address, long length) {
-        return api.pread.call(file, address, length, offset, 0, api.answered, token);
+        return api.pread.call(file, address, length, offset, 0, api.onCompletion, token);
     }
 
     @Override
     public long write(long token, long offset, long address, long length) {
-        return api.pwrite.call(file, address, length, offset, 0, api.answered, token);
+        return api.pwrite.call(file, address, length, offset, 0, api.onCompletion, token);
     }
 
     @Override
     public long zero(long token, long offset, long length) {
-        return api.zerofill.call(file, offset, length, api.answered, token);
+        return api.zerofill.call(file, offset, length, api.onCompletion, token);
     }
 
     @Override
     public long unmap(long token, long offset, long length) {
-        return api.discard.call(file, offset, length, api.answered, token);
+        return api.discard.call(file, offset, length, api.onCompletion, token);
     }
 
     @Override
     public long flush(long token) {
-        return api.fsync.call(file, api.answered, token);
+        return api.fsync.call(file, api.onCompletion, token);
     }
 
     /// libgfapi passes a callback its error in `errno`, which the JVM may overwrite on the way into
@@ -199,7 +199,7 @@ final class GlusterFile implements LibraryDisk {
         return api.ftruncate.call(file, bytes, 0, 0);
     }
 
-    /// Where the volume cannot tell, all is data.
+    /// Reports everything as data if the volume does not support `SEEK_DATA`.
     @Override
     public List<Extent> extents(long offset, long length) {
         Long idle = seekDescriptors.poll();
@@ -233,7 +233,7 @@ final class GlusterFile implements LibraryDisk {
 
     @Override
     public boolean isNew() {
-        return fresh;
+        return created;
     }
 
     @Override

@@ -10,19 +10,18 @@ import dev.lockstep.block.open.OptionReader;
 import java.util.ArrayList;
 import java.util.List;
 
-/// The driver `gluster`: a file on a volume of GlusterFS, with the options of QEMU's.
+/// The driver `gluster`, which opens a file on a GlusterFS volume with QEMU's options.
 ///
-///     volume            the volume
-///     path              the file within it
-///     server.0.type     inet (or tcp) or unix; may be left out
-///     server.0.host     a server of the volume, which tells where the others are
-///     server.0.port     24007 unless given
-///     server.0.path     the socket of a unix server; socket is the same
-///     server.1...       asked if the one before does not answer
-///     logfile           where the client library writes its log; /dev/stderr unless given
-///     debug             how much, from 0 (nothing) to 9; 4 (errors) unless given
-///     filename          in place of server, volume and path: gluster://SERVER/VOLUME/PATH
-///     create            on: the file is made if there is none. Ours alone
+/// | option | meaning |
+/// |---|---|
+/// | `volume`, `path` | the volume and the file in it |
+/// | `server.N.type` | `inet` (or `tcp`) or `unix`; optional |
+/// | `server.N.host`, `.port` | servers to try in order; the default port is 24007 |
+/// | `server.N.path` or `.socket` | the socket of a unix server |
+/// | `logfile` | the library's log file; standard error by default |
+/// | `debug` | the log level, from 0 (none) to 9; the default is 4 (errors) |
+/// | `filename` | `gluster://SERVER/VOLUME/PATH`, instead of `server`, `volume` and `path` |
+/// | `create` | on: creates the file if it does not exist (not in QEMU) |
 public final class GlusterOpener {
     private static final int LOG_LEVEL_MAX = 9;
     private static final int LOG_LEVEL_DEFAULT = 4;
@@ -39,7 +38,7 @@ public final class GlusterOpener {
 
     private GlusterOpener() {}
 
-    /// An [Opener].
+    /// Reads the options, as an [Opener].
     public static Opener.Opening read(NodeOptions options) throws BlockException {
         GlusterPlace place = options.has("filename")
                 ? GlusterPlace.parse(options.text("filename"))

@@ -9,10 +9,10 @@ import java.util.Locale;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
-/// Where a file of a volume is.
+/// The location of a file on a GlusterFS volume.
 ///
-/// @param servers any one of them tells where the volume's bricks are; the first that answers does
-/// @param path within the volume, with or without a slash before it
+/// @param servers tried in order; the first that responds provides the addresses of the bricks
+/// @param path relative to the volume, with or without a leading slash
 record GlusterPlace(List<Server> servers, String volume, String path) {
     static final int PORT_DEFAULT = 24007;
     static final int PORT_MAX = 65535;
@@ -43,9 +43,9 @@ record GlusterPlace(List<Server> servers, String volume, String path) {
         }
     }
 
-    /// Reads `gluster[+TRANSPORT]://[SERVER[:PORT]]/VOLUME/PATH[?socket=SOCKET]`.
+    /// Parses `gluster[+TRANSPORT]://[SERVER[:PORT]]/VOLUME/PATH[?socket=SOCKET]`.
     ///
-    /// @throws BlockException with one sentence that says what is wrong
+    /// @throws BlockException if the URI is invalid
     static GlusterPlace parse(String text) throws BlockException {
         URI uri;
         try {
@@ -100,7 +100,7 @@ record GlusterPlace(List<Server> servers, String volume, String path) {
         return new BlockException(Kind.INVALID, "'%s': %s".formatted(text, why));
     }
 
-    /// The same in one piece, for people, with the first server.
+    /// Returns a URI with the first server, for messages.
     String text() {
         Server first = servers.getFirst();
         String file = volume + (path.startsWith("/") ? "" : "/") + path;

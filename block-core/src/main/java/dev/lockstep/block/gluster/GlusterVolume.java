@@ -9,11 +9,11 @@ import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.locks.LockSupport;
 
-/// A connection to a volume, for one file at a time.
+/// A connection to a GlusterFS volume, used by one file at a time.
 ///
-/// To end one takes GlusterFS ten seconds, which nobody waits for: a thread does it later. Until
-/// then whoever opens a file of the same volume takes the connection over, so that a command that
-/// makes an image and then opens it connects once.
+/// `glfs_fini` takes ten seconds, so a background thread calls it after a short idle period. Until
+/// then the connection can be reused: a command that creates an image and then opens it connects
+/// once.
 final class GlusterVolume {
     private static final Map<Key, GlusterVolume> IDLE = new ConcurrentHashMap<>();
     private static final long IDLE_NANOS = 2_000_000_000;
@@ -29,9 +29,9 @@ final class GlusterVolume {
 
     private final Key key;
 
-    /// What distinguishes connections.
+    /// The settings that a connection must match to be reused.
     ///
-    /// @param logLevel 0 to 9, as the library has them
+    /// @param logLevel the library's log level, 0 to 9
     record Key(List<GlusterPlace.Server> servers, String name, String logFile, int logLevel) {}
 
     private GlusterVolume(Gfapi api, Key key, long address) {
@@ -40,10 +40,9 @@ final class GlusterVolume {
         this.address = address;
     }
 
-    /// Connects, which may take long.
+    /// Connects, or reuses an idle connection. Blocks.
     ///
-    /// @throws BlockException with one sentence if no server can be reached, or none knows the
-    ///     volume
+    /// @throws BlockException if no server is reachable or knows the volume
     static GlusterVolume connect(Key key) throws BlockException {
         GlusterVolume idle = IDLE.remove(key);
         if (idle != null) {
@@ -60,7 +59,7 @@ final class GlusterVolume {
                 return made;
             } finally {
                 if (!done) {
-                    made.endLater();
+                    made.closeInBackground();
                 }
             }
         }
@@ -88,9 +87,10 @@ final class GlusterVolume {
         setOption(arena, "*-open-behind", "pass-through", "on");
         // Otherwise the client caches writes to files that were opened with O_DIRECT.
         setOption(arena, "*-write-behind", "strict-O_DIRECT", "on");
-        // Otherwise what a failed flush did not write is forgotten, and the next one succeeds.
+        // Otherwise the write-behind cache drops the data of a failed flush, and the next flush
+        // succeeds.
         setOption(arena, "*-write-behind", "resync-failed-syncs-after-fsync", "on");
-        // The volume has a level of its own, which would count from when it is connected.
+        // Otherwise the volume's own log level applies once it is connected.
         setOption(arena, key.name(), "log-level", LOG_LEVELS.get(key.logLevel()));
         long _ = checked(key, api.init.call(address));
     }
@@ -114,29 +114,29 @@ final class GlusterVolume {
         return result;
     }
 
-    /// Gives the connection back. No file is open.
+    /// Makes the connection available for reuse. Its file must be closed.
     void release() {
         GlusterVolume other = IDLE.put(key, this);
         if (other != null) {
-            other.endLater();
+            other.closeInBackground();
         }
-        later(() -> {
+        inBackground(() -> {
             LockSupport.parkNanos(IDLE_NANOS);
             if (IDLE.remove(key, this)) {
-                end();
+                close();
             }
         });
     }
 
-    private void endLater() {
-        later(this::end);
+    private void closeInBackground() {
+        inBackground(this::close);
     }
 
-    private static void later(Runnable work) {
-        Thread.ofPlatform().daemon().name("lockstep-gluster-end").start(work);
+    private static void inBackground(Runnable work) {
+        Thread.ofPlatform().daemon().name("lockstep-gluster-close").start(work);
     }
 
-    private void end() {
+    private void close() {
         long _ = api.fini.call(address);
     }
 }

@@ -1,9 +1,7 @@
-/// Files on a volume of GlusterFS as disks, through its client library `libgfapi`: no mount is
-/// needed.
+/// The `gluster` driver: files on a GlusterFS volume, accessed through `libgfapi` without a mount.
 ///
-/// [GlusterOpener] reads the options, [GlusterPlace] the name in one piece. [Gfapi] is the part of
-/// `glfs.h` that is needed, [GlusterVolume] a connection to a volume and [GlusterFile] an open file of
-/// one.
+/// [GlusterOpener] reads the options and [GlusterPlace] parses URIs. [Gfapi] binds the library.
+/// [GlusterVolume] is a connection to a volume, and [GlusterFile] an open file.
 @NullMarked
 package dev.lockstep.block.gluster;
 

@@ -11,19 +11,19 @@ import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
 import java.util.NoSuchElementException;
 
-/// Functions of the C library on 64-bit Linux, all with one signature: six `long`s to a `long`.
+/// Calls functions of the C library on 64-bit Linux through one signature: six `long` arguments and
+/// a `long` result.
 ///
-/// The JVM generates code for each *signature* that it meets, and a dozen of them took a third of a
-/// server's start. One, which leaves the error number, serves all functions that take up to six
-/// integers or addresses: both ABIs (x86_64 and aarch64) pass that many in registers, the first
-/// parameter in the first of them whatever the width, and a function neither sees nor minds those
-/// that it does not take; a variadic one finds its integers in the same registers.
+/// The JVM generates code for each signature that it links, which is slow at start-up. One
+/// signature that captures `errno` covers every function with up to six integer or address
+/// parameters. Both ABIs (x86_64 and aarch64) pass those in registers, whatever their width and
+/// also to variadic functions, and a function ignores the registers that it does not use.
 ///
-/// - What is narrower than a `long` is widened by the caller.
-/// - **A result that C calls `int` must be narrowed to `int`**: the upper half is not defined.
+/// - The caller widens narrower arguments to `long`.
+/// - **An `int` result must be cast to `int`**, because its upper half is undefined.
 /// - Addresses are numbers. The caller keeps the memory alive.
 ///
-/// For the same reason a function is called by its address, and not through a handle bound to it.
+/// For the same reason, functions are called by address and not through bound method handles.
 @SuppressWarnings("restricted") // the one class that binds functions of the C library
 public final class Libc {
     private static final int PARAMETERS = 6;
@@ -36,11 +36,11 @@ public final class Libc {
 
     private static final Function DLSYM = new Function(LINKER.defaultLookup().findOrThrow("dlsym"));
 
-    /// Where a function is.
+    /// A function of the C library.
     public record Function(MemorySegment address) {
-        /// Calls it.
+        /// Calls the function.
         ///
-        /// @param errno where the error number is left: at least [#ERRNO_BYTES] of native memory
+        /// @param errno receives the error number; at least [#ERRNO_BYTES] of native memory
         public long call(MemorySegment errno, long a, long b, long c, long d, long e, long f) {
             try {
                 return (long) ANY.invokeExact(address, errno, a, b, c, d, e, f);
@@ -52,17 +52,16 @@ public final class Libc {
         }
     }
 
-    /// What an error number takes, aligned to as much.
+    /// The size and alignment of `errno`, in bytes.
     public static final int ERRNO_BYTES = Integer.BYTES;
 
-    /// The unit of the kernel's memory and of its cache: 4 KiB on x86_64, up to 64 KiB on aarch64.
+    /// The page size in bytes: 4 KiB on x86_64, up to 64 KiB on aarch64.
     public static final int PAGE_BYTES = call("getpagesize");
 
     private Libc() {}
 
-    /// Looks a function up as the dynamic linker would for a C program, so that a preloaded library
-    /// can stand in for it: that is how faults are injected. The linker's own lookup sees only
-    /// libc.
+    /// Looks up a function as the dynamic linker would for a C program, so that `LD_PRELOAD` can
+    /// replace it to inject faults. The JDK's default lookup searches only libc.
     public static Function function(String name) {
         try (Arena arena = Arena.ofConfined()) {
             MemorySegment errno = arena.allocate(ERRNO_BYTES, ERRNO_BYTES);
@@ -73,10 +72,9 @@ public final class Libc {
         }
     }
 
-    /// Calls a function that is called rarely: it is looked up each time.
+    /// Looks up and calls a rarely used function that returns an `int`.
     ///
     /// @param arguments at most six
-    /// @return its result, if that is an `int`
     public static int call(String name, long... arguments) {
         long[] a = Arrays.copyOf(arguments, PARAMETERS);
         try (Arena arena = Arena.ofConfined()) {
@@ -85,7 +83,7 @@ public final class Libc {
         }
     }
 
-    /// The address of a C string.
+    /// Copies a string to native memory and returns its address.
     public static long text(Arena arena, String text) {
         byte[] bytes = text.getBytes(StandardCharsets.UTF_8);
         MemorySegment string = arena.allocate(bytes.length + 1L);

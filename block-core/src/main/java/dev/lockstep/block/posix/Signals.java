@@ -5,18 +5,18 @@ import java.lang.foreign.MemorySegment;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 
-/// Signals that a thread waits for instead of being interrupted by them. All threads must have them
-/// blocked, so whoever starts the process has to block them.
+/// Synchronous signal handling with `sigwait`. The signals must be blocked in every thread, so the
+/// launcher blocks them before it starts the JVM.
 public final class Signals {
-    /// The terminal is gone.
+    /// SIGHUP: the terminal was closed.
     public static final int HUP = 1;
     /// Ctrl-C.
     public static final int INT = 2;
     /// Ctrl-\.
     public static final int QUIT = 3;
-    /// Asks how far a command is.
+    /// SIGUSR1: requests a progress report.
     public static final int USR1 = 10;
-    /// Asks for an end.
+    /// SIGTERM: requests shutdown.
     public static final int TERM = 15;
 
     private static final int SET_BYTES = 128;
@@ -34,7 +34,7 @@ public final class Signals {
         }
     }
 
-    /// Whether this process ignores a signal, as `nohup` has it begin.
+    /// Returns whether the process ignores a signal, as it does under `nohup`.
     public static boolean isIgnored(int signal) {
         try (Arena arena = Arena.ofConfined()) {
             ByteBuffer action = memory(arena, ACTION_BYTES);
@@ -43,7 +43,7 @@ public final class Signals {
         }
     }
 
-    /// Waits for the next of these signals and returns it. It holds a platform thread.
+    /// Waits for one of these signals and returns it. Occupies a platform thread.
     public static int await(int... signals) {
         try (Arena arena = Arena.ofConfined()) {
             ByteBuffer set = memory(arena, SET_BYTES);

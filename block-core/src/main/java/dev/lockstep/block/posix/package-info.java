@@ -1,5 +1,4 @@
-/// The C library: how its functions are found and called. What they mean is known only to those who
-/// call them.
+/// Calls to the C library through the foreign function API, and signal handling.
 @NullMarked
 package dev.lockstep.block.posix;
 

@@ -9,18 +9,18 @@ import java.util.List;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/// One request made to every child at once, and how each fared.
+/// The results of one request that was sent to all children in parallel.
 ///
-/// @param children whom it was made to
-/// @param failures for each child why it failed, or null if it did not
+/// @param children the children that received it
+/// @param failures each child's error, or null if it succeeded
 record Ballot(List<QuorumChild> children, List<@Nullable BlockException> failures) {
-    /// What a child is asked to do.
+    /// The request to run on one child.
     interface Vote {
         void cast(int index, QuorumChild child) throws BlockException;
     }
 
-    /// Asks every child at once and waits for all: the first on this thread, the others on virtual
-    /// ones.
+    /// Runs the request on all children and waits for them. The first child uses the calling
+    /// thread, and the others virtual threads.
     static Ballot hold(List<QuorumChild> children, Vote vote) {
         List<@Nullable BlockException> failures = new ArrayList<>(Collections.nCopies(children.size(), null));
         List<Thread> others = new ArrayList<>();
@@ -41,8 +41,8 @@ record Ballot(List<QuorumChild> children, List<@Nullable BlockException> failure
         return failures.stream().filter(failure -> failure == null).count();
     }
 
-    /// The first failure of the kind that most children failed with.
-    BlockException commonest() {
+    /// Returns the first error of the most frequent kind.
+    BlockException mostCommonFailure() {
         Map<Kind, Integer> counts = new EnumMap<>(Kind.class);
         BlockException found = null;
         for (BlockException failure : failures) {
@@ -62,7 +62,7 @@ record Ballot(List<QuorumChild> children, List<@Nullable BlockException> failure
         return counts.getOrDefault(failure.kind(), 0);
     }
 
-    /// A child whose device breaks in an unforeseen way has failed like any other.
+    /// Treats an unexpected exception as a failure of that child.
     private static @Nullable BlockException cast(Vote vote, int index, QuorumChild child) {
         try {
             vote.cast(index, child);

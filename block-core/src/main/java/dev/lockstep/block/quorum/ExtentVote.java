@@ -5,12 +5,12 @@ import dev.lockstep.block.Extent.Kind;
 import java.util.ArrayList;
 import java.util.List;
 
-/// What two copies of a disk say together about where there is data.
+/// Combines the extents of two quorum children.
 final class ExtentVote {
     private ExtentVote() {}
 
-    /// What both say: a stretch is zero only if it is in both, and a hole only if it is one in
-    /// both. Ends where the shorter answer does.
+    /// Returns extents that are zero only where both lists are, and holes only where both are. The
+    /// result ends where the shorter list does.
     static List<Extent> agree(List<Extent> left, List<Extent> right) {
         List<Extent> agreed = new ArrayList<>();
         int a = 0;

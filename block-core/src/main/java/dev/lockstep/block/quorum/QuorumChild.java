@@ -2,8 +2,8 @@ package dev.lockstep.block.quorum;
 
 import dev.lockstep.block.graph.Gate;
 
-/// One of a quorum's copies.
+/// A child of a quorum.
 ///
-/// @param node its name, for events
+/// @param node its node name, for events
 /// @param gate the edge to it
 public record QuorumChild(String node, Gate gate) {}

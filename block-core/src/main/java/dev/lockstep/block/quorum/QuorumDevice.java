@@ -17,9 +17,9 @@ import java.util.Objects;
 import java.util.Set;
 import java.util.function.Consumer;
 
-/// Several copies of one disk. See the package's description.
+/// A device that keeps identical copies of a disk on several children. See the package description.
 public final class QuorumDevice implements BlockDevice {
-    /// As many copies as anybody has asked for, and more; each costs a thread a request.
+    /// The maximum number of children. Each costs one virtual thread per request.
     public static final int CHILDREN_MAX = 32;
 
     private final String name;
@@ -28,13 +28,13 @@ public final class QuorumDevice implements BlockDevice {
     private final long size;
     private final RangeLock locks = new RangeLock();
 
-    /// Replaced as a whole; a request uses the one it found.
+    /// Immutable and replaced as a whole. A request uses the list that it read first.
     private volatile List<QuorumChild> children;
 
-    /// A quorum of children of equal size.
+    /// Creates a quorum of children of equal size.
     ///
-    /// @param listener is told of events on the request's thread; must be quick and must not block
-    /// @throws BlockException if the options do not fit the children
+    /// @param listener receives events on the request's thread, and must not block
+    /// @throws BlockException if the options are invalid for these children
     public QuorumDevice(String name, QuorumOptions options, List<QuorumChild> children, Consumer<QuorumEvent> listener)
             throws BlockException {
         this.name = name;
@@ -53,9 +53,9 @@ public final class QuorumDevice implements BlockDevice {
         return children;
     }
 
-    /// Adds a child that holds the same bytes. The gates above are drained meanwhile.
+    /// Adds a child, which must already hold the same data. The caller drains the gates above.
     ///
-    /// @throws BlockException if it does not fit
+    /// @throws BlockException if its size or name is not acceptable
     public void addChild(QuorumChild child) throws BlockException {
         if (options.blkverify()) {
             throw new BlockException(Kind.INVALID, "Cannot add a child to a quorum in blkverify mode");
@@ -66,10 +66,9 @@ public final class QuorumDevice implements BlockDevice {
         children = List.copyOf(more);
     }
 
-    /// Removes a child. The gates above are drained meanwhile.
+    /// Removes a child. The caller drains the gates above.
     ///
-    /// @throws BlockException if there is none of that name, or fewer than the threshold would
-    ///     remain
+    /// @throws BlockException if there is no such child, or fewer than the threshold would remain
     public void removeChild(String node) throws BlockException {
         List<QuorumChild> fewer =
                 children.stream().filter(child -> !child.node().equals(node)).toList();
@@ -95,7 +94,7 @@ public final class QuorumDevice implements BlockDevice {
         return size;
     }
 
-    /// Native is what every child does by itself.
+    /// An operation is native only if it is native on every child.
     @Override
     public Capabilities capabilities() {
         List<Capabilities> all =
@@ -133,7 +132,7 @@ public final class QuorumDevice implements BlockDevice {
         source.position(source.limit());
     }
 
-    /// Also where that is slow for some: a child that declined would be left behind.
+    /// Ignores `FAST`: a child that declined would no longer match the others.
     @Override
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
         List<QuorumChild> voters = children;
@@ -153,7 +152,7 @@ public final class QuorumDevice implements BlockDevice {
         Ballot ballot = Ballot.hold(children, (_, child) -> child.gate().flush());
         reportFailures(Operation.FLUSH, ballot, 0, size);
         if (ballot.successes() < options.threshold()) {
-            throw ballot.commonest().again();
+            throw ballot.mostCommonFailure().again();
         }
     }
 
@@ -186,7 +185,7 @@ public final class QuorumDevice implements BlockDevice {
                 && first.gate().readNow(offset, target);
     }
 
-    /// With several children one of them might write and another decline.
+    /// Declines with several children, because one might write while another declines.
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
         List<QuorumChild> voters = children;
@@ -215,7 +214,7 @@ public final class QuorumDevice implements BlockDevice {
         }
     }
 
-    /// The first child's bytes go straight to the target, the others' to buffers of their own.
+    /// The first child reads into the target, and the others into temporary buffers.
     private void readByVote(long offset, ByteBuffer target) throws BlockException {
         int length = target.remaining();
         List<QuorumChild> voters = children;
@@ -231,7 +230,7 @@ public final class QuorumDevice implements BlockDevice {
         if (ballot.successes() < options.threshold() || winner < 0) {
             listener.accept(new QuorumEvent.Failure(name, offset, length));
             throw ballot.successes() < options.threshold()
-                    ? ballot.commonest().again()
+                    ? ballot.mostCommonFailure().again()
                     : disagreement(ballot, answers, offset);
         }
         ByteBuffer truth = answers.get(winner);
@@ -247,7 +246,7 @@ public final class QuorumDevice implements BlockDevice {
         }
     }
 
-    /// The first answer that the most children gave, or -1 if those are too few.
+    /// Returns the index of the first result with the most votes, or -1 if it misses the threshold.
     private int winner(Ballot ballot, List<ByteBuffer> answers) {
         int winner = -1;
         long most = options.threshold() - 1L;
@@ -281,7 +280,7 @@ public final class QuorumDevice implements BlockDevice {
         reportFailures(Operation.WRITE, ballot, offset, length);
         if (ballot.successes() < options.threshold()) {
             listener.accept(new QuorumEvent.Failure(name, offset, length));
-            throw ballot.commonest().again();
+            throw ballot.mostCommonFailure().again();
         }
     }
 

@@ -2,10 +2,9 @@ package dev.lockstep.block.quorum;
 
 import org.jspecify.annotations.Nullable;
 
-/// Something that an operator should hear about the children of a quorum. A flush concerns the
-/// whole device.
+/// A failure or disagreement among a quorum's children. The range of a flush is the whole device.
 public sealed interface QuorumEvent {
-    /// The kind of request it happened in.
+    /// The type of the affected request.
     enum Operation {
         /// A read.
         READ,
@@ -22,8 +21,8 @@ public sealed interface QuorumEvent {
     record ReportBad(Operation operation, @Nullable String error, String node, long offset, long length)
             implements QuorumEvent {}
 
-    /// A request found no quorum.
+    /// A request did not reach the vote threshold.
     ///
-    /// @param reference the name of the quorum
+    /// @param reference the quorum's node name
     record Failure(String reference, long offset, long length) implements QuorumEvent {}
 }

@@ -1,14 +1,15 @@
 package dev.lockstep.block.quorum;
 
-/// How a quorum decides.
+/// The settings of a quorum.
 ///
-/// @param threshold how many children must agree or succeed; at least 1, at most all
-/// @param readPattern how it reads
-/// @param rewriteCorrupted whether a child that was outvoted in a read is overwritten with what was
-///     decided
-/// @param blkverify whether it compares two copies for a test: then no child comes or goes
+/// @param threshold how many children must agree or succeed; from 1 to their number
+/// @param readPattern how reads are served
+/// @param rewriteCorrupted whether a child that was outvoted in a read is overwritten with the
+///     winning data
+/// @param blkverify whether the quorum compares two children for a test; they cannot be added or
+///     removed
 public record QuorumOptions(int threshold, ReadPattern readPattern, boolean rewriteCorrupted, boolean blkverify) {
-    /// For copies that are there to be relied on.
+    /// Creates settings with `blkverify` off.
     public QuorumOptions(int threshold, ReadPattern readPattern, boolean rewriteCorrupted) {
         this(threshold, readPattern, rewriteCorrupted, false);
     }
@@ -21,12 +22,12 @@ public record QuorumOptions(int threshold, ReadPattern readPattern, boolean rewr
         FIFO
     }
 
-    /// Reads by vote, and repairs nothing.
+    /// Returns settings that read by vote and repair nothing.
     public static QuorumOptions voting(int threshold) {
         return new QuorumOptions(threshold, ReadPattern.QUORUM, false);
     }
 
-    /// Reads from the first child that can be read.
+    /// Returns settings that read from the first child that does not fail.
     public static QuorumOptions fifo(int threshold) {
         return new QuorumOptions(threshold, ReadPattern.FIFO, false);
     }

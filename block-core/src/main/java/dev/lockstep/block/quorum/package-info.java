@@ -1,23 +1,20 @@
-/// Several copies of one disk.
+/// The quorum driver: identical copies of one disk on several children.
 ///
-/// A [dev.lockstep.block.quorum.QuorumDevice] sends every write, zero, discard and flush to all of
-/// its children at once, and succeeds if at least *threshold* of them did. Reading is either by
-/// vote (all children are read; the bytes that at least *threshold* of them agree on are the
-/// answer) or from the first child that can be read.
+/// A [dev.lockstep.block.quorum.QuorumDevice] sends every write, zero, discard and flush to all
+/// children in parallel, and succeeds if at least *threshold* of them do. A read either returns the
+/// data on which *threshold* children agree, or that of the first child that does not fail.
 ///
-/// A child that failed or was outvoted is reported as a
-/// [dev.lockstep.block.quorum.QuorumEvent.ReportBad], a request that found no quorum as a
-/// [dev.lockstep.block.quorum.QuorumEvent.Failure]; a bad child is used again with the next
-/// request.
+/// A child that fails or is outvoted causes a [dev.lockstep.block.quorum.QuorumEvent.ReportBad] and
+/// is used again for the next request. A request that misses the threshold causes a
+/// [dev.lockstep.block.quorum.QuorumEvent.Failure].
 ///
-/// **Overlapping requests** would reach the children in different orders, and the copies would
-/// differ from then on; a vote would meet a write that has reached only some. So changes hold their
-/// range exclusively until every child is done, and votes hold theirs shared (exclusively, if they
-/// may rewrite a child that was outvoted). A discard, after which each child might show something
-/// else, is passed on as a zero that may unmap.
+/// **Overlapping requests** could reach the children in different orders, and a vote could see a
+/// write that only some have completed. Writes therefore lock their range exclusively until all
+/// children are done. Votes lock theirs shared, or exclusively if they may repair a child. A
+/// discard could leave the children different, so it is sent as a zero request that may unmap.
 ///
-/// This is the general device, as QEMU has it. The primary of a replicated pair needs a stricter
-/// rule for its acknowledgements and has a device of its own.
+/// This is QEMU's general-purpose quorum. The primary of a replicated pair has stricter
+/// acknowledgement rules and uses its own device.
 @NullMarked
 package dev.lockstep.block.quorum;
 

@@ -16,7 +16,8 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Set;
 
-/// A window of another device. Whatever that can do without blocking, this can.
+/// The raw format: all of another device, or a range of it. Supports the same non-blocking requests
+/// as that device.
 public final class RawDevice implements BlockDevice, Resizable, Located {
     private final Gate file;
     private final long start;
@@ -32,12 +33,12 @@ public final class RawDevice implements BlockDevice, Resizable, Located {
         observer = StepObserver.below(file);
     }
 
-    /// All of a device.
+    /// Returns a raw node for the whole device.
     public static RawDevice whole(Gate file) {
         return new RawDevice(file, 0, file.size(), true);
     }
 
-    /// The part of a device from `offset` to its end.
+    /// Returns a raw node for the range from `offset` to the end of the device.
     public static RawDevice from(Gate file, long offset) throws BlockException {
         if (offset > file.size()) {
             throw new BlockException(
@@ -48,7 +49,7 @@ public final class RawDevice implements BlockDevice, Resizable, Located {
         return window(file, offset, file.size() - offset);
     }
 
-    /// `size` bytes of a device from `offset` on.
+    /// Returns a raw node for `size` bytes at `offset`.
     public static RawDevice window(Gate file, long offset, long size) throws BlockException {
         if (offset < 0 || size < 0 || offset > file.size() - size) {
             throw new BlockException(
@@ -137,7 +138,7 @@ public final class RawDevice implements BlockDevice, Resizable, Located {
         return file.storeNow(start + offset, length, pipe);
     }
 
-    /// Only the whole of a device grows with it.
+    /// Only a node without an offset or a size follows the size of its file.
     @Override
     public long remeasure() {
         if (whole) {

@@ -1,4 +1,4 @@
-/// The format that is none: the bytes of a disk as they are, or a window of them.
+/// The raw format: a device's bytes unchanged, optionally limited to a range.
 @NullMarked
 package dev.lockstep.block.raw;
 

@@ -7,14 +7,14 @@ import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
 import java.util.Map;
 
-/// A connection to a cluster and one of its pools.
+/// A connection to a Ceph cluster and one of its pools.
 ///
 /// @param address a `rados_t`
 /// @param pool a `rados_ioctx_t`
 record Cluster(Librbd api, long address, long pool) {
-    /// Connects, which may take long.
+    /// Connects. Blocks.
     ///
-    /// @throws BlockException with one sentence that says what is wrong
+    /// @throws BlockException if the cluster or the pool cannot be used
     static Cluster connect(RbdPlace place) throws BlockException {
         Librbd api = Librbd.load();
         try (Arena arena = Arena.ofConfined()) {
@@ -76,7 +76,7 @@ record Cluster(Librbd api, long address, long pool) {
         return result;
     }
 
-    /// Disconnects. No image is open.
+    /// Disconnects. All images must be closed.
     void close() throws BlockException {
         long _ = api.call("rados_ioctx_destroy", pool);
         long _ = api.call("rados_shutdown", address);

@@ -11,9 +11,9 @@ import java.util.Arrays;
 import java.util.stream.LongStream;
 import org.jspecify.annotations.Nullable;
 
-/// How the library unlocks an image that Ceph has encrypted.
+/// The format and password of an image that librbd encrypts.
 ///
-/// @param parent how the image is unlocked of which this is a clone; null if the same way
+/// @param parent the encryption of the clone's parent image; null if it is the same
 record Encryption(
         Format format, ByteBuffer password, @Nullable Encryption parent) {
     /// An `rbd_encryption_algorithm_t`. Loading an image ignores it.
@@ -32,7 +32,7 @@ record Encryption(
         }
     }
 
-    /// Finds the password that an option names.
+    /// Resolves an option that names a secret.
     interface Passwords {
         byte[] of(OptionReader options, String key) throws BlockException;
     }
@@ -47,9 +47,9 @@ record Encryption(
                 : null;
     }
 
-    /// Unlocks an image, a `rbd_image_t`.
+    /// Loads the key of an `rbd_image_t`.
     ///
-    /// @return minus an error number if that failed
+    /// @return a negated error number on failure
     long load(Librbd api, long image) throws BlockException {
         try (Arena arena = Arena.ofConfined()) {
             if (parent == null) {
@@ -77,7 +77,7 @@ record Encryption(
         }
     }
 
-    /// A `rbd_encryption_spec_t`: the format, and where its options are, and how long.
+    /// Builds an `rbd_encryption_spec_t`: the format, and the address and size of its options.
     private long[] spec(Arena arena) {
         int length = password.remaining();
         long text = arena.allocate(length)

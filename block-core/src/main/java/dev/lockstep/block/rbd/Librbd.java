@@ -14,8 +14,8 @@ import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import org.jspecify.annotations.Nullable;
 
-/// The part of librados.h and librbd.h that disks need. Clusters, pools, images and texts are
-/// addresses.
+/// Bindings for the part of `librados.h` and `librbd.h` that disks need. Clusters, pools, images
+/// and strings are passed as addresses.
 final class Librbd {
     /// The result of [#listData] if it stopped at its limit. No error has this number.
     static final int LISTING_FULL = -10_000;
@@ -42,10 +42,10 @@ final class Librbd {
     // int rbd_aio_flush(rbd_image_t, rbd_completion_t)
     final Function flush;
 
-    private final long answered;
+    private final long onCompletion;
     private final long listed;
 
-    /// What [#listData] is told, by the thread that asked.
+    /// The results of the running [#listData] calls, by the ID of the calling thread.
     private final Map<Long, Listing> listings = new ConcurrentHashMap<>();
 
     private record Listing(List<Extent> data, int max) {}
@@ -62,7 +62,7 @@ final class Librbd {
         zero = rbd.find("rbd_aio_write_zeroes", Returns.STATUS);
         flush = rbd.find("rbd_aio_flush", Returns.STATUS);
         // void (*rbd_callback_t)(rbd_completion_t, void *)
-        answered = Answer.callback((completion, token, _, _, _) -> {
+        onCompletion = Answer.callback((completion, token, _, _, _) -> {
             long result = resultOf.call(completion);
             long _ = release.call(completion);
             Answer.give(token, result);
@@ -79,16 +79,16 @@ final class Librbd {
         });
     }
 
-    /// Objects that follow each other are one extent: a disk has millions.
+    /// Merges adjacent objects into one extent, since an image can have millions of objects.
     private static void add(List<Extent> data, long offset, long length) {
         boolean joins = !data.isEmpty() && data.getLast().end() == offset;
         long start = joins ? data.removeLast().offset() : offset;
         data.add(Extent.of(start, offset + length - start, Extent.Kind.DATA));
     }
 
-    /// The libraries, which are looked for when they are first needed.
+    /// Loads the libraries on first use.
     ///
-    /// @throws BlockException if the machine has none
+    /// @throws BlockException if they are not installed
     static Librbd load() throws BlockException {
         Librbd found = loaded;
         if (found == null) {
@@ -98,18 +98,18 @@ final class Librbd {
         return found;
     }
 
-    /// A function that is called rarely, and returns minus an error number if it fails.
+    /// Looks up and calls a rarely used function. Returns a negated error number on failure.
     long call(String name, long... arguments) throws BlockException {
         NativeLibrary library = name.startsWith("rbd_") ? rbd : rados;
         return library.find(name, Returns.STATUS).call(arguments);
     }
 
-    /// Hands a request to the library, which answers the token.
+    /// Submits a request whose completion is reported under `token`.
     long begin(long token, Beginning request) {
         long completion;
         try (Arena arena = Arena.ofConfined()) {
             MemorySegment place = arena.allocate(Long.BYTES, Long.BYTES);
-            long refused = newCompletion.call(token, answered, place.address());
+            long refused = newCompletion.call(token, onCompletion, place.address());
             if (refused < 0) {
                 return refused;
             }
@@ -122,7 +122,7 @@ final class Librbd {
         return refused;
     }
 
-    /// What a call left where it was told to.
+    /// Reads a 64-bit output parameter.
     static long valueAt(MemorySegment place) {
         return place.asByteBuffer().order(ByteOrder.nativeOrder()).getLong(0);
     }
@@ -133,9 +133,9 @@ final class Librbd {
         long begin(long completion);
     }
 
-    /// Finds the objects of a range that exist.
+    /// Adds the existing objects of a range to `data`, as at most `max` extents.
     ///
-    /// @return minus an error number if that failed
+    /// @return [#LISTING_FULL] if it reached `max`, or a negated error number on failure
     long listData(long image, long offset, long length, List<Extent> data, int max) throws BlockException {
         long thread = Thread.currentThread().threadId();
         listings.put(thread, new Listing(data, max));

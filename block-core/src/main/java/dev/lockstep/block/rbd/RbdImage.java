@@ -13,7 +13,7 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// An open image.
+/// An open RBD image.
 final class RbdImage implements LibraryDisk {
     private static final Logger LOG = LoggerFactory.getLogger(RbdImage.class);
 
@@ -24,7 +24,7 @@ final class RbdImage implements LibraryDisk {
     /// The initial size of an encrypted image: enough for the largest LUKS header.
     private static final long ENCRYPTED_BYTES_MIN = 64 << 20;
 
-    /// Zeroes that keep their space.
+    /// `RBD_WRITE_ZEROES_FLAG_THICK_PROVISION`: the zeroes stay allocated.
     private static final int ZERO_THICK = 1;
 
     private static final long FEATURE_STRIPING = 1 << 1;
@@ -42,7 +42,7 @@ final class RbdImage implements LibraryDisk {
     private final Cluster cluster;
     private final Librbd api;
     private final @Nullable Encryption encryption;
-    private final boolean fresh;
+    private final boolean created;
 
     /// A `rbd_image_t`.
     private final long image;
@@ -50,19 +50,19 @@ final class RbdImage implements LibraryDisk {
     /// The size of the encryption header, in bytes. Set once, while the image is opened.
     private volatile long headerBytes;
 
-    private RbdImage(RbdPlace place, Cluster cluster, @Nullable Encryption encryption, boolean fresh, long image) {
+    private RbdImage(RbdPlace place, Cluster cluster, @Nullable Encryption encryption, boolean created, long image) {
         this.place = place;
         this.encryption = encryption;
         this.cluster = cluster;
         this.api = cluster.api();
-        this.fresh = fresh;
+        this.created = created;
         this.image = image;
     }
 
-    /// Opens an image, which blocks.
+    /// Opens an image. Blocks.
     ///
-    /// @param encryption null if the cluster has it as it is
-    /// @param create whether an empty one is made, where there must be none
+    /// @param encryption null if librbd does not encrypt the image
+    /// @param create whether to create an empty image, which must not exist
     static RbdImage open(RbdPlace place, @Nullable Encryption encryption, boolean readOnly, boolean create)
             throws BlockException {
         Cluster cluster = Cluster.connect(place);
@@ -72,7 +72,7 @@ final class RbdImage implements LibraryDisk {
             long name = Libc.text(arena, place.image());
             long pool = cluster.pool();
             if (create) {
-                // Objects have the length that the cluster is configured for.
+                // Order 0 selects the configured object size.
                 long _ = Cluster.checked(
                         place,
                         "cannot create the image",
@@ -116,7 +116,7 @@ final class RbdImage implements LibraryDisk {
         boolean done = false;
         try {
             long rawBytes = Cluster.checked(place, "cannot query the image size", length());
-            if (fresh) {
+            if (created) {
                 // librbd loads the key of an image that is not a clone when it formats it.
                 long _ = Cluster.checked(place, "cannot encrypt the image", encryption.writeHeader(api, image));
             } else {
@@ -126,13 +126,13 @@ final class RbdImage implements LibraryDisk {
                         encryption.load(api, image));
             }
             headerBytes = rawBytes - Cluster.checked(place, "cannot query the image size", length());
-            if (fresh) {
+            if (created) {
                 long _ = Cluster.checked(place, "cannot resize the image", resize(0));
             }
             done = true;
         } finally {
             if (!done) {
-                long _ = close(fresh);
+                long _ = close(created);
             }
         }
     }
@@ -174,11 +174,11 @@ final class RbdImage implements LibraryDisk {
 
     @Override
     public long length() throws BlockException {
-        return told("rbd_get_size");
+        return query("rbd_get_size");
     }
 
-    /// What a function tells of the image, in a place that it is given.
-    private long told(String function) throws BlockException {
+    /// Calls a getter that has one output parameter. Returns its value or a negated error number.
+    private long query(String function) throws BlockException {
         try (Arena arena = Arena.ofConfined()) {
             MemorySegment place = arena.allocate(Long.BYTES, Long.BYTES);
             long result = api.call(function, image, place.address());
@@ -189,7 +189,7 @@ final class RbdImage implements LibraryDisk {
     @Override
     public long allocatedBytes() throws BlockException {
         long length = length();
-        if (length <= 0 || !knowsObjects()) {
+        if (length <= 0 || !hasUsableObjectMap()) {
             return length == 0 ? 0 : -1;
         }
         long bytes = 0;
@@ -207,18 +207,17 @@ final class RbdImage implements LibraryDisk {
         return result >= 0 && headerBytes > 0 && length() > bytes ? api.call("rbd_resize", image, bytes) : result;
     }
 
-    /// Whether the image has a map of its objects that can be trusted, and is neither encrypted nor
-    /// a clone nor striped. Otherwise the cluster would be asked for each object, or tell wrong
-    /// places.
-    private boolean knowsObjects() throws BlockException {
-        long features = told("rbd_get_features");
-        long flags = told("rbd_get_flags");
+    /// Returns whether the image has a valid object map and is not encrypted, cloned or striped.
+    /// Otherwise listing objects would query the cluster for each one, or return wrong offsets.
+    private boolean hasUsableObjectMap() throws BlockException {
+        long features = query("rbd_get_features");
+        long flags = query("rbd_get_flags");
         return encryption == null
                 && features >= 0
                 && flags >= 0
                 && (features & (FEATURE_FAST_DIFF | FEATURE_STRIPING)) == FEATURE_FAST_DIFF
                 && (flags & (FLAG_OBJECT_MAP_INVALID | FLAG_FAST_DIFF_INVALID)) == 0
-                && told("rbd_get_overlap") == 0;
+                && query("rbd_get_overlap") == 0;
     }
 
     @Override
@@ -227,7 +226,7 @@ final class RbdImage implements LibraryDisk {
     }
 
     private List<Extent> extents(long offset, long length, int dataExtentsMax) throws BlockException {
-        if (!knowsObjects()) {
+        if (!hasUsableObjectMap()) {
             return List.of(Extent.of(offset, length, Extent.Kind.DATA));
         }
         long objectBytes;
@@ -237,7 +236,7 @@ final class RbdImage implements LibraryDisk {
                     place, "cannot query the object size", api.call("rbd_stat", image, info.address(), INFO_BYTES));
             objectBytes = Librbd.valueAt(info.asSlice(INFO_OBJECT_BYTES));
         }
-        // Before 2022 the library told wrong offsets unless asked from the beginning of an object.
+        // Before 2022, librbd returned wrong offsets unless the range began at an object boundary.
         long first = offset - offset % objectBytes;
         List<Extent> data = new ArrayList<>();
         long result = api.listData(image, first, offset + length - first, data, dataExtentsMax);
@@ -249,7 +248,7 @@ final class RbdImage implements LibraryDisk {
         return withHoles(data, offset, offset + length);
     }
 
-    /// Clips extents of data and fills what lies between.
+    /// Clips data extents to a range and fills the gaps with holes.
     static List<Extent> withHoles(List<Extent> data, long offset, long end) {
         List<Extent> all = new ArrayList<>();
         long at = offset;
@@ -283,7 +282,7 @@ final class RbdImage implements LibraryDisk {
 
     @Override
     public boolean isNew() {
-        return fresh;
+        return created;
     }
 
     @Override

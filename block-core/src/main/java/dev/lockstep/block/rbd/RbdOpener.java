@@ -13,26 +13,24 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 
-/// The driver `rbd`: an image in a Ceph cluster, with the options of QEMU's.
+/// The driver `rbd`, which opens an image in a Ceph cluster with QEMU's options.
 ///
-///     pool, namespace, image, snapshot
-///                         what it is called; a snapshot can only be read
-///     user                without `client.`; admin unless given
-///     conf                the cluster's configuration file, which names the monitors and the
-///                         keyring; the usual places are looked at unless it is given
-///     server.0.host, .port
-///                         the monitors, in place of those of the configuration file
-///     key-secret          the secret that is the user's key, in place of a keyring
-///     auth-client-required
-///                         cephx or none: what the client agrees to
-///     encrypt.format      luks, luks2 or luks-any: Ceph has encrypted the image, and unlocks it
-///     encrypt.key-secret  with this password
-///     encrypt.parent      the same of the image of which it is a clone, if that differs
-///     filename            in place of these: rbd:POOL/IMAGE@SNAPSHOT:id=USER:conf=FILE
-///     create              on: an empty image is made, where there must be none. Ours alone
-///     cluster-size        how long its objects are then; what the cluster says unless given
+/// | option | meaning |
+/// |---|---|
+/// | `pool`, `namespace`, `image`, `snapshot` | the image; a snapshot is read-only |
+/// | `user` | the Ceph user without `client.`; the default is `admin` |
+/// | `conf` | the configuration file; Ceph's search path by default |
+/// | `server.N.host`, `.port` | monitors, which replace those of the configuration file |
+/// | `key-secret` | the secret with the user's key, instead of a keyring |
+/// | `auth-client-required` | the acceptable methods: `cephx`, `none` |
+/// | `encrypt.format` | `luks`, `luks2` or `luks-any`, for an image that librbd encrypts |
+/// | `encrypt.key-secret` | the secret with its password |
+/// | `encrypt.parent` | the encryption of a clone's parent, if it differs |
+/// | `filename` | `rbd:POOL/IMAGE@SNAPSHOT:id=USER:conf=FILE`, instead of those options |
+/// | `create` | on: creates an empty image, which must not exist (not in QEMU) |
+/// | `cluster-size` | the object size of a new image; the cluster's setting by default |
 ///
-/// @param secrets finds keys by name
+/// @param secrets looks up keys and passwords by ID
 public record RbdOpener(Secrets secrets) implements Opener {
     private static final int PORT_MAX = 65535;
     private static final long OBJECT_BYTES_MIN = 4 << 10;
@@ -50,7 +48,7 @@ public record RbdOpener(Secrets secrets) implements Opener {
                         options.textOrNull("user"),
                         options.textOrNull("conf"),
                         Map.of());
-        // As with files, to go past the cache is to have none.
+        // As in QEMU, cache.direct=on disables librbd's cache.
         Map<String, String> settings = new HashMap<>();
         settings.put("rbd_cache", Boolean.toString(!options.common().cache().direct()));
         long objectBytes = options.bytes("cluster-size", 0);

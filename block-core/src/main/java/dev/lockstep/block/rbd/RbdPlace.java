@@ -8,14 +8,13 @@ import java.util.List;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/// Where an image is and how its cluster is reached.
+/// The name of an RBD image and the settings for connecting to its cluster.
 ///
-/// @param namespace empty for the pool's own
-/// @param snapshot empty for the image as it is
+/// @param namespace empty for the default namespace
+/// @param snapshot empty for the current contents
 /// @param user without `client.`; null for `admin`
-/// @param conf the cluster's configuration file; null for the first of the usual places that has
-/// one
-/// @param settings what counts more than the configuration file, by the names of its options
+/// @param conf the configuration file; null for Ceph's search path
+/// @param settings Ceph options that override the configuration file
 record RbdPlace(
         String pool,
         String namespace,
@@ -29,15 +28,15 @@ record RbdPlace(
 
     private static final String SCHEME = "rbd:";
 
-    /// The same with other settings.
+    /// Returns a copy with other settings.
     RbdPlace with(Map<String, String> others) {
         return new RbdPlace(pool, namespace, image, snapshot, user, conf, new LinkedHashMap<>(others));
     }
 
-    /// Reads `rbd:POOL/[NAMESPACE/]IMAGE[@SNAPSHOT][:OPTION=VALUE]...`, where a backslash takes the
-    /// meaning from the character after it.
+    /// Parses `rbd:POOL/[NAMESPACE/]IMAGE[@SNAPSHOT][:OPTION=VALUE]...`. A backslash escapes the
+    /// next character.
     ///
-    /// @throws BlockException with one sentence that says what is wrong
+    /// @throws BlockException if the name is invalid
     static RbdPlace parse(String text) throws BlockException {
         List<String> parts = split(text.substring(SCHEME.length()), ':');
         List<String> names = split(parts.getFirst(), '/');
@@ -69,7 +68,7 @@ record RbdPlace(
                 settings);
     }
 
-    /// Cuts at every separator that has no backslash before it.
+    /// Splits at every separator that is not escaped.
     private static List<String> split(String text, char separator) {
         List<String> parts = new ArrayList<>();
         int begin = 0;
@@ -93,7 +92,7 @@ record RbdPlace(
         return new BlockException(Kind.INVALID, "'%s': %s; %s".formatted(text, why, SYNTAX));
     }
 
-    /// The image in one piece, for people.
+    /// Returns the image's name for messages, without settings or keys.
     String text() {
         return "rbd:%s/%s%s%s"
                 .formatted(

@@ -1,9 +1,8 @@
-/// Images of Ceph's block device (RBD) as disks, through its client libraries `librados` and
-/// `librbd`: no kernel mapping is needed.
+/// The `rbd` driver: Ceph block device images, accessed through `librados` and `librbd` without a
+/// kernel mapping.
 ///
-/// [RbdOpener] reads the options, [RbdPlace] the name in one piece. [Librbd] is the part of
-/// `librados.h` and `librbd.h` that is needed, [Cluster] a connection to a pool, and [RbdImage] an
-/// open image.
+/// [RbdOpener] reads the options and [RbdPlace] parses `rbd:` names. [Librbd] binds the libraries.
+/// [Cluster] is a connection to a pool, and [RbdImage] an open image.
 @NullMarked
 package dev.lockstep.block.rbd;
 

@@ -82,18 +82,18 @@ public record NbdOpener(Function<String, @Nullable TlsCredentials> credentials, 
                 .withOpenTimeout(seconds(options, "open-timeout"))
                 .withReconnectDelay(seconds(options, "reconnect-delay"));
         String context = options.textOrNull("x-dirty-bitmap");
-        RemoteOptions told = context == null ? remote : remote.withAllocation(context);
+        RemoteOptions complete = context == null ? remote : remote.withAllocation(context);
         if (options.has("uri") || type(server) != Type.FD) {
-            return () -> RemoteDevice.open(told);
+            return () -> RemoteDevice.open(complete);
         }
-        if (!told.patience().reconnectDelay().isZero()
-                || !told.patience().openTimeout().isZero()
-                || (options.has("connections") && told.connections() > 1)) {
+        if (!complete.patience().reconnectDelay().isZero()
+                || !complete.patience().openTimeout().isZero()
+                || (options.has("connections") && complete.connections() > 1)) {
             throw options.invalid(
                     "a socket passed as a descriptor cannot be connected again: remove reconnect-delay, open-timeout and connections");
         }
         String name = server.text("str");
-        return () -> openDescriptor(name, named.applyAsInt(name), told.withConnections(1));
+        return () -> openDescriptor(name, named.applyAsInt(name), complete.withConnections(1));
     }
 
     /// @param taken the descriptor of that name, which is closed here; -1 if the name is a number
