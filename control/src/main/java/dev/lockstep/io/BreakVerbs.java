@@ -6,8 +6,7 @@ import dev.lockstep.io.Verb.Range;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// What is about requests that stop at a step of a disk above the driver `blkdebug`: `break`,
-/// `wait_break`, `resume` and `remove_break`.
+/// The `blkdebug` breakpoint commands: `break`, `wait_break`, `resume` and `remove_break`.
 final class BreakVerbs {
     static final List<Verb> ALL = List.of(
             new Verb(

@@ -1,16 +1,16 @@
 package dev.lockstep.io;
 
-/// A command failed. The message is all that is printed.
+/// The failure of a command. Only its message is printed.
 public final class CommandFailure extends Exception {
     private static final long serialVersionUID = 1L;
 
     /// Where the message goes.
     enum To {
-        /// What is wrong with a command, or what became of a request.
+        /// Standard output, for usage errors and failed requests.
         OUTPUT,
-        /// What is wrong with the session.
+        /// Standard error, for errors of the session.
         ERRORS,
-        /// Nowhere: everything was said.
+        /// Nowhere, because the failure has already been printed.
         NOBODY
     }
 
@@ -21,18 +21,18 @@ public final class CommandFailure extends Exception {
         this.to = to;
     }
 
-    /// Told where the output goes.
+    /// Returns a failure that is printed on standard output.
     public static CommandFailure said(String message) {
         return new CommandFailure(To.OUTPUT, message);
     }
 
-    /// Told where errors go.
+    /// Returns a failure that is printed on standard error.
     public static CommandFailure error(String message) {
         return new CommandFailure(To.ERRORS, message);
     }
 
-    /// A failure that was told already.
-    static CommandFailure told() {
+    /// Returns a failure that has already been printed.
+    static CommandFailure alreadyPrinted() {
         return new CommandFailure(To.NOBODY, "");
     }
 

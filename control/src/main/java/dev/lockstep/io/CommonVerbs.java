@@ -5,7 +5,7 @@ import dev.lockstep.io.Verb.Range;
 import java.util.List;
 import java.util.concurrent.TimeUnit;
 
-/// What is about the session: `info`, `aio_flush`, `sleep`, `help` and the ways to crash.
+/// The session commands: `info`, `aio_flush`, `sleep`, `help`, `abort` and `sigraise`.
 final class CommonVerbs {
     /// What a shell adds to a signal's number.
     private static final int SIGNAL_STATUS = 128;
@@ -84,7 +84,7 @@ final class CommonVerbs {
         crash((int) words.whole(0, SIGNAL_MAX));
     }
 
-    /// Ends at once, with nothing closed, as if a signal had ended it.
+    /// Exits immediately without closing anything, as if killed by the signal.
     private static void crash(int signal) {
         Runtime.getRuntime().halt(SIGNAL_STATUS + signal);
     }

@@ -9,28 +9,27 @@ import java.io.Closeable;
 import java.io.IOException;
 import org.jspecify.annotations.Nullable;
 
-/// An open disk.
+/// The open disk of a session.
 public interface Disk extends Closeable {
-    /// What its requests go through.
+    /// Returns the gate for its requests.
     Gate gate();
 
-    /// Whether its format tells what it has from what lies below it.
+    /// Returns whether its format distinguishes its own data from that of a backing image.
     boolean isLayered();
 
-    /// Where its requests can be stopped, or null if nothing below it is a `blkdebug`.
+    /// Returns the breakpoints of a `blkdebug` node below the disk, or null if there is none.
     @Nullable
     Breakpoints breakpoints();
 
-    /// Gives it another length.
+    /// Resizes the disk.
     ///
-    /// @param preallocation how much of the space that it gains takes its place at once: `off`
+    /// @param preallocation the preallocation mode for the new space, such as `off`
     void resize(long bytes, String preallocation) throws IOException;
 
-    /// What is to say of its format, in lines.
+    /// Returns the output of `info`.
     String information() throws BlockException;
 
-    /// What a range begins with. A depth of 1 is the disk itself, which is all that a format
-    /// without layers has.
+    /// Returns the first extent of a range. Its depth is always 1 for a format without layers.
     default Extent allocation(long offset, long length) throws BlockException {
         return isLayered()
                 ? ExtentLimit.first(gate(), offset, length)

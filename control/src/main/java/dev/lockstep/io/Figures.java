@@ -6,7 +6,7 @@ import java.math.RoundingMode;
 import java.nio.ByteBuffer;
 import java.util.Locale;
 
-/// How qemu-io writes sizes, rates, errors and bytes.
+/// Formats sizes, rates, errors and hex dumps as qemu-io does.
 public final class Figures {
     private static final String[] UNITS = {"KiB", "MiB", "GiB", "TiB", "PiB", "EiB"};
     private static final int ROW_BYTES = 16;
@@ -29,7 +29,7 @@ public final class Figures {
             value /= 1024;
             unit++;
         }
-        // Halves go to the even digit, as in C; Java's own formats take them up.
+        // Round half to even, as C does; Java's formats round half up.
         String number =
                 new BigDecimal(value).setScale(3, RoundingMode.HALF_EVEN).toPlainString();
         if (number.endsWith(".000")) {
@@ -42,10 +42,10 @@ public final class Figures {
         return bytes == Math.rint(bytes) ? Long.toString((long) bytes) : String.format(Locale.ROOT, "%.6f", bytes);
     }
 
-    /// What a request did and how long it took.
+    /// Formats the statistics of a request.
     ///
     /// @param done `read`, `wrote` or `discard`
-    /// @param forPrograms one line of numbers with commas between
+    /// @param forPrograms whether to print one line of comma-separated numbers
     static String report(String done, long offset, long bytes, long nanos, boolean forPrograms) {
         double seconds = Math.max(nanos, 1) / NANOS;
         double rate = bytes / seconds;
@@ -70,7 +70,7 @@ public final class Figures {
         return "%d:%02d:%05.2f".formatted(whole / 3600, whole / 60 % 60, whole % 60 + (seconds - whole));
     }
 
-    /// Rows of bytes, as numbers and as letters.
+    /// Formats a hex dump.
     static String dump(long offset, ByteBuffer bytes) {
         StringBuilder text = new StringBuilder();
         for (int row = 0; row < bytes.limit(); row += ROW_BYTES) {
@@ -87,7 +87,7 @@ public final class Figures {
         return text.toString();
     }
 
-    /// The C library's words for what went wrong.
+    /// Returns the `strerror` text for an error.
     static String reason(BlockException e) {
         return switch (e.kind()) {
             case IO, OUT_OF_RANGE, CORRUPT, GONE -> "Input/output error";

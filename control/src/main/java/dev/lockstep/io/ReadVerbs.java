@@ -6,7 +6,7 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// `read`, `readv` and `aio_read`.
+/// The commands `read`, `readv` and `aio_read`.
 final class ReadVerbs {
     private static final String COMMON = """
          -C: tell it in numbers with commas between
@@ -53,7 +53,7 @@ final class ReadVerbs {
 
     private ReadVerbs() {}
 
-    /// What to look for, and where in what was read.
+    /// The pattern to verify, and its range within the data read.
     private record Expected(byte value, int from, int length) {
         /// The whole of what was read.
         static @Nullable Expected in(Words words, int length) throws CommandFailure {
@@ -63,7 +63,7 @@ final class ReadVerbs {
 
         boolean isIn(ByteBuffer bytes) {
             MemorySegment part = MemorySegment.ofBuffer(bytes).asSlice(from, length);
-            // All bytes are the same if each is as its neighbour.
+            // All bytes are equal if each equals its neighbour.
             return length == 0
                     || (bytes.get(from) == value && part.asSlice(1).mismatch(part.asSlice(0, length - 1L)) < 0);
         }
@@ -118,8 +118,8 @@ final class ReadVerbs {
             throws CommandFailure {
         ByteBuffer bytes = ByteBuffer.allocateDirect(length);
         long nanos = session.timed(label, () -> session.gate().read(offset, bytes));
-        if (!tell(session, words, offset, bytes.flip(), nanos, expected)) {
-            throw CommandFailure.told();
+        if (!verifyAndPrint(session, words, offset, bytes.flip(), nanos, expected)) {
+            throw CommandFailure.alreadyPrinted();
         }
     }
 
@@ -136,17 +136,17 @@ final class ReadVerbs {
         }
         ByteBuffer bytes = ByteBuffer.allocateDirect(length);
         long begin = System.nanoTime();
-        session.beside("readv", () -> {
+        session.asynchronously("readv", () -> {
             session.gate().read(offset, bytes);
             long nanos = System.nanoTime() - begin;
-            boolean _ = tell(session, words, offset, bytes.flip(), nanos, expected);
+            boolean _ = verifyAndPrint(session, words, offset, bytes.flip(), nanos, expected);
         });
     }
 
-    /// Says what was read, in one piece.
+    /// Verifies a read and prints its output with one call.
     ///
-    /// @return whether it was what was expected
-    private static boolean tell(
+    /// @return whether the data matched the pattern
+    private static boolean verifyAndPrint(
             Session session, Words words, long offset, ByteBuffer bytes, long nanos, @Nullable Expected expected) {
         StringBuilder text = new StringBuilder();
         boolean right = expected == null || expected.isIn(bytes);

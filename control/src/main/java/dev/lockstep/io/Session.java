@@ -17,8 +17,8 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Carries out lines, one after the other. One thread uses it; the requests that it starts beside
-/// itself only print.
+/// Runs qemu-io command lines in order. Used by one thread; the asynchronous requests that it
+/// starts only print.
 public final class Session implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger(Session.class);
 
@@ -33,15 +33,15 @@ public final class Session implements AutoCloseable {
     private final Map<String, Verb> byAnyName = new LinkedHashMap<>();
     private final PrintStream output;
     private final PrintStream errors;
-    private final List<Thread> beside = new ArrayList<>();
+    private final List<Thread> asynchronously = new ArrayList<>();
     private @Nullable Disk disk;
     private boolean over;
     private boolean failed;
 
-    /// A session without a disk.
+    /// Creates a session without a disk.
     ///
-    /// @param errors gets what is wrong with the session
-    /// @param more verbs beside those that every session has
+    /// @param errors receives the session's error messages
+    /// @param more commands in addition to the standard ones
     public Session(PrintStream output, PrintStream errors, List<Verb> more) {
         this.output = output;
         this.errors = errors;
@@ -68,12 +68,12 @@ public final class Session implements AutoCloseable {
         return verb != null && WRITING.contains(verb.fullName());
     }
 
-    /// Whether `quit` was said.
+    /// Returns whether `quit` has run.
     public boolean isOver() {
         return over;
     }
 
-    /// Has no more lines carried out.
+    /// Stops the session from running further lines.
     public void end() {
         over = true;
     }
@@ -83,7 +83,7 @@ public final class Session implements AutoCloseable {
         return failed;
     }
 
-    /// Carries out a line, if there is anything in it.
+    /// Runs a command line. An empty line is ignored.
     public void run(String line) throws InterruptedException {
         List<String> words =
                 Arrays.stream(line.split(" ")).filter(w -> !w.isEmpty()).toList();
@@ -120,7 +120,7 @@ public final class Session implements AutoCloseable {
         verb.action().run(this, verb, Words.parse(verb, words, verb.known()));
     }
 
-    /// Prints at once, so that requests beside each other do not mix their lines.
+    /// Prints with one call, so that concurrent requests do not interleave their lines.
     public void print(String text) {
         output.print(text);
         output.flush();
@@ -131,12 +131,12 @@ public final class Session implements AutoCloseable {
         return disk;
     }
 
-    /// Has what follows be about a disk.
+    /// Sets the disk for the following commands.
     public void use(@Nullable Disk opened) {
         disk = opened;
     }
 
-    /// The open disk; the verb has said that it needs one.
+    /// Returns the open disk. Only for commands that declare `needsDisk`.
     public Disk disk() {
         Disk open = disk;
         if (open == null) {
@@ -149,16 +149,16 @@ public final class Session implements AutoCloseable {
         return disk().gate();
     }
 
-    /// Refuses to write to a disk that was opened for reading.
+    /// Fails if the disk was opened read-only.
     void checkWritable() throws CommandFailure {
         if (gate().capabilities().readOnly()) {
             throw CommandFailure.error("lockstep io: Block node is read-only");
         }
     }
 
-    /// Makes a request and tells how long it took.
+    /// Runs a request and returns its duration.
     ///
-    /// @param label what failed, if it does
+    /// @param label names the operation in the error message
     long timed(String label, Request request) throws CommandFailure {
         long begin = System.nanoTime();
         try {
@@ -169,38 +169,38 @@ public final class Session implements AutoCloseable {
         return System.nanoTime() - begin;
     }
 
-    /// What is printed of a failed request; the log has the rest.
+    /// Returns the short message for a failed request, and logs the full cause.
     static CommandFailure failed(String label, BlockException e) {
         LOG.info("{}", e.getMessage());
         return CommandFailure.said("%s failed: %s".formatted(label, Figures.reason(e)));
     }
 
-    /// Does something beside what follows. Its failure is printed and not a failed command.
-    void beside(String label, Request request) {
-        beside.removeIf(thread -> !thread.isAlive());
-        beside.add(Thread.ofVirtual().start(() -> {
+    /// Starts an asynchronous request. Its failure is printed but does not fail the command.
+    void asynchronously(String label, Request request) {
+        asynchronously.removeIf(thread -> !thread.isAlive());
+        asynchronously.add(Thread.ofVirtual().start(() -> {
             try {
                 request.run();
             } catch (BlockException e) {
                 print(failed(label, e).getMessage() + "\n");
             } catch (OutOfMemoryError e) {
-                BlockException told = new BlockException(Kind.NO_MEMORY, "no memory is left", e);
-                print(failed(label, told).getMessage() + "\n");
+                BlockException alreadyPrinted = new BlockException(Kind.NO_MEMORY, "no memory is left", e);
+                print(failed(label, alreadyPrinted).getMessage() + "\n");
             }
         }));
     }
 
-    /// Whether requests are under way beside what follows.
+    /// Returns whether asynchronous requests are in flight.
     public boolean isBusy() {
-        return beside.stream().anyMatch(Thread::isAlive);
+        return asynchronously.stream().anyMatch(Thread::isAlive);
     }
 
-    /// Waits for what was begun beside.
+    /// Waits for all asynchronous requests.
     public void awaitBeside() throws InterruptedException {
-        for (Thread thread : beside) {
+        for (Thread thread : asynchronously) {
             thread.join();
         }
-        beside.clear();
+        asynchronously.clear();
     }
 
     /// Closes the disk, if one is open.

@@ -7,7 +7,8 @@ import java.io.IOException;
 import java.util.List;
 import java.util.Locale;
 
-/// What is about space and length: `discard`, `flush`, `alloc`, `map`, `length` and `truncate`.
+/// The commands for allocation and size: `discard`, `flush`, `alloc`, `map`, `length` and
+/// `truncate`.
 final class SpaceVerbs {
     private static final int SECTOR_BYTES = 512;
 

@@ -2,15 +2,15 @@ package dev.lockstep.io;
 
 import java.util.List;
 
-/// A command of a session.
+/// The definition of a qemu-io command.
 ///
-/// @param name its name, and after a space its short name if it has one
-/// @param arguments how many words may follow its name
-/// @param needsDisk whether there must be an open disk
-/// @param synopsis what may follow its name, for people
-/// @param summary what it does, in a few words
-/// @param details more of it, or nothing
-/// @param known its options' letters, for [Words#parse]
+/// @param name the name, optionally followed by a space and a short name
+/// @param arguments how many words may follow the name
+/// @param needsDisk whether a disk must be open
+/// @param synopsis the arguments as shown in help
+/// @param summary a one-line description
+/// @param details further help; may be empty
+/// @param known the option letters, for [Words#parse]
 public record Verb(
         String name,
         Range arguments,
@@ -21,19 +21,19 @@ public record Verb(
         String known,
         Action action) {
 
-    /// One that needs a disk, and has no options.
+    /// Defines a command that needs a disk and has no options.
     public Verb(String name, Range arguments, String synopsis, String summary, Action action) {
         this(name, arguments, true, synopsis, summary, "", "", action);
     }
 
-    /// From so many to so many.
+    /// An inclusive range of argument counts.
     public record Range(int min, int max) {
-        /// So many or more.
+        /// Returns a range without an upper limit.
         public static Range atLeast(int min) {
             return new Range(min, Integer.MAX_VALUE);
         }
 
-        /// So many.
+        /// Returns a range of one value.
         public static Range exactly(int count) {
             return new Range(count, count);
         }
@@ -51,13 +51,13 @@ public record Verb(
         }
     }
 
-    /// What a verb does.
+    /// The implementation of a command.
     public interface Action {
-        /// Does it.
+        /// Runs the command.
         void run(Session session, Verb verb, Words words) throws CommandFailure, InterruptedException;
     }
 
-    /// All names that it goes by, the full one first.
+    /// Returns the full name, followed by the short name if there is one.
     List<String> names() {
         return List.of(name.split(" "));
     }
@@ -66,18 +66,18 @@ public record Verb(
         return names().getFirst();
     }
 
-    /// How it is used, in one line.
+    /// Returns the usage line.
     String usage() {
         String what = synopsis.isEmpty() ? "" : synopsis + " ";
         return "%s %s-- %s".formatted(fullName(), what, summary);
     }
 
-    /// A failure that shows how it is used.
+    /// Returns a failure that prints the usage line.
     public CommandFailure misused() {
         return CommandFailure.said(usage());
     }
 
-    /// What getopt says, and how it is used.
+    /// Returns a failure that prints getopt's message and the usage line.
     CommandFailure refuse(String reason) {
         System.err.println(fullName() + ": " + reason);
         return misused();

@@ -7,18 +7,17 @@ import java.util.List;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/// The words of a command after its name: letters with or without a value, and arguments, in any
-/// order, as getopt takes them.
+/// The options and arguments of a command line, parsed as getopt does.
 ///
-/// @param letters the options that were given, with their values or an empty text
-/// @param arguments everything else
+/// @param letters the options that were given, with their values or an empty string
+/// @param arguments the remaining words
 public record Words(Map<Character, String> letters, List<String> arguments) {
-    /// The most that one request has: what QEMU allows, the last sector below 2 GiB.
+    /// QEMU's maximum request size: the last sector boundary below 2 GiB.
     static final int REQUEST_BYTES_MAX = Integer.MAX_VALUE / 512 * 512;
 
-    /// Takes words apart.
+    /// Parses the words after a command's name.
     ///
-    /// @param known the letters of the options, each with a colon if it has a value
+    /// @param known the option letters, each followed by a colon if it takes a value
     static Words parse(Verb verb, List<String> words, String known) throws CommandFailure {
         Map<Character, String> letters = new HashMap<>();
         List<String> arguments = new ArrayList<>();
@@ -62,7 +61,7 @@ public record Words(Map<Character, String> letters, List<String> arguments) {
         return letters.get(letter);
     }
 
-    /// An argument that is a position or a size.
+    /// Parses an argument as an offset or size.
     long bytes(int index) throws CommandFailure {
         return bytes(arguments.get(index));
     }
@@ -78,7 +77,7 @@ public record Words(Map<Character, String> letters, List<String> arguments) {
         }
     }
 
-    /// An argument that is a number of something else.
+    /// Parses an argument as an integer without a unit.
     long whole(int index, long max) throws CommandFailure {
         String text = arguments.get(index);
         try {
@@ -88,12 +87,13 @@ public record Words(Map<Character, String> letters, List<String> arguments) {
         }
     }
 
-    /// An argument that is the length of a request.
+    /// Parses an argument as the length of a request.
     int length(int index) throws CommandFailure {
         return length(arguments.get(index), bytes(index));
     }
 
-    /// The sum of all arguments from an index on: the parts of one request.
+    /// Returns the sum of the arguments from an index on, which are the parts of a vectored
+    /// request.
     int lengths(int from) throws CommandFailure {
         long sum = 0;
         for (String text : arguments.subList(from, arguments.size())) {
@@ -117,7 +117,7 @@ public record Words(Map<Character, String> letters, List<String> arguments) {
         return (int) bytes;
     }
 
-    /// The byte after a letter, in C's notations, or null if the letter was not given.
+    /// Parses an option's value as a byte in C notation. Returns null if the option is absent.
     @Nullable
     Integer pattern(char letter) throws CommandFailure {
         String text = value(letter);

@@ -14,9 +14,9 @@ import java.util.List;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
-/// `write`, `writev` and `aio_write`.
+/// The commands `write`, `writev` and `aio_write`.
 final class WriteVerbs {
-    /// What is written unless something is asked for.
+    /// The default pattern byte.
     private static final int PATTERN_DEFAULT = 0xcd;
 
     private static final String COMMON = """
@@ -39,8 +39,8 @@ final class WriteVerbs {
          -b: write the state of a machine, which is refused: only QEMU keeps one
         """;
 
-    /// What the asynchronous verbs have in common.
-    static final String BESIDE = """
+    /// The help text that the asynchronous commands share.
+    static final String ASYNC_HELP = """
          It runs beside what follows; aio_flush waits for it. Its failure is printed,
          and is no failed command.
          -i: fail it, without doing anything
@@ -71,7 +71,7 @@ final class WriteVerbs {
                     true,
                     "[-Cfiquz] [-P pattern] off len [len..]",
                     "asynchronously writes a number of bytes",
-                    BESIDE + COMMON + ZEROES,
+                    ASYNC_HELP + COMMON + ZEROES,
                     "CfiP:quz",
                     WriteVerbs::aioWrite));
 
@@ -94,7 +94,7 @@ final class WriteVerbs {
         tell(session, words, offset, length, nanos);
     }
 
-    /// A zero that must be fast may be of any length.
+    /// A fast zero request may have any length.
     private static long length(Words words) throws CommandFailure {
         long length = words.bytes(1);
         if (length > Words.REQUEST_BYTES_MAX && !words.has('n')) {
@@ -174,7 +174,7 @@ final class WriteVerbs {
         session.checkWritable();
         ByteBuffer bytes = words.has('z') ? null : bytes(words, length);
         long begin = System.nanoTime();
-        session.beside("aio_write", () -> {
+        session.asynchronously("aio_write", () -> {
             put(session, words, offset, length, bytes, flags(words));
             tell(session, words, offset, length, System.nanoTime() - begin);
         });
@@ -197,7 +197,7 @@ final class WriteVerbs {
         return bytes;
     }
 
-    /// What a file has, over and over.
+    /// Fills a buffer by repeating a file's contents.
     private static ByteBuffer repeated(String file, int length) throws CommandFailure {
         ByteBuffer bytes = ByteBuffer.allocateDirect(length);
         byte[] part;

@@ -1,14 +1,13 @@
-/// A disk, read and written by hand or by a script, with qemu-io's commands and output.
+/// qemu-io's commands and output, for reading and writing a disk by hand or from a script.
 ///
-/// A [Session] has at most one open [Disk] and the requests that run beside it. A line is a
-/// [Verb]'s name and its arguments, which [Words] takes apart as getopt does. The verbs are in
-/// tables by subject: [ReadVerbs], [WriteVerbs], [SpaceVerbs], [BreakVerbs] and [CommonVerbs];
-/// whoever makes a session can add more. [Figures] has qemu-io's ways of writing sizes, rates and
-/// bytes.
+/// A [Session] has at most one open [Disk], and its asynchronous requests. Each line names a
+/// [Verb]; [Words] parses the rest as getopt does. The commands are grouped in [ReadVerbs],
+/// [WriteVerbs], [SpaceVerbs], [BreakVerbs] and [CommonVerbs], and the creator of a session can add
+/// more. [Figures] formats the output.
 ///
-/// Scripts compare what is printed, so every line is worded as theirs, on the same stream; times
-/// and rates differ. A failed request is `read failed: Input/output error` on standard output, with
-/// the whole reason in the log (`-v`). A failed command does not end a session.
+/// Scripts compare the output, so every line has qemu-io's wording and stream. A failed request
+/// prints a line such as `read failed: Input/output error` on standard output, and logs the full
+/// cause (`-v`). A failed command does not end the session.
 @NullMarked
 package dev.lockstep.io;
 

@@ -3,28 +3,28 @@ package dev.lockstep.qmp;
 import com.fasterxml.jackson.databind.JsonNode;
 import java.util.List;
 
-/// What the value of an argument may be.
+/// The type of a command argument.
 public sealed interface ArgumentType {
-    /// What the schema calls it.
+    /// Returns the type's name in the schema.
     String schemaName();
 
-    /// What can be written for it, for people: `str`, `safe|hard`.
+    /// Returns the type as it is shown in help, such as `str` or `safe|hard`.
     default String words() {
         return schemaName();
     }
 
-    /// Checks a value.
+    /// Validates a value.
     ///
-    /// @param path the argument's name, with those of what it is in: `addr.type`
-    /// @throws QmpException if the value does not fit, in QEMU's words
+    /// @param path the argument's dotted name, such as `addr.type`
+    /// @throws QmpException with QEMU's message if the value does not match
     void check(String path, JsonNode value) throws QmpException;
 
-    /// A type that JSON has itself.
+    /// A built-in JSON type.
     non-sealed interface Plain extends ArgumentType {}
 
-    /// One of a few words.
+    /// An enumeration of strings.
     record Choice(String schemaName, List<String> constants) implements ArgumentType {
-        /// Keeps its own list.
+        /// Copies the list.
         public Choice {
             constants = List.copyOf(constants);
         }
@@ -43,7 +43,7 @@ public sealed interface ArgumentType {
         }
     }
 
-    /// Any number of values of one type.
+    /// An array whose elements have one type.
     record ListOf(ArgumentType element) implements ArgumentType {
         @Override
         public String schemaName() {
@@ -64,7 +64,7 @@ public sealed interface ArgumentType {
         }
     }
 
-    /// An object, or a text that stands for one.
+    /// An object, or a string that refers to one.
     record TextOr(Structure object) implements ArgumentType {
         @Override
         public String schemaName() {
@@ -84,12 +84,11 @@ public sealed interface ArgumentType {
         }
     }
 
-    /// An object.
+    /// An object with named members.
     ///
-    /// @param open whether it may have members that are not listed: those of a driver, which checks
-    ///     them itself
+    /// @param open whether members that are not listed are allowed; a driver validates those itself
     record Structure(String schemaName, List<Parameter> members, boolean open) implements ArgumentType {
-        /// Keeps its own list.
+        /// Copies the list.
         public Structure {
             members = List.copyOf(members);
         }

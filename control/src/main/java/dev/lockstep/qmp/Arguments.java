@@ -4,8 +4,8 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.util.Optional;
 
-/// The arguments of one command, already checked against its [Parameter]s: what is required is
-/// there, and everything has its declared type.
+/// The arguments of one command, already validated against its [Parameter]s: the required ones are
+/// present, and all have their declared type.
 public record Arguments(ObjectNode json) {
     /// Whether an optional argument was given.
     public boolean has(String name) {
@@ -17,7 +17,7 @@ public record Arguments(ObjectNode json) {
         return json.required(name).textValue();
     }
 
-    /// A string, or what it is when left out.
+    /// Returns a string, or a default if it was omitted.
     public String string(String name, String otherwise) {
         return optionalString(name).orElse(otherwise);
     }
@@ -37,7 +37,7 @@ public record Arguments(ObjectNode json) {
         return json.required(name).booleanValue();
     }
 
-    /// A boolean, or what it is when left out.
+    /// Returns a boolean, or a default if it was omitted.
     public boolean bool(String name, boolean otherwise) {
         return json.has(name) ? bool(name) : otherwise;
     }

@@ -9,8 +9,7 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 
-/// The commands of a server: what they are called, what they take, what they do. Everything about a
-/// request that can be checked without running it is checked here.
+/// The command table of a server. Validates requests and dispatches them to their handlers.
 final class Commands {
     private static final Set<String> REQUEST_MEMBERS = Set.of("execute", "arguments", "id");
 
@@ -27,7 +26,7 @@ final class Commands {
         }
     }
 
-    /// All of them, sorted by name.
+    /// Returns all commands, sorted by name.
     List<CommandType> types() {
         return byName.values().stream()
                 .map(Command::type)
@@ -35,7 +34,7 @@ final class Commands {
                 .toList();
     }
 
-    /// The request in a document.
+    /// Validates a JSON document as a request.
     static Request request(JsonNode document) throws QmpException {
         if (!(document instanceof ObjectNode message)) {
             throw new QmpException("QMP input must be a JSON object");

@@ -1,16 +1,16 @@
 package dev.lockstep.qmp;
 
-/// The error classes of QMP. Programs decide by them; all but one are special cases.
+/// The error classes of QMP. Most errors are [#GENERIC_ERROR].
 public enum ErrorClass {
-    /// Anything that has no class of its own: the description says what it is.
+    /// An error without a more specific class.
     GENERIC_ERROR("GenericError"),
-    /// There is no such command, or not in the connection's present mode.
+    /// The command does not exist, or is not available in the connection's current mode.
     COMMAND_NOT_FOUND("CommandNotFound"),
     /// A device that the command names cannot be used yet.
     DEVICE_NOT_ACTIVE("DeviceNotActive"),
     /// There is no device of the given name.
     DEVICE_NOT_FOUND("DeviceNotFound"),
-    /// The host's kernel lacks a virtualisation feature. Here only so that the set is complete.
+    /// The host's kernel lacks a virtualisation feature. Lockstep never reports it.
     KVM_MISSING_CAP("KVMMissingCap");
 
     private final String wireName;

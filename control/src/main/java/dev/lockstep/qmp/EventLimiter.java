@@ -7,8 +7,8 @@ import java.util.concurrent.locks.LockSupport;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
-/// Sends at most one event of a kind in a second. Of those that come too soon the last one is sent
-/// when the second is over, the others are dropped.
+/// Limits similar events to one per second. Of those that arrive within the second, the last is
+/// sent when it ends and the others are dropped.
 public final class EventLimiter {
     private static final long INTERVAL_NANOS = 1_000_000_000L;
 
@@ -16,20 +16,20 @@ public final class EventLimiter {
 
     private final QmpServer server;
 
-    /// Guards: pending.
+    /// Guards `pending`.
     private final ReentrantLock lock = new ReentrantLock();
 
-    /// The kinds that were sent less than a second ago, each with what has come since, if anything.
+    /// The kinds that were sent within the last second, each with its latest unsent event or null.
     private final Map<Kind, @Nullable ObjectNode> pending = new HashMap<>();
 
-    /// A limiter of a server's events.
+    /// Creates a limiter for a server's events.
     public EventLimiter(QmpServer server) {
         this.server = server;
     }
 
-    /// Sends an event now or later, or replaces one that waits. It never blocks.
+    /// Sends an event now or later, replacing a pending one of the same kind. Never blocks.
     ///
-    /// @param key tells apart what is not similar: a node's name
+    /// @param key distinguishes events that are limited separately, such as a node name
     public void send(String event, String key, ObjectNode data) {
         Kind kind = new Kind(event, key);
         lock.lock();
@@ -67,7 +67,7 @@ public final class EventLimiter {
         } while (latest != null);
     }
 
-    /// Waits out the second; nobody wakes this thread early on purpose.
+    /// Waits for one second, despite spurious wake-ups.
     private static void park() {
         long end = System.nanoTime() + INTERVAL_NANOS;
         for (long left = INTERVAL_NANOS; left > 0; left = end - System.nanoTime()) {

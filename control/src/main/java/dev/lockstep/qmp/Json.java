@@ -17,13 +17,13 @@ import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.util.Map;
 
-/// The JSON dialect of QMP: single quotes are understood, keys are unique, output is ASCII and ends
-/// with CRLF.
+/// QMP's dialect of JSON: input may use single quotes, keys are unique, and output is ASCII that
+/// ends with CRLF.
 public final class Json {
     /// The deepest nesting that is parsed. Replies nest one level for each image of a backing chain.
     static final int NESTING_MAX = 1024 + 64;
 
-    /// Apart, because a mapper takes 30 ms to make, and whoever only builds a tree needs none.
+    /// Initialized lazily: a mapper takes 30 ms to create, and building a tree does not need one.
     private static final class Mapper {
         static final JsonMapper MAPPER = JsonMapper.builder(new JsonFactoryBuilder()
                         .streamReadConstraints(StreamReadConstraints.builder()
@@ -54,19 +54,19 @@ public final class Json {
         return JsonNodeFactory.instance.arrayNode();
     }
 
-    /// The object that a record makes.
+    /// Converts a record to an object.
     public static ObjectNode of(Record value) {
         return Mapper.MAPPER.valueToTree(value);
     }
 
-    /// The object that a map of names makes.
+    /// Converts a map to an object.
     public static ObjectNode of(Map<String, ?> members) {
         return Mapper.MAPPER.valueToTree(members);
     }
 
-    /// Reads one document.
+    /// Parses one document.
     ///
-    /// @throws IOException with a short reason if it is none
+    /// @throws IOException with a short reason if it is invalid
     static JsonNode parse(byte[] bytes, int length) throws IOException {
         try {
             return Mapper.MAPPER.readTree(bytes, 0, length);
@@ -75,9 +75,9 @@ public final class Json {
         }
     }
 
-    /// Reads one document from text.
+    /// Parses one document from a string.
     ///
-    /// @throws IOException with a short reason if it is none
+    /// @throws IOException with a short reason if it is invalid
     public static JsonNode parse(String text) throws IOException {
         try {
             return Mapper.MAPPER.readTree(text);
@@ -86,12 +86,12 @@ public final class Json {
         }
     }
 
-    /// One document on one line.
+    /// Serializes a document as one line.
     public static String text(JsonNode document) {
         return document.toString();
     }
 
-    /// One message as it goes over the wire.
+    /// Serializes a message for sending.
     static byte[] line(JsonNode document) {
         try {
             byte[] bytes = Mapper.MAPPER.writeValueAsBytes(document);

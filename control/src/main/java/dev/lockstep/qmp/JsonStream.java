@@ -7,23 +7,22 @@ import java.nio.ByteBuffer;
 import java.nio.channels.ReadableByteChannel;
 import org.jspecify.annotations.Nullable;
 
-/// Finds JSON documents in a stream of bytes that has no other framing.
+/// Splits an unframed byte stream into JSON documents.
 ///
-/// A document ends where its outermost bracket closes, or, for a bare value, where the next byte
-/// cannot belong to it. A byte that no JSON text may contain at its place (a control character most
-/// of all) makes the document malformed; what follows is skipped up to the next line, control
-/// character, byte 0xFE or 0xFF, or opening brace. So a client that lost its place can send one
-/// control character and start anew.
+/// A document ends at its outermost closing bracket, and a bare value at the first byte that cannot
+/// belong to it. An illegal byte, such as a control character, makes the document malformed. Input
+/// is then skipped up to the next line break, control character, 0xFE, 0xFF or opening brace. A
+/// client can therefore resynchronize by sending one control character.
 final class JsonStream {
-    /// What came next in the stream.
+    /// The next item in the stream.
     sealed interface Item {
         /// A well-formed document.
         record Document(JsonNode json) implements Item {}
 
-        /// Bytes that are none, and why. The stream goes on behind them.
+        /// Input that is not valid JSON. The stream continues after it.
         record Malformed(String reason) implements Item {}
 
-        /// The document is longer than the limit. The stream is of no use any more.
+        /// A document that exceeds the size limit. The stream cannot be read further.
         record TooLong(int limitBytes) implements Item {}
     }
 
@@ -36,7 +35,7 @@ final class JsonStream {
         RECOVERY
     }
 
-    /// What one read asks for: many commands fit, and one page is little to hold for each client.
+    /// The size of one read: enough for many commands, and only one page per client.
     private static final int READ_BYTES = 4096;
 
     private final ReadableByteChannel channel;
@@ -191,7 +190,7 @@ final class JsonStream {
     }
 
     private void reset(State next) {
-        // A buffer that one long document grew is not kept.
+        // Drop a buffer that a long document has enlarged.
         if (document.size() > READ_BYTES) {
             document = new ByteArrayOutputStream();
         } else {

@@ -10,33 +10,32 @@ import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
-/// Messages on their way to one peer, and the loop that writes them, unless whoever queues a reply
-/// does so itself. What is queued is bounded: a peer that does not read costs its sender at most
-/// [#QUEUED_BYTES_MAX] and one message.
+/// The bounded output queue of one connection, and the loop that writes it. A peer that does not
+/// read costs at most [#QUEUED_BYTES_MAX] plus one message.
 final class MessageWriter {
-    /// Some thousand events or replies: more than any pause of a healthy reader accounts for.
+    /// Several thousand messages, which is more than a healthy reader falls behind.
     static final int QUEUED_BYTES_MAX = 1 << 20;
 
-    /// What one write takes along: many small messages, without copying a large queue.
+    /// The maximum size of one write, which combines small messages.
     private static final int BATCH_BYTES = 64 << 10;
 
     private final WritableByteChannel channel;
 
-    /// Guards: queue, later, queuedBytes, replying, writing, closed. Conditions: `filled` when the
-    /// loop has something to do, `changed` when there is more room or nothing left.
+    /// Guards `queue`, `later`, `queuedBytes`, `replying`, `writing` and `closed`. `filled` signals
+    /// work for the loop, and `changed` signals free space or an empty queue.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final Condition filled = lock.newCondition();
     private final Condition changed = lock.newCondition();
     private final ArrayDeque<byte[]> queue = new ArrayDeque<>();
 
-    /// Events that others caused during a command. They follow its reply, as they do in QEMU: a
-    /// client that has begun a job hears of that first, and of the job's end then.
+    /// Events from other threads that arrived during a command. As in QEMU they follow its reply,
+    /// so a client receives the reply that starts a job before that job's events.
     private final ArrayDeque<byte[]> later = new ArrayDeque<>();
 
     private long queuedBytes;
 
-    /// Who runs a command, and will queue the reply.
+    /// The thread that is running a command and will queue its reply.
     private @Nullable Thread replying;
 
     private boolean writing;
@@ -46,9 +45,9 @@ final class MessageWriter {
         this.channel = channel;
     }
 
-    /// Queues an event if there is room.
+    /// Queues an event without waiting.
     ///
-    /// @return false if there is not, or the outbox is closed
+    /// @return false if the queue is full or closed
     boolean offer(byte[] message) {
         lock.lock();
         try {
@@ -68,7 +67,7 @@ final class MessageWriter {
         }
     }
 
-    /// The lock is held.
+    /// The caller holds the lock.
     private void queueLater() {
         if (!later.isEmpty()) {
             queue.addAll(later);
@@ -77,13 +76,13 @@ final class MessageWriter {
         }
     }
 
-    /// Queues a command or a reply, waiting for room.
+    /// Queues a command or a reply, waiting for space.
     ///
-    /// @return false if there was none within the time, or the outbox is closed
-    boolean offer(byte[] message, Duration patience) throws InterruptedException {
+    /// @return false on time-out, or if the queue is closed
+    boolean offer(byte[] message, Duration timeout) throws InterruptedException {
         lock.lock();
         try {
-            boolean queued = append(message, patience);
+            boolean queued = append(message, timeout);
             filled.signal();
             return queued;
         } finally {
@@ -91,12 +90,12 @@ final class MessageWriter {
         }
     }
 
-    /// The same, and writes a short one unless somebody writes: to wake another thread for it would
-    /// take longer than all else. This waits for a peer that does not read.
-    boolean send(byte[] message, Duration patience) throws IOException, InterruptedException {
+    /// Queues a message, waiting for space, and writes a short one on this thread if no write is in
+    /// progress. That is faster than waking the loop. Blocks if the peer does not read.
+    boolean send(byte[] message, Duration timeout) throws IOException, InterruptedException {
         lock.lock();
         try {
-            if (!append(message, patience)) {
+            if (!append(message, timeout)) {
                 return false;
             }
             if (message.length > BATCH_BYTES) {
@@ -110,7 +109,7 @@ final class MessageWriter {
         return true;
     }
 
-    /// Says whether this thread is about to queue a reply, for which [#awaitEmpty] waits too.
+    /// Sets whether this thread is about to queue a reply. [#awaitEmpty] also waits for that reply.
     void await(boolean reply) {
         lock.lock();
         try {
@@ -129,9 +128,9 @@ final class MessageWriter {
         }
     }
 
-    /// Waits for something that nobody writes yet.
+    /// Waits for a message that no thread is writing yet.
     ///
-    /// @return false if the outbox is closed
+    /// @return false if the queue is closed
     private boolean awaitFilled() throws InterruptedException {
         lock.lock();
         try {
@@ -144,7 +143,7 @@ final class MessageWriter {
         }
     }
 
-    /// Writes until nothing is left, unless somebody else does.
+    /// Writes until the queue is empty, unless another thread is writing.
     private void writeQueued() throws IOException {
         for (ByteBuffer batch = nextBatch(); batch != null; batch = nextBatch()) {
             while (batch.hasRemaining()) {
@@ -160,12 +159,12 @@ final class MessageWriter {
         }
     }
 
-    /// Waits until everything queued was handed to the kernel, at most for a time.
-    void awaitEmpty(Duration patience) throws InterruptedException {
-        long deadline = System.nanoTime() + patience.toNanos();
+    /// Waits until all queued messages have been written to the socket, or until the time-out.
+    void awaitEmpty(Duration timeout) throws InterruptedException {
+        long deadline = System.nanoTime() + timeout.toNanos();
         lock.lock();
         try {
-            long nanos = patience.toNanos();
+            long nanos = timeout.toNanos();
             while ((replying != null || !queue.isEmpty() || writing) && !closed && nanos > 0) {
                 boolean _ = changed.await(nanos, TimeUnit.NANOSECONDS);
                 nanos = deadline - System.nanoTime();
@@ -194,9 +193,9 @@ final class MessageWriter {
         return !closed && queuedBytes < QUEUED_BYTES_MAX;
     }
 
-    /// The lock is held.
-    private boolean append(byte[] message, Duration patience) throws InterruptedException {
-        long nanos = patience.toNanos();
+    /// The caller holds the lock.
+    private boolean append(byte[] message, Duration timeout) throws InterruptedException {
+        long nanos = timeout.toNanos();
         while (!hasRoom() && !closed && nanos > 0) {
             nanos = changed.awaitNanos(nanos);
         }
@@ -212,7 +211,7 @@ final class MessageWriter {
         queuedBytes += message.length;
     }
 
-    /// What is to be written next, by whoever asks; null if that is nothing, or somebody writes.
+    /// Takes the next bytes to write. Returns null if there are none or another thread is writing.
     private @Nullable ByteBuffer nextBatch() {
         lock.lock();
         try {

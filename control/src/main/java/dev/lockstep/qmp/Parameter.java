@@ -2,12 +2,12 @@ package dev.lockstep.qmp;
 
 import com.fasterxml.jackson.databind.JsonNode;
 
-/// One parameter that a command takes, or one member of an object in it. A command refuses every
-/// argument that it did not declare.
+/// A parameter of a command, or a member of an object among its arguments. A command rejects
+/// arguments that it has not declared.
 ///
-/// @param meaning a sentence for people; may be empty
+/// @param meaning a description for the manual; may be empty
 public record Parameter(String name, ArgumentType type, boolean optional, String meaning) {
-    /// What an argument's value may be, as far as JSON tells values apart.
+    /// The built-in JSON types.
     public enum Type implements ArgumentType.Plain {
         /// A JSON string.
         STRING("string", "str"),
@@ -21,7 +21,7 @@ public record Parameter(String name, ArgumentType type, boolean optional, String
         OBJECT("object", "any"),
         /// A JSON array, passed on unchecked.
         ARRAY("array", "any"),
-        /// Anything.
+        /// Any JSON value.
         ANY("value", "any");
 
         private final String wireName;
@@ -57,7 +57,7 @@ public record Parameter(String name, ArgumentType type, boolean optional, String
         }
     }
 
-    /// The same where it may be left out.
+    /// Returns an optional copy.
     Parameter asOptional() {
         return new Parameter(name, type, true, meaning);
     }
@@ -67,7 +67,7 @@ public record Parameter(String name, ArgumentType type, boolean optional, String
         return new Parameter(name, type, false, "");
     }
 
-    /// A parameter that may be left out.
+    /// A parameter that may be omitted.
     public static Parameter optional(String name, Type type) {
         return new Parameter(name, type, true, "");
     }

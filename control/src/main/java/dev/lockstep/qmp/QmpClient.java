@@ -26,25 +26,24 @@ import java.util.concurrent.atomic.AtomicReference;
 import javax.net.ssl.SSLEngine;
 import org.jspecify.annotations.Nullable;
 
-/// A connection to a QMP monitor. Any thread, virtual or not, may [#execute] at any time; each call
-/// waits for its own reply.
+/// A connection to a QMP monitor. Thread-safe: each [#execute] waits for its own reply.
 ///
-/// The [Listener] hears of events and of the connection's loss on the client's own platform thread:
-/// it must not block, least of all in a call on the same client.
+/// The [Listener] runs on the client's platform thread. It must not block, and in particular must
+/// not call the same client.
 public final class QmpClient implements AutoCloseable {
-    /// Told what nobody asked for.
+    /// Receives events and the loss of the connection.
     public interface Listener {
-        /// The server reported something.
+        /// Receives an event.
         default void event(Event event) {}
 
         /// Receives each event as the server sent it, with its timestamp, before [#event] does.
         default void eventMessage(ObjectNode message) {}
 
-        /// The connection is gone, by no [QmpClient#close] of ours. Called once.
+        /// Called once if the connection is lost other than by [QmpClient#close].
         default void lost(IOException cause) {}
     }
 
-    /// One reply or event: a status with hundreds of nodes fits many times.
+    /// The maximum size of a reply or event; far more than a status with hundreds of nodes.
     private static final int MESSAGE_BYTES_MAX = 16 << 20;
 
     private static final String ID = "id";
@@ -54,7 +53,7 @@ public final class QmpClient implements AutoCloseable {
         rehearse();
     }
 
-    /// What a waiting call gets: a reply, or the reason why none will come.
+    /// The outcome of a call: a reply, or the reason why none will arrive.
     private sealed interface Outcome {
         record Reply(ObjectNode message) implements Outcome {}
 
@@ -76,8 +75,8 @@ public final class QmpClient implements AutoCloseable {
         this.outbox = new MessageWriter(channel);
     }
 
-    /// Writes and reads a message once. A fresh process takes long to load what does that, and a
-    /// peer must not be thought late for it.
+    /// Serializes and parses one message, so that class loading in a new process does not count
+    /// against a peer's time-out.
     private static void rehearse() {
         byte[] line =
                 Json.line(Json.object().put("execute", QmpServer.NEGOTIATE).put(ID, 1));
@@ -88,22 +87,22 @@ public final class QmpClient implements AutoCloseable {
         }
     }
 
-    /// Connects and negotiates.
+    /// Connects and negotiates capabilities.
     ///
-    /// @param timeout for all of it
+    /// @param timeout for the whole operation
     public static QmpClient connect(Address address, Duration timeout, Listener listener)
             throws IOException, InterruptedException {
         return connect(address, timeout, null, listener);
     }
 
-    /// The same through TLS, unless `tls` is null.
+    /// Connects and negotiates capabilities, over TLS unless `tls` is null.
     public static QmpClient connect(Address address, Duration timeout, @Nullable ClientTls tls, Listener listener)
             throws IOException, InterruptedException {
         SSLEngine engine = tls == null ? null : tls.newEngine(address);
         SocketChannel socket = dial(address, timeout);
         ByteChannel channel = engine == null ? socket : TlsChannel.of(socket, engine);
         QmpClient client = new QmpClient(address, channel, listener);
-        // The greeting comes unasked; it is waited for as the reply to request 0.
+        // The greeting is awaited as the reply to request 0.
         BlockingQueue<Outcome> greeting = client.expect(client.nextId.getAndIncrement());
         Thread.ofPlatform().daemon().name("qmp-client-write " + address).start(client::write);
         Thread.ofPlatform().daemon().name("qmp-client-read " + address).start(client::read);
@@ -152,7 +151,7 @@ public final class QmpClient implements AutoCloseable {
         }
     }
 
-    /// Where this client is connected to.
+    /// Returns the monitor's address.
     public Address address() {
         return address;
     }
@@ -160,10 +159,10 @@ public final class QmpClient implements AutoCloseable {
     /// Runs a command and waits for its reply.
     ///
     /// @return the reply's `return` value
-    /// @throws QmpException if the server answers an error
-    /// @throws SocketTimeoutException if it does not answer in time; whether the command ran is
-    ///     then unknown
-    /// @throws IOException if the connection is lost, at once
+    /// @throws QmpException if the server returns an error
+    /// @throws SocketTimeoutException if no reply arrives in time; the command may or may not have
+    ///     run
+    /// @throws IOException as soon as the connection is lost
     public JsonNode execute(String command, ObjectNode arguments, Duration timeout)
             throws IOException, InterruptedException {
         long id = nextId.getAndIncrement();
@@ -183,12 +182,12 @@ public final class QmpClient implements AutoCloseable {
         }
     }
 
-    /// Whether the connection still stands, as far as is known.
+    /// Returns false once the connection is known to be closed.
     public boolean isOpen() {
         return end.get() == null;
     }
 
-    /// Ends the connection; calls that wait fail.
+    /// Closes the connection. Waiting calls fail.
     @Override
     public void close() {
         boolean _ = end(new IOException("the connection to %s was closed".formatted(address)));
@@ -303,9 +302,9 @@ public final class QmpClient implements AutoCloseable {
         }
     }
 
-    /// Ends everything once.
+    /// Closes the connection and fails all waiting calls.
     ///
-    /// @return false if it had ended before
+    /// @return false if it was already closed
     private boolean end(IOException cause) {
         if (!end.compareAndSet(null, cause)) {
             return false;

@@ -2,16 +2,16 @@ package dev.lockstep.qmp;
 
 import java.io.IOException;
 
-/// A command was refused or failed: what a handler throws to answer an error, and what a client's
-/// call throws when it is answered one. The connection is fine; its loss is a plain [IOException].
+/// A QMP error reply. A handler throws it to send one, and a client call throws it on receiving
+/// one. The connection remains usable; its loss is a plain [IOException].
 public final class QmpException extends IOException {
     private static final long serialVersionUID = 1L;
 
     private final ErrorClass errorClass;
 
-    /// An error of class [ErrorClass#GENERIC_ERROR].
+    /// Creates an error of class [ErrorClass#GENERIC_ERROR].
     ///
-    /// @param description one sentence for people
+    /// @param description the human-readable message
     public QmpException(String description) {
         this(ErrorClass.GENERIC_ERROR, description);
     }
@@ -22,12 +22,12 @@ public final class QmpException extends IOException {
         this.errorClass = errorClass;
     }
 
-    /// What programs decide by.
+    /// Returns the machine-readable error class.
     public ErrorClass errorClass() {
         return errorClass;
     }
 
-    /// The sentence for people.
+    /// Returns the human-readable message.
     public String description() {
         return String.valueOf(getMessage());
     }

@@ -42,17 +42,17 @@ import org.slf4j.LoggerFactory;
 /// Every server has `qmp_capabilities`, `query-version`, `query-commands`, `query-qmp-schema` and
 /// `query-recent-events`.
 public final class QmpServer implements AutoCloseable {
-    /// Clients at a time; a further one takes the place of one that has said nothing, or is hung up
-    /// on. A pair needs two, people and scripts a few.
+    /// The maximum number of clients. A further client replaces one that has not negotiated, or is
+    /// disconnected. A pair uses two connections.
     public static final int CONNECTIONS_MAX = 64;
 
-    /// How long a client may take to begin TLS, for which it has one of the connections.
-    private static final Duration TLS_PATIENCE = Duration.ofSeconds(10);
+    /// How long a client may occupy a connection before it completes the TLS handshake.
+    private static final Duration TLS_TIMEOUT = Duration.ofSeconds(10);
 
     static final String NEGOTIATE = "qmp_capabilities";
 
-    /// What queued replies (that to `quit` most of all) get to leave when the server closes.
-    private static final Duration CLOSING_PATIENCE = Duration.ofMillis(500);
+    /// How long closing waits for queued replies, in particular that of `quit`.
+    private static final Duration CLOSE_TIMEOUT = Duration.ofMillis(500);
 
     private static final Logger LOG = LoggerFactory.getLogger(QmpServer.class);
 
@@ -62,8 +62,8 @@ public final class QmpServer implements AutoCloseable {
     private final RecentEvents recent = new RecentEvents();
     private final Set<String> events = new ConcurrentSkipListSet<>();
 
-    /// Made once, and before the first client comes: the JVM takes half a second on a busy host to
-    /// load what writes JSON, and the one who would wait for that is a primary with its patience.
+    /// Built before the first client connects. Loading the JSON classes can take half a second on a
+    /// busy host, which would count against a primary's time-out.
     private final byte[] greeting;
 
     private final Set<ServerConnection> connections = ConcurrentHashMap.newKeySet();
@@ -71,7 +71,7 @@ public final class QmpServer implements AutoCloseable {
     private final AtomicLong connectionNumber = new AtomicLong();
     private volatile CountDownLatch held = new CountDownLatch(0);
 
-    /// @param file of a Unix socket
+    /// @param file the socket file of a Unix listener
     private record Listener(Channel channel, @Nullable SocketFile file) {}
 
     /// Waits for the next client.
@@ -80,12 +80,12 @@ public final class QmpServer implements AutoCloseable {
         void next() throws IOException;
     }
 
-    /// What the greeting and `query-version` tell: three numbers, as of a release.
+    /// The version that the greeting and `query-version` report.
     public record Version(int major, int minor, int micro) {}
 
-    /// A server that listens nowhere yet.
+    /// Creates a server that does not listen yet.
     ///
-    /// @param clock dates the events
+    /// @param clock provides the timestamps of events
     public QmpServer(Version version, InstantSource clock) {
         this.version = version;
         this.clock = clock;
@@ -105,30 +105,30 @@ public final class QmpServer implements AutoCloseable {
         register(new CommandType(name, "", new Structure(name + "-arg", parameters, false)), handler);
     }
 
-    /// The same for one that tells more about itself.
+    /// Adds a command that has a description and typed arguments.
     public void register(CommandType type, CommandHandler handler) {
         commands.register(type, handler);
     }
 
-    /// Has the schema tell of an event that this server may send.
+    /// Lists an event in the schema.
     public void announce(String event) {
         events.add(event);
     }
 
-    /// What commands there are, sorted by name.
+    /// Returns all commands, sorted by name.
     public List<CommandType> commands() {
         return commands.types();
     }
 
-    /// Accepts clients at an address. The file of a unix socket may be a leftover that nobody
-    /// listens on; a TCP port may be 0.
+    /// Accepts clients at an address. A stale Unix socket file is replaced; TCP port 0 selects a
+    /// free port.
     ///
-    /// @return the address, with the port it got
+    /// @return the address with the actual port
     public Address listen(Address address) throws IOException {
         return listen(address, null);
     }
 
-    /// The same through TLS, unless `tls` is null.
+    /// Accepts clients at an address, over TLS unless `tls` is null.
     public Address listen(Address address, @Nullable ServerTls tls) throws IOException {
         if (tls != null) {
             tls.credentials().check();
@@ -148,7 +148,7 @@ public final class QmpServer implements AutoCloseable {
         return bound;
     }
 
-    /// Tells every client that is past its negotiation. It never blocks.
+    /// Sends an event to every client that has negotiated. Never blocks.
     public void event(String name, ObjectNode data) {
         Instant now = clock.instant();
         ObjectNode message = Json.object();
@@ -162,19 +162,19 @@ public final class QmpServer implements AutoCloseable {
         connections.forEach(connection -> connection.event(line));
     }
 
-    /// Connections at the moment.
+    /// Returns the current number of connections.
     public int connectionCount() {
         return connections.size();
     }
 
-    /// Stops listening, lets replies leave, and hangs up on everyone. A command that runs for
-    /// longer than a moment is not waited for.
+    /// Stops listening, briefly waits for running commands and queued replies, and disconnects all
+    /// clients.
     @Override
     public void close() {
         listeners.forEach(QmpServer::close);
         try {
             for (ServerConnection connection : connections) {
-                connection.finish(CLOSING_PATIENCE);
+                connection.finish(CLOSE_TIMEOUT);
             }
         } catch (InterruptedException e) {
             connections.forEach(ServerConnection::disconnect);
@@ -186,8 +186,8 @@ public final class QmpServer implements AutoCloseable {
         connections.remove(connection);
     }
 
-    /// Has commands wait until [#release]: whoever sends one while a process starts is to find all
-    /// that it starts with.
+    /// Delays commands until [#release], so that clients do not see a process that is only partly
+    /// started.
     public void hold() {
         held = new CountDownLatch(1);
     }
@@ -197,12 +197,12 @@ public final class QmpServer implements AutoCloseable {
         held.countDown();
     }
 
-    /// Runs a command for this process itself.
+    /// Runs a command from within this process.
     public JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException {
         return run(new Commands.Request(command, arguments), new ThisProcess());
     }
 
-    /// Who has no connection, and so never ends one.
+    /// The caller of commands that come from within the process.
     private record ThisProcess() implements Caller {
         @Override
         public String description() {
@@ -216,7 +216,7 @@ public final class QmpServer implements AutoCloseable {
 
         @Override
         public void whenGone(Runnable action) {
-            // It is never gone.
+            // It never disconnects.
         }
 
         @Override
@@ -230,7 +230,7 @@ public final class QmpServer implements AutoCloseable {
         return commands.run(request, caller);
     }
 
-    /// What a client is told when it connects: a message ready to send.
+    /// Returns the serialized greeting.
     byte[] greeting() {
         return greeting;
     }
@@ -316,7 +316,7 @@ public final class QmpServer implements AutoCloseable {
                 clients.next();
             } catch (IOException e) {
                 if (listener.isOpen()) {
-                    // Out of file descriptors, most likely: trying again at once would only spin.
+                    // Probably out of file descriptors; an immediate retry would spin.
                     LOG.warn("accepting a monitor client: {}", e.getMessage());
                     LockSupport.parkNanos(100_000_000);
                 }
@@ -355,10 +355,10 @@ public final class QmpServer implements AutoCloseable {
         serve(secured(socket, tls), number, description);
     }
 
-    /// Speaks to a client that is connected already, as on standard input and output.
+    /// Serves a client that is already connected, such as one on standard input and output.
     ///
-    /// @param channel closed when the client is gone, or with the server
-    /// @param description who it is, for logs
+    /// @param channel closed when the client disconnects or the server closes
+    /// @param description identifies the client in logs
     public void serve(ByteChannel channel, String description) {
         serve(channel, connectionNumber.incrementAndGet(), description);
     }
@@ -369,8 +369,8 @@ public final class QmpServer implements AutoCloseable {
         connection.start();
     }
 
-    /// Drops the one that has said nothing for longest, so that whoever opens connections and
-    /// leaves them keeps nobody from the monitor.
+    /// Disconnects the oldest client that has not negotiated, so that idle connections cannot lock
+    /// others out of the monitor.
     private boolean makeRoom() {
         Optional<ServerConnection> silent = connections.stream()
                 .filter(connection -> !connection.isNegotiated())
@@ -379,20 +379,20 @@ public final class QmpServer implements AutoCloseable {
         return silent.isPresent();
     }
 
-    /// The handshake itself is done by the connection's threads, not by the one that accepts.
+    /// The handshake runs on the connection's threads, not on the accepting thread.
     private static ByteChannel secured(SocketChannel socket, @Nullable ServerTls tls) throws IOException {
         if (tls == null) {
             return socket;
         }
         try {
-            return TlsChannel.of(socket, tls, TLS_PATIENCE);
+            return TlsChannel.of(socket, tls, TLS_TIMEOUT);
         } catch (IOException e) {
             socket.close();
             throw e;
         }
     }
 
-    /// A socket address that was not looked up is written with a slash before it.
+    /// Removes the slash with which the JDK prints an address that has no host name.
     private static String withoutHostName(SocketAddress address) {
         String text = address.toString();
         return text.substring(text.indexOf('/') + 1);

@@ -11,8 +11,8 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
 
-/// The reply to `query-qmp-schema`, in QEMU's form. Types have names that people can read; what a
-/// command answers is described as `any`.
+/// Builds the reply to `query-qmp-schema` in QEMU's format. Unlike QEMU's, its type names are
+/// readable, and every return type is `any`.
 final class Schema {
     private final ArrayNode entries = Json.array();
     private final Set<String> described = new HashSet<>();

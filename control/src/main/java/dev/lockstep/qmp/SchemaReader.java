@@ -10,9 +10,9 @@ import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
 
-/// Reads the answer to `query-qmp-schema`, ours or QEMU's.
+/// Parses a reply to `query-qmp-schema` from Lockstep or QEMU.
 final class SchemaReader {
-    /// More than any command has objects in objects; types may contain themselves.
+    /// Limits the recursion, since types may contain themselves. No command nests deeper.
     private static final int DEPTH_MAX = 8;
 
     private final Map<String, JsonNode> entries = new HashMap<>();
@@ -21,7 +21,7 @@ final class SchemaReader {
         schema.forEach(entry -> entries.put(key(entry), entry));
     }
 
-    /// Commands and types are named apart.
+    /// Commands and types have separate name spaces.
     private static String key(JsonNode entry) {
         String name = entry.path("name").asText();
         return entry.path("meta-type").asText().equals("command") ? "command " + name : name;
@@ -64,7 +64,7 @@ final class SchemaReader {
         };
     }
 
-    /// What only some variants of an object have may always be left out.
+    /// Members of a union's variants are treated as optional.
     private Structure structure(String name, int depth) {
         JsonNode entry = entries.get(name);
         Map<String, Parameter> members = new TreeMap<>();

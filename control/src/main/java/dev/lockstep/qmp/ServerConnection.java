@@ -12,15 +12,15 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// One client of a server: its negotiation, its commands one after the other, its events.
+/// The server's side of one connection: negotiation, commands in order, and events.
 final class ServerConnection implements Caller {
     private static final Logger LOG = LoggerFactory.getLogger(ServerConnection.class);
 
-    /// One command. The schema's longest arguments are names and addresses.
+    /// The maximum size of one command.
     private static final int COMMAND_BYTES_MAX = 1 << 20;
 
-    /// How long a reply waits for room in the outbox of a client that does not read.
-    private static final Duration REPLY_PATIENCE = Duration.ofSeconds(10);
+    /// How long a reply waits for space in the queue of a client that does not read.
+    private static final Duration REPLY_TIMEOUT = Duration.ofSeconds(10);
 
     private final QmpServer server;
     private final ByteChannel channel;
@@ -28,7 +28,7 @@ final class ServerConnection implements Caller {
     private final String description;
     private final MessageWriter outbox;
 
-    /// Guards: goneActions, gone.
+    /// Guards `goneActions` and `gone`.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final List<Runnable> goneActions = new ArrayList<>();
@@ -48,12 +48,12 @@ final class ServerConnection implements Caller {
         Thread.ofPlatform().daemon().name("qmp-read " + description).start(this::read);
     }
 
-    /// Counts the connections of a server.
+    /// Returns the connection's sequence number on its server.
     long number() {
         return number;
     }
 
-    /// Whether it has proved to be a client, by ending the negotiation.
+    /// Returns whether the client has sent `qmp_capabilities`.
     boolean isNegotiated() {
         return negotiated;
     }
@@ -105,8 +105,7 @@ final class ServerConnection implements Caller {
         actions.forEach(Runnable::run);
     }
 
-    /// Sends an event if the client is past its negotiation. A client that has let its outbox fill
-    /// up is dropped.
+    /// Sends an event if the client has negotiated. Disconnects a client whose queue is full.
     void event(byte[] message) {
         if (negotiated && !outbox.offer(message)) {
             LOG.warn("disconnected {}: it does not read its events", description);
@@ -114,10 +113,10 @@ final class ServerConnection implements Caller {
         }
     }
 
-    /// Gives queued messages, and the answer to a command that runs, a moment to leave, then ends
-    /// the connection.
-    void finish(Duration patience) throws InterruptedException {
-        outbox.awaitEmpty(patience);
+    /// Waits for queued messages and the reply of a running command, at most until the time-out,
+    /// and then closes the connection.
+    void finish(Duration timeout) throws InterruptedException {
+        outbox.awaitEmpty(timeout);
         disconnect();
     }
 
@@ -152,8 +151,8 @@ final class ServerConnection implements Caller {
     private boolean answer(JsonStream.@Nullable Item item) throws IOException, InterruptedException {
         return switch (item) {
             case null -> {
-                // Who ends with a last command still reads.
-                outbox.awaitEmpty(REPLY_PATIENCE);
+                // A client may shut down its sending side and still read the last reply.
+                outbox.awaitEmpty(REPLY_TIMEOUT);
                 yield false;
             }
             case JsonStream.Item.Document document -> {
@@ -169,14 +168,14 @@ final class ServerConnection implements Caller {
                 send(error(new QmpException("JSON parse error, " + malformed.reason())));
             case JsonStream.Item.TooLong tooLong -> {
                 send(error(new QmpException("a command is longer than %d bytes".formatted(tooLong.limitBytes()))));
-                outbox.awaitEmpty(REPLY_PATIENCE);
+                outbox.awaitEmpty(REPLY_TIMEOUT);
                 yield false;
             }
         };
     }
 
     private boolean send(ObjectNode reply) throws IOException, InterruptedException {
-        if (outbox.send(Json.line(reply), REPLY_PATIENCE)) {
+        if (outbox.send(Json.line(reply), REPLY_TIMEOUT)) {
             return true;
         }
         if (channel.isOpen()) {

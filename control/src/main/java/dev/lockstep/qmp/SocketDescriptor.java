@@ -5,10 +5,10 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.LongSupplier;
 
-/// A socket by its number. It is closed when nobody is at work on it any more, so that nobody meets
-/// another file of that number.
+/// A reference-counted socket descriptor. It is closed only after all calls on it have returned, so
+/// that no call reaches a file that has reused the number.
 final class SocketDescriptor {
-    /// What a call on a closed socket gives.
+    /// The result of a call on a closed socket.
     static final long CLOSED = Long.MIN_VALUE;
 
     private static final int SHUT_RDWR = 2;
@@ -16,7 +16,7 @@ final class SocketDescriptor {
     private final int number;
     private final AtomicBoolean open = new AtomicBoolean(true);
 
-    /// Those at work, and one more until it is closed.
+    /// The number of running calls, plus one until [#close].
     private final AtomicInteger users = new AtomicInteger(1);
 
     SocketDescriptor(int number) {
@@ -31,7 +31,7 @@ final class SocketDescriptor {
         return open.get();
     }
 
-    /// Makes a call that may wait; closing ends it.
+    /// Makes a call that may block. [#close] interrupts it.
     long use(LongSupplier call) {
         if (users.getAndUpdate(count -> count == 0 ? 0 : count + 1) == 0) {
             return CLOSED;

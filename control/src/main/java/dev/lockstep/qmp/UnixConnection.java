@@ -12,8 +12,8 @@ import java.nio.channels.ByteChannel;
 import java.nio.channels.ClosedChannelException;
 import java.util.concurrent.atomic.AtomicInteger;
 
-/// A connected socket, by the number of its descriptor, through which others can come
-/// (`SCM_RIGHTS`). One thread may read while another writes; each waits on a platform thread.
+/// A connected socket that can receive descriptors (`SCM_RIGHTS`). One thread may read while
+/// another writes; both block a platform thread.
 public final class UnixConnection implements ByteChannel {
     private static final int BUFFER_BYTES = 64 << 10;
     private static final int MSG_NOSIGNAL = 0x4000;
@@ -22,13 +22,13 @@ public final class UnixConnection implements ByteChannel {
     private static final int F_SETFL = 4;
     private static final int O_NONBLOCK = 0x800;
 
-    // Where the members of struct msghdr are, and where those of struct cmsghdr end.
+    // Sizes and offsets of `struct msghdr` and `struct cmsghdr`.
     private static final int MESSAGE_BYTES = 56;
     private static final int MESSAGE_PARTS = 16;
     private static final int MESSAGE_CONTROL = 32;
     private static final int CONTROL_HEADER_BYTES = 16;
 
-    /// More than one at a time is more than any command takes.
+    /// Space for 16 descriptors; no command takes more than one.
     private static final int CONTROL_BYTES = CONTROL_HEADER_BYTES + 16 * Integer.BYTES;
 
     private static final int SOL_SOCKET = 1;
@@ -48,14 +48,14 @@ public final class UnixConnection implements ByteChannel {
     private final MemorySegment part = arena.allocate(2 * Long.BYTES, Long.BYTES);
     private final AtomicInteger received = new AtomicInteger(NONE);
 
-    /// @param descriptor of a socket, which belongs to this from now on
+    /// @param descriptor a socket, which this object then owns
     public UnixConnection(int descriptor) {
         socket = new SocketDescriptor(descriptor);
         int flags = Libc.call("fcntl", descriptor, F_GETFL);
         int _ = Libc.call("fcntl", descriptor, F_SETFL, flags & ~O_NONBLOCK);
     }
 
-    /// The descriptor that came last, which is the caller's from now on; -1 if there is none.
+    /// Returns the last descriptor received, or -1. The caller then owns it.
     int takeDescriptor() {
         return received.getAndSet(NONE);
     }
@@ -120,7 +120,7 @@ public final class UnixConnection implements ByteChannel {
         return socket.isOpen();
     }
 
-    /// Ends the calls that wait.
+    /// Closes the socket and interrupts blocked calls.
     @Override
     public void close() {
         socket.close();

@@ -12,14 +12,15 @@ import java.nio.channels.ClosedChannelException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 
-/// A Unix socket whose clients can send descriptors, which the JDK's sockets do not take.
+/// A listening Unix socket whose clients can send descriptors, which the JDK's sockets cannot
+/// receive.
 final class UnixListener implements Channel {
     private static final int AF_UNIX = 1;
     private static final int SOCK_STREAM = 1;
     private static final int SOCK_CLOEXEC = 0x80000;
     private static final int BACKLOG = 128;
 
-    /// The family, and a name that ends with a zero.
+    /// The size of `struct sockaddr_un`.
     private static final int ADDRESS_BYTES = 2 + 108;
 
     private static final Libc.Function ACCEPT = Libc.function("accept4");
@@ -30,7 +31,7 @@ final class UnixListener implements Channel {
         this.socket = socket;
     }
 
-    /// Listens on a file that is not there yet.
+    /// Listens at a path that does not exist yet.
     static UnixListener bind(Path path) throws IOException {
         byte[] name = path.toString().getBytes(StandardCharsets.UTF_8);
         if (name.length > ADDRESS_BYTES - 3) {

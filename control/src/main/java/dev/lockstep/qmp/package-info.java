@@ -1,24 +1,22 @@
-/// The QEMU Machine Protocol: the monitor that people and programs drive a running process with.
+/// A server and a client for the QEMU Machine Protocol (QMP), which controls a running process.
 ///
-/// A [QmpServer] listens on sockets, greets, negotiates, and runs the commands that were registered
-/// with it: a name, the [Parameter]s it takes, and a [CommandHandler]. It checks the arguments
-/// before the handler sees them, so that a wrong request has no side effect. A [QmpClient] is the
-/// other end: blocking calls, events, and word at once when the connection is lost.
+/// A [QmpServer] listens on sockets, negotiates with clients and runs registered commands. A
+/// command has a name, [Parameter]s and a [CommandHandler]. Arguments are validated before the
+/// handler runs, so an invalid request has no side effect. A [QmpClient] offers blocking calls and
+/// events, and reports a lost connection immediately.
 ///
-/// Both ends read with a [JsonStream], which finds the messages in a stream of bytes (nothing says
-/// that a message ends with a line or that a read ends with a message) and comes back to its senses
-/// after garbage. Both write through an [MessageWriter], which bounds what is queued for a peer that does
-/// not read.
+/// Both read through a [JsonStream], which does not depend on line ends or read boundaries and
+/// recovers after invalid input. Both write through a [MessageWriter], which bounds the queue for a
+/// peer that does not read.
 ///
-/// **Order.** The commands of one connection run one after the other, in the order they came;
-/// different connections never wait for each other. Out-of-band execution is not offered.
+/// **Order.** The commands of one connection run one at a time, in order. Connections do not wait
+/// for each other. Out-of-band execution is not supported.
 ///
-/// **Threads.** A connection has two platform threads, a reader that runs the commands and a
-/// writer. They are platform threads because heartbeats travel over this protocol: an answer must
-/// not queue behind a guest's requests for one of the few carriers. [QmpServer#CONNECTIONS_MAX]
-/// bounds their number.
+/// **Threads.** Each connection has a reader, which also runs the commands, and a writer. Both are
+/// platform threads, because heartbeats use this protocol and must not wait behind guest I/O for a
+/// carrier thread. [QmpServer#CONNECTIONS_MAX] bounds their number.
 ///
-/// This package knows the protocol and nothing about disks or replication.
+/// This package contains nothing specific to disks or replication.
 @NullMarked
 package dev.lockstep.qmp;
 
