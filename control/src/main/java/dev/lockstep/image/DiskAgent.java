@@ -11,20 +11,20 @@ import java.io.Closeable;
 import java.nio.file.Path;
 import java.util.function.Function;
 
-/// What `--object repagent` defines: it reports what is written to a machine's disks to a hub. What
-/// does that is in a module above this one.
+/// The object that `--object repagent` defines: it replicates writes on a machine's disks to a hub.
+/// The implementation is in a higher module.
 public interface DiskAgent extends Closeable {
     /// The QMP event for a change of an agent's state.
     String STATE_CHANGED = "AGENT_STATE_CHANGED";
 
-    /// Protects one more disk. Closing what this returns ends that.
+    /// Starts to replicate a disk, until the returned device is closed.
     ///
-    /// @param volume what the hub calls it
-    /// @param disk nobody writes to it but through what this returns
-    /// @param log where the agent remembers what the hub may lack
+    /// @param volume the disk's name on the hub
+    /// @param disk must be written only through the returned device
+    /// @param log the file for the write-intent bitmap
     BlockDevice protect(String volume, Gate disk, Path log) throws BlockException;
 
-    /// How far the hub is.
+    /// Returns the replication status.
     Options status();
 
     /// Sends [#STATE_CHANGED] to the clients of a monitor from now on.
@@ -33,18 +33,18 @@ public interface DiskAgent extends Closeable {
     @Override
     void close();
 
-    /// Makes agents.
+    /// A factory for agents.
     @FunctionalInterface
     interface Maker {
-        /// For programs that protect no disks.
+        /// The factory of programs that do not replicate; it always fails.
         Maker NONE = (options, _) -> {
             throw options.invalid("only 'lockstep daemon' and 'lockstep agent' can replicate disks to a hub");
         };
 
-        /// Makes one as its options say.
+        /// Creates and starts an agent.
         ///
-        /// @param credentials those of a name
-        /// @throws IllegalArgumentException with one sentence if an option makes no sense
+        /// @param credentials looks up TLS credentials by ID
+        /// @throws IllegalArgumentException if an option is invalid
         DiskAgent start(OptionReader options, Function<String, TlsCredentials> credentials) throws BlockException;
     }
 }

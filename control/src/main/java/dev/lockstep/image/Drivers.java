@@ -15,14 +15,14 @@ import dev.lockstep.block.replication.ReplicationOpener;
 import dev.lockstep.nbd.client.NbdOpener;
 import java.util.Set;
 
-/// The drivers of this program.
+/// The registry of all block drivers in Lockstep.
 public final class Drivers {
-    /// How many connections a copy opens to a server that allows several: one for each core that
-    /// can be at work on it.
+    /// The number of connections that a copy opens to a multi-conn server: one per core, from 2 to
+    /// 4.
     public static final int COPYING_CONNECTIONS =
             Math.clamp(Runtime.getRuntime().availableProcessors(), 2, 4);
 
-    /// They change what becomes of requests, and show the disk that they are put on.
+    /// The drivers that show their child's data unchanged.
     private static final Set<String> FILTERS = Set.of(
             "blkdebug",
             "blklogwrites",
@@ -37,18 +37,18 @@ public final class Drivers {
 
     private Drivers() {}
 
-    /// Whether nodes of a driver show what their child has.
+    /// Returns whether a driver is a filter.
     public static boolean isFilter(String driver) {
         return FILTERS.contains(driver);
     }
 
-    /// All of them, where no objects were defined that they could name.
+    /// Returns all drivers, without any objects that options could refer to.
     public static Registry all() {
         return all(UserObjects.NONE);
     }
 
-    /// The same for who copies: several connections to a server that allows them, whose replies the
-    /// copying threads read themselves. Nobody interrupts those.
+    /// Returns all drivers, tuned for copying: `nbd` opens several connections, and the copying
+    /// threads read the replies themselves. Those threads must not be interrupted.
     public static Registry forCopies(UserObjects objects) {
         return all(objects)
                 .with(
@@ -59,9 +59,9 @@ public final class Drivers {
                                         .withWaitersRead()));
     }
 
-    /// All of them; images may name others with every text that [ImageText] reads.
+    /// Returns all drivers. File names in images may have any form that [ImageText] parses.
     ///
-    /// @param objects what options may name
+    /// @param objects the objects that options may refer to
     public static Registry all(UserObjects objects) {
         return Registry.ofCore(objects::findSecret)
                 .with("nbd", new NbdOpener(objects::findCredentials))

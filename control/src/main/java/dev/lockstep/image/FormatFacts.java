@@ -6,12 +6,12 @@ import java.util.List;
 import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
 
-/// What an image of a format says of itself.
+/// The metadata of an image, as `img info` and QMP report it.
 public sealed interface FormatFacts permits LuksFacts, OverlayFacts, QcowFacts, QedFacts, TableFacts {
-    /// The length of the guest's disk.
+    /// Returns the virtual size in bytes.
     long bytes();
 
-    /// The length of its clusters, or 0 if it has none.
+    /// Returns the cluster size in bytes, or 0 if the format has no clusters.
     default int clusterBytes() {
         return 0;
     }
@@ -21,39 +21,39 @@ public sealed interface FormatFacts permits LuksFacts, OverlayFacts, QcowFacts, 
         return null;
     }
 
-    /// Its format, if that is recorded.
+    /// Returns the recorded backing format, or null.
     default @Nullable String backingFormat() {
         return null;
     }
 
-    /// Whether it was not closed properly.
+    /// Returns whether the image was not closed cleanly.
     default boolean isDirty() {
         return false;
     }
 
-    /// Whether its guest's data is encrypted.
+    /// Returns whether the data is encrypted.
     default boolean isEncrypted() {
         return false;
     }
 
-    /// Its internal snapshots.
+    /// Returns the internal snapshots.
     default List<SnapshotEntry> snapshots() {
         return List.of();
     }
 
-    /// Where the state of a machine would be stored, or 0.
+    /// Returns the offset of the VM state, or 0.
     default long stateOffset() {
         return 0;
     }
 
-    /// What only this format has, with the names of QEMU's schema, or null.
+    /// Returns the format-specific fields of QEMU's schema, or null.
     @Nullable
     ObjectNode specific();
 
-    /// Adds what is known to an `ImageInfo`.
+    /// Adds the metadata to an `ImageInfo`.
     ///
-    /// @param format its name
-    /// @param full what the recorded name of its backing file means
+    /// @param format the format's name
+    /// @param full resolves the recorded backing file name
     default void addTo(ObjectNode facts, String format, UnaryOperator<String> full) {
         facts.put("dirty-flag", isDirty());
         if (isEncrypted()) {

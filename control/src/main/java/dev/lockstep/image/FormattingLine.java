@@ -4,8 +4,8 @@ import dev.lockstep.block.qcow2.create.CreateOptions;
 import dev.lockstep.block.qcow2.create.Preallocation;
 import org.jspecify.annotations.Nullable;
 
-/// What QEMU's programs print before they make an image, which scripts look for: every option that
-/// has a value, in their order.
+/// The `Formatting ...` line that QEMU's programs print before they create an image. Scripts parse
+/// it, so the options are in QEMU's order.
 public final class FormattingLine {
     private final StringBuilder text;
 
@@ -13,10 +13,10 @@ public final class FormattingLine {
         text = new StringBuilder("Formatting '%s', fmt=%s".formatted(file, format));
     }
 
-    /// Of a qcow2 image.
+    /// Returns the line for a qcow2 image.
     ///
-    /// @param secret what its password is called, if it is encrypted
-    /// @param compat its version as its user wrote it
+    /// @param secret the ID of its password, if it is encrypted
+    /// @param compat the version as the user wrote it
     public static String of(String file, CreateOptions o, @Nullable String secret, @Nullable String compat) {
         return new FormattingLine(file, "qcow2")
                 .add("encrypt.format", secret == null ? null : "luks")

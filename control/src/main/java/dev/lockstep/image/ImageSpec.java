@@ -5,36 +5,36 @@ import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import org.jspecify.annotations.Nullable;
 
-/// What a person says on a command line about a disk.
+/// An image as it is specified on a command line.
 ///
-/// @param text a path, a URI or `json:{...}`; or a list of dotted options
-/// @param format the format that was named, or null to find it by looking
-/// @param dotted whether `text` is a list of options, as after `--image-opts`
-/// @param objects what its options may name
+/// @param text a path, a URI, `json:{...}`, or a list of dotted options
+/// @param format the format from `-f`, or null to probe it
+/// @param dotted whether `text` is a list of options, as with `--image-opts`
+/// @param objects the objects that its options may refer to
 public record ImageSpec(String text, @Nullable String format, boolean dotted, UserObjects objects) {
-    /// One that names no objects.
+    /// Creates a specification without objects.
     public ImageSpec(String text, @Nullable String format, boolean dotted) {
         this(text, format, dotted, UserObjects.NONE);
     }
 
-    /// The same with objects that its options may name.
+    /// Returns a copy with other objects.
     public ImageSpec with(UserObjects defined) {
         return new ImageSpec(text, format, dotted, defined);
     }
 
-    /// The same with one more option.
+    /// Returns a copy with one more option.
     ///
-    /// @param key dotted
-    /// @throws IllegalArgumentException as [#tree()]
+    /// @param key a dotted key
+    /// @throws IllegalArgumentException as [#tree()] does
     public ImageSpec with(String key, String value) {
         String more = JsonOptions.text(tree().with(key, value));
         return new ImageSpec("json:" + more, null, false, objects);
     }
 
-    /// The tree of options that it means. Without `driver`, its format is found by looking. A
-    /// format that was named counts more than what `json:` says.
+    /// Returns the options tree. If it has no `driver`, the format is probed. An explicit format
+    /// overrides the one in a `json:` name.
     ///
-    /// @throws IllegalArgumentException with one sentence that says what is wrong
+    /// @throws IllegalArgumentException if the specification is invalid
     public Options tree() {
         if (dotted && format != null) {
             throw new IllegalArgumentException("--image-opts and -f cannot be combined; set the format with driver=");
@@ -49,10 +49,11 @@ public record ImageSpec(String text, @Nullable String format, boolean dotted, Us
         return ImageName.withFormat(tree, format);
     }
 
-    /// The same for the disk as it was when a snapshot inside the image was taken.
+    /// Returns the options tree for an internal snapshot of the image.
     ///
-    /// @param snapshot an id or a name, or `snapshot.id=ID,snapshot.name=NAME`; null for the disk
-    /// @throws IllegalArgumentException as [#tree()]
+    /// @param snapshot an ID, a name, or `snapshot.id=ID,snapshot.name=NAME`; null for the current
+    ///     contents
+    /// @throws IllegalArgumentException as [#tree()] does
     public Options tree(@Nullable String snapshot) {
         return snapshot == null ? tree() : tree().with("load-snapshot", wanted(snapshot));
     }

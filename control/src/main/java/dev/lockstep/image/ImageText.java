@@ -17,7 +17,7 @@ import java.util.Locale;
 import java.util.Map;
 import java.util.Set;
 
-/// Reads what people write for a disk.
+/// Parses image file names and `--image-opts` into options trees.
 public final class ImageText {
     private static final String JSON = "json:";
 
@@ -29,10 +29,10 @@ public final class ImageText {
 
     private ImageText() {}
 
-    /// Reads a path, a URI or `json:{...}`. If the tree has no `driver`, nobody has said which
-    /// format its `file` has.
+    /// Parses a path, a URI or `json:{...}`. The tree has no `driver` if the format is not
+    /// specified.
     ///
-    /// @throws IllegalArgumentException with one sentence that says what is wrong
+    /// @throws IllegalArgumentException if the text is invalid
     public static Options parse(String text) {
         if (text.startsWith(JSON)) {
             return completed(JsonOptions.parse(text.substring(JSON.length())));
@@ -40,16 +40,15 @@ public final class ImageText {
         return Options.EMPTY.with("file", protocol(text));
     }
 
-    /// Reads dotted options, as after `--image-opts`. If the tree has no `driver`, nobody has said
-    /// which format its `file` has.
+    /// Parses dotted options, as with `--image-opts`. The tree has no `driver` if the format is not
+    /// specified.
     ///
-    /// @throws IllegalArgumentException with one sentence that says what is wrong
+    /// @throws IllegalArgumentException if the text is invalid
     public static Options parseOptions(String text) {
         return completed(KeyValues.parse(text, "file"));
     }
 
-    /// Fills in what a file name says: a node with a `filename` and without a `driver` is what the
-    /// name means.
+    /// Expands the file names in a tree into the nodes that they stand for.
     public static Options completed(Options tree) {
         Map<String, Option> values = new LinkedHashMap<>();
         tree.values()
@@ -107,7 +106,7 @@ public final class ImageText {
         return completed(tree);
     }
 
-    /// What a file name means, by the protocol that it begins with.
+    /// Returns the protocol node for a file name.
     private static Options protocol(String text) {
         if (!ImageName.hasProtocol(text)) {
             return file(text);
@@ -140,7 +139,7 @@ public final class ImageText {
         };
     }
 
-    /// Cuts `PROTOCOL:FIRST:IMAGE` at its first two colons.
+    /// Splits `PROTOCOL:FIRST:IMAGE` at its first two colons.
     private static String[] parts(String text, String first) {
         String[] parts = text.split(":", 3);
         if (parts.length < 3) {
@@ -154,7 +153,7 @@ public final class ImageText {
         return Options.EMPTY.with("driver", "blkdebug").with("config", config).with("image", protocol(image));
     }
 
-    /// `quorum:THRESHOLD/TOTAL:IMAGE:...`, whose images are read as they are.
+    /// Parses `quorum:THRESHOLD/TOTAL:IMAGE:...`. The images are raw.
     private static Options quorum(String text) {
         List<String> parts = List.of(text.split(":", -1));
         List<Option> children = new ArrayList<>();
@@ -181,7 +180,7 @@ public final class ImageText {
                 .with("filename", name);
     }
 
-    /// Whether a path leads to one.
+    /// Returns whether a path is a block device.
     public static boolean isBlockDevice(String name) {
         try {
             return Files.getAttribute(Path.of(name), MODE) instanceof Integer mode && (mode & TYPE_MASK) == TYPE_BLOCK;

@@ -15,27 +15,26 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 
-/// Makes a tree of options of a JSON object, and the other way round; whose keys may be dotted as
-/// well as nested.
+/// Converts between JSON objects and options trees. JSON keys may be dotted as well as nested.
 public final class JsonOptions {
     private JsonOptions() {}
 
-    /// Reads a text.
+    /// Parses JSON text.
     ///
-    /// @throws IllegalArgumentException with one sentence if it is no JSON object
+    /// @throws IllegalArgumentException if it is not a JSON object
     public static Options parse(String text) {
         try {
             return of(Json.parse(text));
         } catch (IOException e) {
-            // Of a text that ends too early it tells at length where that began.
+            // For truncated input, Jackson appends a long description of where the value began.
             String reason = String.valueOf(e.getMessage()).replaceFirst(" \\(start marker.*", "");
             throw new IllegalArgumentException("'%s' is not valid JSON: %s".formatted(text, reason));
         }
     }
 
-    /// The tree of an object.
+    /// Converts a JSON object.
     ///
-    /// @throws IllegalArgumentException if it is something else
+    /// @throws IllegalArgumentException if the value is not an object
     public static Options of(JsonNode json) {
         if (!json.isObject()) {
             throw new IllegalArgumentException("'%s' is not a JSON object".formatted(json));
@@ -47,12 +46,12 @@ public final class JsonOptions {
         return tree;
     }
 
-    /// The text of a tree, from which [#parse] reads the same.
+    /// Serializes a tree so that [#parse] restores it.
     public static String text(Options tree) {
         return json(tree).toString();
     }
 
-    /// The value as JSON.
+    /// Converts an option to JSON.
     public static JsonNode json(Option option) {
         return switch (option) {
             case Options tree -> {
@@ -72,7 +71,7 @@ public final class JsonOptions {
         };
     }
 
-    /// What a value is as an option.
+    /// Converts a JSON value to an option.
     public static Option value(JsonNode json) {
         return switch (json.getNodeType()) {
             case OBJECT -> of(json);

@@ -4,24 +4,23 @@ import dev.lockstep.block.open.Options;
 import java.util.ArrayList;
 import java.util.List;
 
-/// Reads `key=value,key.part=value`. A comma in a value is written twice. The last value of a key
-/// counts. A `key` alone is on, and `nokey` says that it is off.
+/// Parses `key=value,key.part=value`. A comma in a value is written twice, and the last value of a
+/// key wins. `key` alone means on, and `nokey` off.
 public final class KeyValues {
     private static final String NOT = "no";
 
     private KeyValues() {}
 
-    /// Reads a text.
+    /// Parses a list.
     ///
-    /// @throws IllegalArgumentException with one sentence that names the part that is wrong
+    /// @throws IllegalArgumentException if it is invalid
     public static Options parse(String text) {
         return parse(text, "");
     }
 
-    /// Reads a text whose first part may be a value alone: that of `firstKey`, unless that is
-    /// empty.
+    /// Parses a list whose first item may be a bare value for `firstKey`, unless that is empty.
     ///
-    /// @throws IllegalArgumentException with one sentence that names the part that is wrong
+    /// @throws IllegalArgumentException if it is invalid
     public static Options parse(String text, String firstKey) {
         Options tree = Options.EMPTY;
         String impliedKey = firstKey;

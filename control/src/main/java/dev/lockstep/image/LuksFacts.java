@@ -10,11 +10,11 @@ import dev.lockstep.block.luks.LuksVolume;
 import dev.lockstep.qmp.Json;
 import org.jspecify.annotations.Nullable;
 
-/// What a LUKS volume says of itself.
+/// The metadata of a LUKS volume.
 ///
-/// @param bytes the length of its disk
+/// @param bytes the size of its payload
 public record LuksFacts(LuksHeader header, long bytes) implements FormatFacts {
-    /// Reads them from the file that holds the image.
+    /// Reads the metadata from the image file.
     public static LuksFacts read(Gate file) throws BlockException {
         LuksHeader header = LuksVolume.header(file, 0);
         return new LuksFacts(header, file.size() - header.payloadBytes());
@@ -30,9 +30,9 @@ public record LuksFacts(LuksHeader header, long bytes) implements FormatFacts {
         return of(header, null);
     }
 
-    /// `QCryptoBlockInfoLUKS`.
+    /// Builds a `QCryptoBlockInfoLUKS`.
     ///
-    /// @param format is told among it, where the image is of another one
+    /// @param format its `format` member, for LUKS inside another format; otherwise null
     static ObjectNode of(LuksHeader header, @Nullable String format) {
         ObjectNode data = Json.object();
         CipherSpec cipher = header.cipher();

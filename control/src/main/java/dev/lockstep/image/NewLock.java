@@ -11,17 +11,17 @@ import dev.lockstep.block.open.OptionReader;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 
-/// What a new encrypted image is locked with.
+/// The encryption settings of a new image.
 ///
-/// @param secret the password's name
-/// @param lock the password itself
+/// @param secret the ID of the password's secret
+/// @param lock the password and the cipher
 public record NewLock(String secret, LuksLock lock) {
     private static final long EFFORT_MILLIS_MAX = 60_000;
 
-    /// Understands LUKS's options.
+    /// Reads the LUKS creation options.
     ///
     /// @param key the option that names the password
-    /// @param objects has it
+    /// @param objects holds the secret
     public static NewLock read(OptionReader options, String key, UserObjects objects) throws BlockException {
         LuksKind kind = kind(options);
         long millis = options.number("iter-time", 1, EFFORT_MILLIS_MAX, LuksLock.EFFORT_DEFAULT.toMillis());
@@ -30,7 +30,7 @@ public record NewLock(String secret, LuksLock lock) {
         return new NewLock(secret, new LuksLock(password, Duration.ofMillis(millis), kind));
     }
 
-    /// The password of a name that an option gave.
+    /// Returns the password in a secret.
     static byte[] password(OptionReader options, String secret, UserObjects objects) throws BlockException {
         byte[] password = objects.findSecret(secret);
         if (password == null) {
@@ -40,7 +40,7 @@ public record NewLock(String secret, LuksLock lock) {
         return password;
     }
 
-    /// With QEMU's names.
+    /// Reads the cipher options, which have QEMU's names.
     private static LuksKind kind(OptionReader options) throws BlockException {
         String cipher = requireNonNullElse(options.textOrNull("cipher-alg"), "aes-256");
         String start = requireNonNullElse(options.textOrNull("ivgen-alg"), "plain64");

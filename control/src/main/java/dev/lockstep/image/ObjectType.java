@@ -5,21 +5,20 @@ import java.util.Locale;
 import java.util.Map;
 import java.util.TreeMap;
 
-/// The kinds of objects that `--object` and `object-add` define, with the properties that each has
-/// besides its id.
+/// The object types of `--object` and `object-add`, with their properties other than `id`.
 public enum ObjectType {
-    /// Rules for clients.
+    /// A list of rules that authorize clients.
     AUTHZ_LIST("authz", "policy=QAuthZListPolicy rules=QAuthZListRule"),
-    /// The same from a file.
+    /// A list of authorization rules in a file.
     AUTHZ_LIST_FILE("authz", "filename=string refresh=bool"),
-    /// One client that is let in.
+    /// Authorizes one client identity.
     AUTHZ_SIMPLE("authz", "identity=string"),
-    /// Taken and without effect.
+    /// Accepted for compatibility; has no effect.
     IOTHREAD(
             "event-loop-base",
             "aio-max-batch=int poll-grow=int poll-max-ns=int poll-shrink=int thread-pool-max=int"
                     + " thread-pool-min=int"),
-    /// What protects disks.
+    /// An agent that replicates disks to a hub.
     REPAGENT(
             "object",
             "freeze-hook=string hub=string insecure=bool name=string status=RepagentStatus"
@@ -28,7 +27,7 @@ public enum ObjectType {
     SECRET("secret_common", "data=string file=string format=QCryptoSecretFormat iv=string keyid=string"),
     /// Limits that several nodes share.
     THROTTLE_GROUP("object", "limits=ThrottleLimits"),
-    /// Keys that both sides have.
+    /// Pre-shared TLS keys.
     TLS_CREDS_PSK("tls-creds", "dir=string endpoint=QCryptoTLSCredsEndpoint priority=string username=string"),
     /// Certificates.
     TLS_CREDS_X509(
@@ -39,23 +38,23 @@ public enum ObjectType {
     private final String parent;
     private final String properties;
 
-    /// @param properties `name=type`, with spaces between
+    /// @param properties `name=type` pairs, separated by spaces
     ObjectType(String parent, String properties) {
         this.parent = parent;
         this.properties = properties;
     }
 
-    /// What it is called: `tls-creds-x509`.
+    /// Returns the type's name, such as `tls-creds-x509`.
     public String label() {
         return name().toLowerCase(Locale.ROOT).replace('_', '-');
     }
 
-    /// What QEMU derives it from.
+    /// Returns the parent type in QEMU's object model.
     public String parent() {
         return parent;
     }
 
-    /// The types of its properties by their names, which are sorted.
+    /// Returns the property types, sorted by property name.
     public Map<String, String> properties() {
         Map<String, String> types = new TreeMap<>();
         for (String property : properties.split(" ", -1)) {
@@ -68,9 +67,9 @@ public enum ObjectType {
         return types;
     }
 
-    /// What `--object help` prints, or `--object TYPE,help`.
+    /// Returns the output of `--object help` or `--object TYPE,help`.
     ///
-    /// @param asked what precedes `help`; empty for all types
+    /// @param asked the type, or empty to list all types
     /// @throws IllegalArgumentException if there is no such type
     public static String help(String asked) {
         StringBuilder text = new StringBuilder();

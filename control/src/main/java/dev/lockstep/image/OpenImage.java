@@ -25,8 +25,8 @@ import java.util.Locale;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/// A disk that a person named, open: the nodes of a graph, the image's own and what was put above
-/// it. It is how every command opens a disk.
+/// An open image: its own nodes, and the filters that a command has added above them. Every command
+/// opens disks through this class.
 ///
 /// ```java
 /// Registry drivers = Drivers.all();
@@ -37,7 +37,7 @@ import org.jspecify.annotations.Nullable;
 /// }
 /// ```
 public final class OpenImage implements AutoCloseable, BitmapBridge {
-    /// What a guest writes together mostly lies together; QEMU's default for its own overlays.
+    /// The cluster size of a temporary snapshot, which is QEMU's default.
     private static final int SNAPSHOT_CLUSTER_BYTES = 64 << 10;
 
     private final Graph graph;
@@ -50,25 +50,25 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
     private final List<String> guessedRaw;
     private final Deque<AutoCloseable> layers = new ArrayDeque<>();
 
-    /// Opens a disk: any format, with whatever files and servers the format or the options name.
+    /// Opens an image of any format, with all the files and servers that it or its options name.
     ///
-    /// @param spec what its user said
-    /// @param defaults how it is opened, as far as its user did not say
-    /// @param drivers [Drivers#all]
-    /// @throws IllegalArgumentException with one sentence if what the user said makes no sense
-    /// @throws BlockException with one sentence if it cannot be opened; nothing stays open then
+    /// @param spec the user's specification
+    /// @param defaults the settings that the user did not specify
+    /// @param drivers usually [Drivers#all]
+    /// @throws IllegalArgumentException if the specification is invalid
+    /// @throws BlockException if the image cannot be opened; nothing stays open
     public static OpenImage open(ImageSpec spec, Inherited defaults, Registry drivers) throws BlockException {
         return open(spec.tree(), defaults, drivers);
     }
 
-    /// Opens a disk whose options are known.
+    /// Opens an image from an options tree.
     ///
-    /// @throws BlockException with one sentence if it cannot be opened; nothing stays open then
+    /// @throws BlockException if it cannot be opened; nothing stays open
     public static OpenImage open(Options tree, Inherited defaults, Registry drivers) throws BlockException {
         return open(new Graph(), tree, defaults, drivers);
     }
 
-    /// The same among the nodes of a graph that may have others.
+    /// Opens an image from an options tree in an existing graph.
     public static OpenImage open(Graph graph, Options tree, Inherited defaults, Registry drivers)
             throws BlockException {
         return new OpenImage(graph, tree, defaults, drivers);
@@ -86,19 +86,18 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
         layers.push(opened);
     }
 
-    /// The graph that it is in.
+    /// Returns the graph that contains the image.
     public Graph graph() {
         return graph;
     }
 
-    /// The image's own node. Its driver is its format, or `file` and the like for a raw image whose
-    /// format was named.
+    /// Returns the image's own node. Its driver is the format, or the protocol for an image that
+    /// was specified as raw.
     public Node image() {
         return image;
     }
 
-    /// With which options each of its nodes could be opened as it is, in a graph where nothing is
-    /// said of defaults.
+    /// Returns the options with which each node could be reopened, with all defaults made explicit.
     public Map<Node, Options> options() {
         Options defaulted = Options.EMPTY
                 .with("read-only", defaults.readOnly() ? "on" : "off")
@@ -114,18 +113,18 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
         return all;
     }
 
-    /// Whether its format was looked for, and nothing but raw found.
+    /// Returns whether the format was probed as raw.
     public boolean isGuessedRaw() {
         return tree.find("driver") == null && image().driver().equals("raw");
     }
 
-    /// Tells the user which files were guessed to be raw and can be written to, in words of QEMU's
-    /// that scripts look for.
+    /// Prints QEMU's warning for each writable file that was probed as raw. Scripts match its
+    /// wording.
     public void warnOfGuesses() {
         guessedRaw.forEach(OpenImage::warn);
     }
 
-    /// The same for what was opened otherwise.
+    /// Prints the warnings about probed raw files for nodes that were opened elsewhere.
     public static void warnOfGuesses(Opened opened) {
         opened.guessedRaw().forEach(OpenImage::warn);
     }
@@ -139,8 +138,8 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
             """.formatted(file));
     }
 
-    /// Leaves its nodes to the graph, whose owner closes them: closing this only ends the edges
-    /// that [#connect] makes from now on.
+    /// Transfers the nodes to the graph, whose owner closes them. [#close] then only disconnects
+    /// the edges that [#connect] creates from now on.
     public void leaveToGraph() {
         for (AutoCloseable layer : layers) {
             if (layer instanceof Opened opened) {
@@ -150,7 +149,7 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
         layers.clear();
     }
 
-    /// A dirty bitmap of the image, or of the next one below it that has one of this name.
+    /// Returns the first dirty bitmap with this name in the backing chain.
     ///
     /// @throws BlockException if there is none
     @Override
@@ -165,8 +164,7 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
                         .formatted(image().device().description(), name));
     }
 
-    /// A dirty bitmap of an image in a graph, or of the next one below it that has one of this
-    /// name; null if there is none.
+    /// Returns the first dirty bitmap with this name in the backing chain of a node, or null.
     public static @Nullable DirtyBitmap bitmap(Graph graph, Node top, String name) throws BlockException {
         Node node = top;
         while (node != null) {
@@ -180,7 +178,7 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
         return null;
     }
 
-    /// The image's device of a kind, looked for below filters; null if it is of another.
+    /// Returns the image's device if it has this type, looking through filters; otherwise null.
     public <T> @Nullable T find(Class<T> kind) {
         Node node = image;
         while (node != null && !kind.isInstance(node.bare())) {
@@ -191,14 +189,15 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
         return node == null ? null : kind.cast(node.bare());
     }
 
-    /// Puts a device on top that the registry knows; its `file` is what has been on top.
+    /// Opens a node on top of the image, with the present top node as its `file`.
     public void cover(Options tree) throws BlockException {
         Opened opened = registry.open(graph, tree.with("file", top.name()), defaults);
         layers.push(opened);
         top = opened.root();
     }
 
-    /// Puts an overlay on top that takes all writes, in files that go with the process.
+    /// Adds a temporary overlay that receives all writes. Its files are deleted when the process
+    /// exits.
     public void snapshot(BufferStore store) throws BlockException {
         Gate backing = graph.connect(top, true);
         BlockDevice changes;
@@ -219,13 +218,13 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
                 backing);
     }
 
-    /// Makes every write durable before it is answered.
+    /// Makes every write durable before it completes.
     public void writeThrough() throws BlockException {
         Gate edge = graph.connect(top, false);
         addNode("write-through", new WriteThroughDevice(edge), edge);
     }
 
-    /// The edge that clients go through.
+    /// Returns a new gate to the top node.
     public Gate connect(boolean readOnly) {
         Gate root = graph.connect(top, readOnly);
         layers.push(() -> {
@@ -240,7 +239,7 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
         return root;
     }
 
-    /// Flushes and closes everything, from the top down, whatever fails.
+    /// Flushes and closes all nodes from the top down, continuing after failures.
     @Override
     public void close() throws IOException {
         IOException failure = null;

@@ -5,7 +5,7 @@ import dev.lockstep.block.overlay.MapHeader;
 import dev.lockstep.qmp.Json;
 import org.jspecify.annotations.Nullable;
 
-/// What the map of an overlay says of it.
+/// The metadata in an overlay's map.
 public record OverlayFacts(MapHeader header) implements FormatFacts {
     @Override
     public long bytes() {
@@ -27,7 +27,7 @@ public record OverlayFacts(MapHeader header) implements FormatFacts {
         return header.backingFormat().isEmpty() ? null : header.backingFormat();
     }
 
-    /// It needs no closing.
+    /// An overlay is consistent without being closed.
     @Override
     public boolean isDirty() {
         return false;

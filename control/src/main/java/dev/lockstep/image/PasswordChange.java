@@ -11,9 +11,9 @@ import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.layout.EncryptionExtension;
 import org.jspecify.annotations.Nullable;
 
-/// Adds a password to an encrypted image, or removes one, as options say it in QEMU's words.
+/// Adds or removes a password of an encrypted image, with QEMU's amend options.
 public final class PasswordChange {
-    /// The options, for people.
+    /// The help text for the options.
     public static final String HELP = """
           iter-time=<num>        - Milliseconds that checking the new password takes
           keyslot=<num>          - The place of the password, 0 to 7
@@ -33,10 +33,10 @@ public final class PasswordChange {
     private final @Nullable Integer slot;
     private final boolean force;
 
-    /// @param password opens the image
-    /// @param added the new one, or null if one is removed
-    /// @param removed the one to remove; null for any
-    /// @param slot the place of the password, or null for any
+    /// @param password unlocks the image
+    /// @param added the new password, or null when one is removed
+    /// @param removed the password to remove; null for any
+    /// @param slot the key slot; null for any
     private PasswordChange(
             byte[] password,
             @Nullable LuksLock added,
@@ -50,12 +50,12 @@ public final class PasswordChange {
         this.force = force;
     }
 
-    /// Understands options.
+    /// Reads the options.
     ///
-    /// @param secret names the password that opens the image
-    /// @param objects has all of them
-    /// @param force the last password may be removed, which loses all that is encrypted, and one
-    ///     may take the place of another
+    /// @param secret the ID of the password that unlocks the image
+    /// @param objects holds the secrets
+    /// @param force allows overwriting a key slot, and removing the last password, which makes all
+    ///     data unreadable
     public static PasswordChange read(OptionReader options, String secret, UserObjects objects, boolean force)
             throws BlockException {
         State state = options.choice("state", State.class, State.ACTIVE);
@@ -73,10 +73,10 @@ public final class PasswordChange {
         return new PasswordChange(password, null, removed, slot, force);
     }
 
-    /// Where a qcow2 image has its LUKS header.
+    /// Returns the offset of the LUKS header in a qcow2 image.
     ///
-    /// @param file what the image lies in
-    /// @throws BlockException if it is not encrypted
+    /// @param file the image file
+    /// @throws BlockException if the image is not encrypted
     public static long placeInQcow2(Gate file) throws BlockException {
         EncryptionExtension where = Qcow2Device.header(file).encryption();
         if (where == null) {
@@ -87,9 +87,9 @@ public final class PasswordChange {
         return where.offset();
     }
 
-    /// Does it. Whoever uses the image meanwhile goes on.
+    /// Changes the key slots. The image may be in use.
     ///
-    /// @param offset where the LUKS header is in the file
+    /// @param offset the offset of the LUKS header in the file
     public void apply(Gate file, long offset) throws BlockException {
         LuksSlots slots = new LuksSlots(LuksVolume.unlock(file, offset, password));
         LuksVolume _ = added == null ? slots.deactivate(removed, slot, force) : slots.activate(added, slot, force);

@@ -20,11 +20,11 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// What a qcow2 image says of itself, with the names that QEMU's schema has.
+/// The metadata of a qcow2 image, with the names of QEMU's schema.
 ///
 /// @param snapshots its internal snapshots
 /// @param bitmaps its persistent bitmaps
-/// @param luks how its guest's data is encrypted, or null
+/// @param luks its LUKS header, or null
 public record QcowFacts(
         Header header,
         List<SnapshotEntry> snapshots,
@@ -32,18 +32,18 @@ public record QcowFacts(
         @Nullable LuksHeader luks) implements FormatFacts {
     private static final long NANOS = 1_000_000_000;
 
-    /// What an open image tells of itself.
+    /// Returns the metadata of an open image.
     public static QcowFacts of(Qcow2Device image) throws BlockException {
         return new QcowFacts(image.header(), image.snapshots(), image.bitmapDirectory(), null);
     }
 
-    /// Reads them from the file that holds the image.
+    /// Reads the metadata from the image file.
     public static QcowFacts read(Gate file) throws BlockException {
         String name = file.description();
         ByteBuffer probe = bytes(file, 0, Math.min(Header.PROBE_BYTES, file.size()));
         int clusterBytes = Header.clusterBytes(probe, name);
         ByteBuffer head = bytes(file, 0, Math.min(clusterBytes, file.size()));
-        // What a header says is told of an image that was cut off, too.
+        // Report the header even if the file is truncated.
         Header header = Header.parse(head, Long.MAX_VALUE, name);
         return new QcowFacts(
                 header, SnapshotList.read(file, header).entries(), bitmaps(file, header), luks(file, header));
@@ -99,7 +99,7 @@ public record QcowFacts(
         return header.encryption() != null;
     }
 
-    /// It is beyond the disk.
+    /// The VM state follows the end of the virtual disk.
     @Override
     public long stateOffset() {
         Geometry geometry = header.geometry();
@@ -151,7 +151,7 @@ public record QcowFacts(
         return list;
     }
 
-    /// `SnapshotInfo`, each.
+    /// Builds a list of `SnapshotInfo`.
     public static ArrayNode snapshotFacts(List<SnapshotEntry> snapshots) {
         ArrayNode list = Json.array();
         for (SnapshotEntry each : snapshots) {

@@ -7,9 +7,9 @@ import dev.lockstep.block.qed.Header;
 import dev.lockstep.block.qed.QedDevice;
 import org.jspecify.annotations.Nullable;
 
-/// What a QED image says of itself.
+/// The metadata of a QED image.
 public record QedFacts(Header header) implements FormatFacts {
-    /// Reads them from the file that holds the image.
+    /// Reads the metadata from the image file.
     public static QedFacts read(Gate file) throws BlockException {
         return new QedFacts(QedDevice.header(file));
     }

@@ -9,13 +9,14 @@ import java.nio.file.Path;
 import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
 
-/// The driver `repagent`: a disk that an agent protects.
+/// The driver `repagent`: a filter that replicates a disk to a hub.
 ///
-///     agent     the id of a repagent object
-///     volume    what the hub calls the disk
-///     file      the disk
-///     log       the file in which the agent remembers what the hub may lack; beside the disk's,
-///               with `.repagent` appended, unless given
+/// | option | meaning |
+/// |---|---|
+/// | `agent` | the ID of a `repagent` object |
+/// | `volume` | the disk's name on the hub |
+/// | `file` | the disk |
+/// | `log` | the write-intent bitmap's file; by default the disk's name plus `.repagent` |
 record RepagentOpener(Function<String, @Nullable DiskAgent> agents) implements Opener {
     @Override
     public Opening read(NodeOptions options) throws BlockException {

@@ -12,9 +12,9 @@ import javax.crypto.Cipher;
 import javax.crypto.spec.IvParameterSpec;
 import javax.crypto.spec.SecretKeySpec;
 
-/// What `--object secret,id=ID,...` defines: a password, given by `data` or `file`, in Base64 if
-/// `format` says so, and encrypted if `keyid` names the secret that is the key (AES-256 in CBC
-/// mode, with the initial vector `iv` in Base64).
+/// A password defined by `--object secret,id=ID,...`. It comes from `data` or `file`, is
+/// Base64-encoded if `format=base64`, and is encrypted with AES-256-CBC if `keyid` names the secret
+/// that holds the key. `iv` is then the initialization vector in Base64.
 final class Secret {
     /// The limit of cryptsetup for key files.
     private static final int FILE_BYTES_MAX = 8 << 20;
@@ -25,15 +25,15 @@ final class Secret {
         this.bytes = bytes;
     }
 
-    /// How the bytes are written.
+    /// The encoding of the data.
     private enum Format {
         RAW,
         BASE64
     }
 
-    /// Reads a definition, and the file that it may name.
+    /// Reads a definition and the file that it may name.
     ///
-    /// @param others the secrets that are defined already, by their ids
+    /// @param others looks up the secrets that are already defined
     static Secret read(OptionReader options, Function<String, Secret> others) throws BlockException {
         String data = options.textOrNull("data");
         String file = options.textOrNull("file");

@@ -9,31 +9,28 @@ import java.io.IOException;
 import java.util.List;
 import java.util.Set;
 
-/// Files that lie in a storage system of their own and are made through their driver. Their length
-/// can be any.
+/// Creates, identifies and deletes files in GlusterFS and Ceph through their drivers.
 public final class StoredFile {
     private static final Set<String> DRIVERS = Set.of("gluster", "rbd");
 
     private StoredFile() {}
 
-    /// Whether a node is one.
-    ///
-    /// @param file how it is opened
+    /// Returns whether options describe such a file.
     public static boolean is(Options file) {
         return file.find("driver") instanceof Text(String driver) && DRIVERS.contains(driver);
     }
 
-    /// Makes an empty one where there is none.
+    /// Creates an empty file if none exists.
     ///
-    /// @param objects what its options may name
-    /// @return whether there was none
+    /// @param objects the objects that its options may refer to
+    /// @return whether it was created
     public static boolean createIfMissing(Options file, UserObjects objects) throws IOException {
         try (OpenImage made = open(file.with("create", "on"), objects)) {
             return made.image().bare() instanceof LibraryDevice device && device.isNew();
         }
     }
 
-    /// What it is called and, after that, what tells it from another one of that name.
+    /// Returns the file's name, followed by an ID that distinguishes it from others with that name.
     public static List<String> marks(Options file) throws IOException {
         try (OpenImage known = open(file.with("read-only", "on"), UserObjects.NONE)) {
             return known.image().bare() instanceof LibraryDevice device
@@ -42,7 +39,7 @@ public final class StoredFile {
         }
     }
 
-    /// Takes one away that nobody uses.
+    /// Deletes a file that is not in use.
     public static void delete(Options file, UserObjects objects) throws IOException {
         try (OpenImage gone = open(file, objects)) {
             if (gone.image().bare() instanceof LibraryDevice device) {

@@ -5,9 +5,9 @@ import dev.lockstep.block.format.DiskFormat.Facts;
 import dev.lockstep.qmp.Json;
 import org.jspecify.annotations.Nullable;
 
-/// What an image of a [dev.lockstep.block.format.DiskFormat] says of itself.
+/// The metadata of an image of a [dev.lockstep.block.format.DiskFormat].
 ///
-/// @param bytes the length of the guest's disk
+/// @param bytes the virtual size
 public record TableFacts(long bytes, Facts facts) implements FormatFacts {
     @Override
     public int clusterBytes() {

@@ -27,9 +27,8 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentSkipListMap;
 import org.jspecify.annotations.Nullable;
 
-/// What `--object TYPE,id=ID,...` defines, as QEMU's tools have it: `tls-creds-x509`,
-/// `tls-creds-psk`, `authz-simple`, `authz-list`, `authz-list-file`, `throttle-group`, `secret` and
-/// `repagent`.
+/// The objects defined by `--object TYPE,id=ID,...` or `object-add`, by ID. [ObjectType] lists the
+/// types.
 public final class UserObjects {
     /// No objects.
     public static final UserObjects NONE = new UserObjects();
@@ -44,36 +43,36 @@ public final class UserObjects {
     private final DiskAgent.Maker maker;
     private final Map<String, Options> definitions = new ConcurrentSkipListMap<>();
 
-    /// What a rule, or a list none of whose rules matches, says.
+    /// The verdict of a rule, or the default verdict of a list.
     private enum Policy {
         ALLOW,
         DENY
     }
 
-    /// How a rule's pattern is read.
+    /// How a rule's pattern is matched.
     private enum Format {
         EXACT,
         GLOB
     }
 
-    /// The priorities of GnuTLS that mean no more than what is spoken here anyway.
+    /// The GnuTLS priority strings that Lockstep's fixed TLS settings satisfy.
     private static final Set<String> USUAL_PRIORITIES = Set.of("NORMAL", "SECURE128", "@SYSTEM");
 
-    /// No objects yet, of which none will protect disks.
+    /// Creates an empty set that cannot hold agents.
     public UserObjects() {
         this(DiskAgent.Maker.NONE);
     }
 
-    /// No objects yet.
+    /// Creates an empty set.
     ///
-    /// @param maker makes those that protect disks
+    /// @param maker creates `repagent` objects
     public UserObjects(DiskAgent.Maker maker) {
         this.maker = maker;
     }
 
-    /// Reads the definitions of a command line.
+    /// Parses the `--object` options of a command line.
     ///
-    /// @throws IllegalArgumentException if one is wrong
+    /// @throws IllegalArgumentException if one is invalid
     public static UserObjects parse(List<String> definitions) {
         UserObjects objects = new UserObjects();
         for (String definition : definitions) {
@@ -102,7 +101,7 @@ public final class UserObjects {
         return agents.get(id);
     }
 
-    /// Gives a throttle group other limits; makes it if there is none.
+    /// Sets the limits of a throttle group, creating the group if necessary.
     public void limit(String id, Limits limits) {
         ThrottleGroup group = throttleGroups.computeIfAbsent(id, _ -> new ThrottleGroup(Limits.NONE));
         group.limit(limits);
@@ -155,15 +154,14 @@ public final class UserObjects {
         return definitions.containsKey(id);
     }
 
-    /// All objects, by their names.
+    /// Returns the types of all objects, by ID.
     public Map<String, ObjectType> types() {
         Map<String, ObjectType> types = new TreeMap<>();
         definitions.forEach((id, definition) -> types.put(id, ObjectType.of(type(definition))));
         return types;
     }
 
-    /// A property of an object as it is, which may differ from how it was defined; null if it was
-    /// left out.
+    /// Returns the current value of an object's property, or null if it was not set.
     public @Nullable Option property(String id, String name) {
         DiskAgent agent = agents.get(id);
         if (agent != null && name.equals("status")) {
@@ -178,10 +176,10 @@ public final class UserObjects {
         return name.equals("limits") ? new Options(limits) : limits.get(name.substring(2));
     }
 
-    /// Changes a property of an object that is in use: the limits of a throttle group, of which
-    /// those that are not given stay, or what has no effect.
+    /// Changes a property of an existing object. Only properties without effect and the limits of a
+    /// throttle group can change; limits that are not given keep their values.
     ///
-    /// @throws IllegalArgumentException with one sentence if it cannot be changed
+    /// @throws IllegalArgumentException if the property cannot be changed
     public void change(String id, String property, Option value) throws BlockException {
         Options definition = definitions.getOrDefault(id, Options.EMPTY);
         ThrottleGroup group = throttleGroups.get(id);
@@ -206,7 +204,7 @@ public final class UserObjects {
         return definition.find(TYPE) instanceof Text(String text) ? text : "";
     }
 
-    /// Forgets an object. Whoever has found it keeps it.
+    /// Removes an object. Users that have already looked it up keep it.
     public void remove(String id) {
         definitions.remove(id);
         credentials.remove(id);
@@ -219,9 +217,9 @@ public final class UserObjects {
         }
     }
 
-    /// Defines one more, as `qom-type`, `id` and its properties say.
+    /// Adds an object from `qom-type`, `id` and its properties.
     ///
-    /// @throws BlockException with one sentence if the definition is wrong
+    /// @throws BlockException if the definition is invalid
     public void add(Options tree) throws BlockException {
         String type = type(tree);
         OptionReader options = new OptionReader("the object '%s'".formatted(type), tree);
@@ -253,7 +251,7 @@ public final class UserObjects {
         }
     }
 
-    /// Threads are not chosen here: what QEMU can be told of them is taken and has no effect.
+    /// Validates the properties of an `iothread`, which has no effect.
     private static void checkIothread(OptionReader options) throws BlockException {
         for (String tuning : List.of(
                 "poll-max-ns", "poll-grow", "poll-shrink", "aio-max-batch", "thread-pool-min", "thread-pool-max")) {
@@ -261,7 +259,7 @@ public final class UserObjects {
         }
     }
 
-    /// QEMU's command line knows the limits by names that begin with `x-`; both are taken.
+    /// Accepts the limits with or without the `x-` prefix of QEMU's command line.
     private static ThrottleGroup throttleGroup(OptionReader options) throws BlockException {
         Limits limits = options.has("limits")
                 ? ThrottleOpener.limits(options.group("limits"), "")
@@ -303,7 +301,7 @@ public final class UserObjects {
         return TlsAuthorization.list(rules, otherwise == Policy.ALLOW);
     }
 
-    /// The same from a JSON file, whose changes count for the next client.
+    /// Reads an authorization list from a JSON file. Changes to the file apply to later clients.
     private static TlsAuthorization listFile(OptionReader options) throws BlockException {
         Path file = Path.of(options.text("filename"));
         boolean refresh = options.truth("refresh", true);
@@ -340,7 +338,7 @@ public final class UserObjects {
         }
     }
 
-    /// What GnuTLS would let one choose is chosen here already.
+    /// Rejects a GnuTLS priority string that asks for other than the fixed TLS settings.
     private static void checkPriority(OptionReader options) throws BlockException {
         String priority = options.textOrNull("priority");
         if (priority != null && !USUAL_PRIORITIES.contains(priority)) {

@@ -1,14 +1,14 @@
-/// From what people write for a disk to the open disk. [ImageSpec] is what a command line says,
-/// [Drivers] all that it can name, [OpenImage] the disk with everything that belongs to it.
+/// Opens images from the names and options that users write. [ImageSpec] is an image on a command
+/// line, [Drivers] lists the available drivers, and [OpenImage] is the open image with its nodes.
 ///
-/// What is written becomes a tree of [dev.lockstep.block.open.Options]:
+/// Three parsers produce a [dev.lockstep.block.open.Options] tree:
 ///
-/// - [ImageText] reads the FILE of a command line: a path, `file:PATH`, a URI such as
-///   `nbd://host/export` or `null-co://`, `json:{...}`, or with `--image-opts` dotted options.
-/// - [KeyValues] reads `key=value,key.part=value`, where a comma in a value is written twice.
-/// - [JsonOptions] makes a tree of JSON.
+/// - [ImageText] parses a FILE argument: a path, `file:PATH`, a URI such as `nbd://host/export` or
+///   `null-co://`, `json:{...}`, or the dotted options of `--image-opts`.
+/// - [KeyValues] parses `key=value,key.part=value`.
+/// - [JsonOptions] converts JSON.
 ///
-/// What images say of themselves are [FormatFacts].
+/// [FormatFacts] is an image's metadata.
 @NullMarked
 package dev.lockstep.image;
 

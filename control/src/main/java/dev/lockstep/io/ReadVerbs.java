@@ -9,17 +9,17 @@ import org.jspecify.annotations.Nullable;
 /// The commands `read`, `readv` and `aio_read`.
 final class ReadVerbs {
     private static final String COMMON = """
-         -C: tell it in numbers with commas between
-         -P: say so, and fail, if the bytes are not all this one
-         -q: say nothing of what was read
-         -v: show the bytes
+         -C: print the statistics as comma-separated numbers
+         -P: verify that every byte has this value
+         -q: do not print statistics
+         -v: print a hex dump
         """;
 
     private static final String READ_DETAILS = COMMON + """
-         -s: with -P, look only from here on, counted from off
-         -l: with -P, look only at so many bytes
-         -p: taken, and means nothing
-         -b: read the state of a machine, which is refused: only QEMU keeps one
+         -s: with -P, start verifying at this offset, relative to off
+         -l: with -P, verify only this many bytes
+         -p: ignored, for compatibility
+         -b: read the VM state (not supported)
         """;
 
     static final List<Verb> ALL = List.of(
@@ -47,7 +47,7 @@ final class ReadVerbs {
                     true,
                     "[-Ciqv] [-P pattern] off len [len..]",
                     "asynchronously reads a number of bytes",
-                    WriteVerbs.BESIDE + COMMON,
+                    WriteVerbs.ASYNC_HELP + COMMON,
                     "CP:iqv",
                     ReadVerbs::aioRead));
 

@@ -13,8 +13,8 @@ final class SpaceVerbs {
     private static final int SECTOR_BYTES = 512;
 
     private static final String DISCARD_DETAILS = """
-         -C: tell it in numbers with commas between
-         -q: say nothing of what was discarded
+         -C: print the statistics as comma-separated numbers
+         -q: do not print statistics
         """;
 
     static final List<Verb> ALL = List.of(
@@ -47,7 +47,7 @@ final class SpaceVerbs {
                     true,
                     "[-m prealloc_mode] off",
                     "truncates the current file at the given offset",
-                    " -m: off, metadata, falloc or full, as far as the format has it\n",
+                    " -m: off, metadata, falloc or full, if the format supports it\n",
                     "m:",
                     SpaceVerbs::truncate));
 

@@ -20,30 +20,30 @@ final class WriteVerbs {
     private static final int PATTERN_DEFAULT = 0xcd;
 
     private static final String COMMON = """
-         -C: tell it in numbers with commas between
+         -C: print the statistics as comma-separated numbers
          -P: write this byte instead of 0xcd
-         -f: it is durable when it is done
-         -q: say nothing of what was written
+         -f: use force unit access (FUA)
+         -q: do not print statistics
         """;
 
     private static final String ZEROES = """
-         -z: write zeroes, without sending them
-         -u: with -z, the space may be released
+         -z: use a write-zeroes request
+         -u: with -z, allow unmapping
         """;
 
     private static final String WRITE_DETAILS = COMMON + ZEROES + """
-         -n: with -z, fail if it is no faster than writing
-         -s: write what this file has, again and again
-         -c: write it compressed
-         -p: taken, and means nothing
-         -b: write the state of a machine, which is refused: only QEMU keeps one
+         -n: with -z, fail instead of falling back to writing
+         -s: use this file's contents as the pattern
+         -c: write compressed data
+         -p: ignored, for compatibility
+         -b: write the VM state (not supported)
         """;
 
     /// The help text that the asynchronous commands share.
     static final String ASYNC_HELP = """
-         It runs beside what follows; aio_flush waits for it. Its failure is printed,
-         and is no failed command.
-         -i: fail it, without doing anything
+         The request runs in the background; aio_flush waits for it. A failure is
+         printed, but does not change the exit status.
+         -i: treat the request as invalid
         """;
 
     static final List<Verb> ALL = List.of(

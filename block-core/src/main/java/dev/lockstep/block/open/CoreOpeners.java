@@ -17,7 +17,7 @@ import java.util.Map;
 
 /// The openers of this module's devices, with QEMU's names for their options.
 final class CoreOpeners {
-    /// What `null-co` has if nobody says otherwise.
+    /// The default size of `null-co` and `memory`, in bytes.
     private static final long NULL_BYTES = 1L << 30;
 
     private CoreOpeners() {}
@@ -54,7 +54,7 @@ final class CoreOpeners {
         if (aio == Aio.NATIVE && !common.inheritable().direct()) {
             throw options.invalid("aio=native requires cache.direct=on or --cache=none");
         }
-        // What becomes of the page cache when a guest moves to another host; none does.
+        // These two options apply only to the live migration of a guest.
         boolean _ = options.truth("drop-cache", true);
         boolean _ = options.truth("x-check-cache-dropped", false);
         // Requests are submitted one at a time, which satisfies any maximum.

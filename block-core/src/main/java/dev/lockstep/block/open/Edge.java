@@ -10,10 +10,10 @@ import dev.lockstep.block.graph.Permissions;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
-/// A child that a driver asked for while its options were read. It is connected before the driver
+/// A child that a driver requested while reading its options. It is connected before the driver
 /// opens its device.
 public final class Edge {
-    /// Where it leads to.
+    /// The node that an edge leads to.
     sealed interface Target {}
 
     /// A node that is opened together with its parent.
@@ -22,7 +22,7 @@ public final class Edge {
     /// A node that is open already.
     record Named(String nodeName) implements Target {}
 
-    /// What the child is called whose file a device's own names are relative to.
+    /// The roles of the child whose file name is also its parent's.
     private static final Set<String> PRIMARY = Set.of("file", "image");
 
     private final String role;
@@ -31,9 +31,9 @@ public final class Edge {
     private @Nullable Gate gate;
     private @Nullable Graph within;
 
-    /// Leads nowhere yet.
+    /// Creates an unconnected edge.
     ///
-    /// @param role what the child is to its parent: `file`, `children.1`
+    /// @param role the child's role, such as `file` or `children.1`
     Edge(String role, Target target, Access access) {
         this.role = role;
         this.target = target;
@@ -44,7 +44,8 @@ public final class Edge {
         return role;
     }
 
-    /// Whether its file counts as its parent's: a format's `file`, a filter's `image`.
+    /// Returns whether the child's file name is also its parent's: a format's `file`, or a filter's
+    /// `image`.
     boolean isPrimary() {
         return PRIMARY.contains(role);
     }
@@ -57,13 +58,13 @@ public final class Edge {
         return access;
     }
 
-    /// Called before it is connected.
-    void insistOn(Permissions permissions) {
+    /// Adds required permissions. Must be called before the edge is connected.
+    void require(Permissions permissions) {
         access = access.with(permissions);
     }
 
-    /// Called before it is connected.
-    void onlyRead() {
+    /// Makes the edge read-only. Must be called before the edge is connected.
+    void setReadOnly() {
         access = Access.shared(true);
     }
 
@@ -83,32 +84,31 @@ public final class Edge {
         return made;
     }
 
-    /// The child itself, without the filters that its common options put around it: for what only
-    /// its driver can do.
+    /// Returns the child's driver device, without the filters for its common options.
     public BlockDevice bare() {
         Node node = within == null ? null : within.target(gate());
         return node == null ? gate().device() : node.bare();
     }
 
-    /// The name of the node that it leads to.
+    /// Returns the child's node name.
     public String nodeName() {
         Node node = within == null ? null : within.target(gate());
         return node == null ? "" : node.name();
     }
 
-    /// The node of a name in the same graph, or null.
+    /// Looks up a node in the same graph. Returns null if there is none.
     public @Nullable Node nodeBeside(String name) {
         return within == null ? null : within.node(name);
     }
 
-    /// The file at the bottom of it, as it was given; empty if there is none.
+    /// Returns the name of the child's file as it was given, or an empty string.
     public String filename() {
         Node node = within == null ? null : within.target(gate());
         return node == null ? "" : node.filename();
     }
 
-    /// Which layer of the child's chain of backing images a node is: the child itself is 1, its
-    /// backing image 2. Filters lie between layers. 0 if it is none of them.
+    /// Returns a node's depth in the child's backing chain: 1 for the child, 2 for its backing
+    /// image, and 0 if it is not in the chain. Filters do not count.
     public int layer(String nodeName) {
         int layer = 1;
         Gate edge = gate();

@@ -8,21 +8,23 @@ import java.util.HashMap;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/// The driver of a format.
+/// Opens an image of a [DiskFormat].
 ///
-///     file       the image
-///     backing    what is read where the image has nothing; default: what it says
-///     extents    how its other files are opened, if it names some
+/// | option | meaning |
+/// |---|---|
+/// | `file` | the image file |
+/// | `backing` | the backing image; by default the one that the image names |
+/// | `extents` | options for the extent files that the image names |
 record FormatOpener(DiskFormat format) implements Opener {
     @Override
     public Opening read(NodeOptions options) throws BlockException {
         Edge file = options.storage("file");
         ImpliedEdge below = options.backing();
         ImpliedEdge extents = options.extents();
-        Map<String, String> said = new HashMap<>();
+        Map<String, String> formatOptions = new HashMap<>();
         for (String name : format.options()) {
             String value = options.textOrNull(name);
-            said.put(name, value == null ? "" : value);
+            formatOptions.put(name, value == null ? "" : value);
         }
         boolean readOnly = options.common().readOnly();
         Parts parts = new Parts() {
@@ -38,7 +40,7 @@ record FormatOpener(DiskFormat format) implements Opener {
 
             @Override
             public String option(String name) {
-                return said.getOrDefault(name, "");
+                return formatOptions.getOrDefault(name, "");
             }
 
             @Override

@@ -11,7 +11,7 @@ import java.util.List;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/// The formats of images. A new one is a [DiskFormat] in a package of its own, and a line here.
+/// The list of image formats. To add one, implement [DiskFormat] in a new package and list it here.
 public final class Formats {
     private static final List<DiskFormat> ALL = List.of(
             new ParallelsFormat(),
@@ -21,12 +21,12 @@ public final class Formats {
             new VhdxFormat(),
             new VmdkFormat());
 
-    /// Those that do more than a [DiskFormat] can say.
+    /// The formats that need more than [DiskFormat] offers and have their own openers.
     private static final List<String> OWN = List.of("luks", "overlay", "qcow2", "qed");
 
     private Formats() {}
 
-    /// The format of a name, or null.
+    /// Returns the format with this name, or null.
     public static @Nullable DiskFormat find(String name) {
         return ALL.stream()
                 .filter(format -> format.name().equals(name))
@@ -34,12 +34,12 @@ public final class Formats {
                 .orElse(null);
     }
 
-    /// Whether a driver is a format of images, which lie in a file.
+    /// Returns whether a driver is an image format other than raw.
     public static boolean isFormat(String driver) {
         return OWN.contains(driver) || find(driver) != null;
     }
 
-    /// Whether a driver is a format whose images can be made above a backing file.
+    /// Returns whether a driver is a format whose images can be created with a backing file.
     public static boolean isLayered(String driver) {
         DiskFormat format = find(driver);
         return format == null
@@ -47,7 +47,7 @@ public final class Formats {
                 : format.settings().stream().anyMatch(setting -> setting.name().equals("backing_file"));
     }
 
-    /// All of them, for people.
+    /// Returns the names of all formats, sorted.
     public static List<String> names() {
         return Stream.concat(OWN.stream(), ALL.stream().map(DiskFormat::name))
                 .sorted()

@@ -7,29 +7,29 @@ import java.nio.file.Path;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
 
-/// Names of images, as they stand in other images and on command lines.
+/// Interprets image file names, as they appear in image headers and on command lines.
 public final class ImageName {
-    /// What QEMU takes for a protocol: no slash before the first colon.
+    /// QEMU's rule for a protocol prefix: no slash before the first colon.
     private static final Pattern PROTOCOL = Pattern.compile("[^/:]+:.*", Pattern.DOTALL);
 
     private ImageName() {}
 
-    /// Reads a name: the tree that it means. If that has no `driver`, the name does not say which
-    /// format its `file` has.
+    /// Converts a file name to an options tree. The tree has no `driver` if the name does not
+    /// specify a format.
     @FunctionalInterface
     public interface Reader {
-        /// Reads one.
+        /// Parses a file name.
         ///
-        /// @throws IllegalArgumentException with one sentence that says what is wrong
+        /// @throws IllegalArgumentException if it is invalid
         Options read(String name);
     }
 
-    /// A path is all that a program without a [Reader] knows.
+    /// The default [Reader], which treats every name as a path.
     static Options path(String name) {
         return Options.EMPTY.with("file.driver", "file").with("file.filename", name);
     }
 
-    /// Whether it begins with a protocol (`nbd:`, `json:`), so that it is no path.
+    /// Returns whether a name begins with a protocol such as `nbd:` or `json:`.
     public static boolean hasProtocol(String name) {
         return PROTOCOL.matcher(name).matches();
     }
@@ -40,24 +40,24 @@ public final class ImageName {
         return role.equals("backing") || role.equals("test");
     }
 
-    /// Whether it means the same wherever it is read.
+    /// Returns whether a name is independent of the current directory.
     static boolean isAbsolute(String name) {
         return name.startsWith("/") || hasProtocol(name);
     }
 
-    /// A name that is relative to the folder of a file.
+    /// Resolves a name against the directory of `file`.
     static String beside(String file, String name) {
         return file.substring(0, file.lastIndexOf('/') + 1) + name;
     }
 
-    /// What a name in an image means that lies in a file: it is relative to the file's folder,
-    /// unless it is absolute.
+    /// Resolves a name that is stored in the image `file`. A relative name refers to the image's
+    /// directory.
     public static String relativeTo(String file, String name) {
         return isAbsolute(name) ? name : beside(file, name);
     }
 
-    /// The path of a file that is there, where another program may have changed the case of its
-    /// name; otherwise what was given.
+    /// Returns the path of an existing file whose name differs only in case, or `path` if it exists
+    /// or nothing matches.
     public static String asSaved(String path) {
         if (Files.exists(Path.of(path))) {
             return path;
@@ -75,9 +75,8 @@ public final class ImageName {
         }
     }
 
-    /// The tree of a name, of which somebody says which format it has. All of a raw image is its
-    /// file: a node for it would only cost, unless the file is one that looks at what its user
-    /// does.
+    /// Adds a format to the tree of a file name. A raw image needs no format node, unless its file
+    /// is a `blkdebug` node, which observes the format above it.
     public static Options withFormat(Options tree, String format) {
         if (!(tree.find("file") instanceof Options file)) {
             return tree.with("driver", format);

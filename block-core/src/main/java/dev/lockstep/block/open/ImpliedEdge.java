@@ -10,22 +10,21 @@ import java.util.LinkedHashMap;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/// A child that an image may name itself, as a qcow2 image names its backing file. The options may
-/// name another, or say that there is none; only the driver knows what the image says, and when it
-/// opens its device it asks for the child.
+/// A child that an image may name itself, such as a qcow2 backing file. The options can override or
+/// disable it. Only the driver can read the image's own reference, so it requests the child while
+/// it opens the image.
 public final class ImpliedEdge {
-    /// What the child is to its parent.
+    /// The role of the child.
     enum Role {
-        /// The image that is read where the parent has nothing. Its format is guessed if the parent
-        /// does not tell it; it is never written to. A relative name is one in the folder of the
-        /// parent's file.
+        /// The backing image, opened read-only. Its format is probed unless the parent records it.
+        /// A relative name refers to the directory of the parent's file.
         BACKING("backing", "backing file", true),
-        /// Where the parent keeps its guest's data: bytes without a format. A relative name is one
-        /// in the current folder, as with QEMU.
+        /// An external data file without a format. A relative name refers to the current directory,
+        /// as in QEMU.
         DATA("data-file", "data file", false),
-        /// The same, but a relative name is one in the folder of the parent's file.
+        /// An external data file whose relative name refers to the directory of the parent's file.
         DATA_BESIDE("data-file", "data file", true),
-        /// One of several files that the guest's data lies in: `extents.0` and so on.
+        /// One of several data files: `extents.0` and so on.
         EXTENT("extents", "extent", true);
 
         private final String key;
@@ -38,7 +37,7 @@ public final class ImpliedEdge {
             this.beside = beside;
         }
 
-        /// Whether what it leads to has no format.
+        /// Returns whether the child is raw data and not an image.
         boolean isData() {
             return this != BACKING;
         }
@@ -47,22 +46,22 @@ public final class ImpliedEdge {
             return key;
         }
 
-        /// Who else may write to it.
+        /// Returns which other users may write to the child.
         Sharing sharing() {
             return isData() ? Sharing.NOBODY : Sharing.ANYBODY;
         }
     }
 
-    /// What the options say.
+    /// What the options specify for the child.
     sealed interface Choice {}
 
-    /// Nothing, but how the child that the image names is to be opened.
+    /// The image names the child, and these options are added.
     record Completed(Options with) implements Choice {}
 
-    /// That there is none.
+    /// The options disable the child.
     record Absent() implements Choice {}
 
-    /// This one.
+    /// The options define or name the child.
     record Given(Edge edge) implements Choice {}
 
     private final Role role;
@@ -75,9 +74,9 @@ public final class ImpliedEdge {
     private boolean asked;
     private final Map<String, Gate> opened = new LinkedHashMap<>();
 
-    /// Asks for nothing yet.
+    /// Creates an edge that is not open yet.
     ///
-    /// @param inherited what the child does unless its options say otherwise
+    /// @param inherited the defaults for the child's options
     ImpliedEdge(Role role, Choice choice, Registry.Reading reading, Inherited inherited) {
         this.role = role;
         this.choice = choice;
@@ -85,7 +84,8 @@ public final class ImpliedEdge {
         this.inherited = inherited;
     }
 
-    /// Whether the options name a child. It is open then, whatever the image says.
+    /// Returns whether the options specify the child. It is then open regardless of the image's
+    /// header.
     public boolean isGiven() {
         return choice instanceof Given;
     }
@@ -111,12 +111,12 @@ public final class ImpliedEdge {
         return null;
     }
 
-    /// The gate to the child, or null if there is none. May be asked while the parent opens, and
-    /// but once unless it is one of several.
+    /// Opens the child and returns its gate, or null if there is none. Valid only while the parent
+    /// is being opened, and only once except for extents.
     ///
-    /// @param name what the image calls it, or empty if it names none
-    /// @param format the name of its format, or empty if the image does not tell it
-    /// @throws BlockException if it cannot be opened, with a sentence that names parent and child
+    /// @param name the file name in the image, or empty
+    /// @param format the format that the image records, or empty
+    /// @throws BlockException if the child cannot be opened; the message names parent and child
     public @Nullable Gate open(String name, String format) throws BlockException {
         asked = true;
         if (!name.isEmpty()) {
@@ -141,7 +141,7 @@ public final class ImpliedEdge {
             opened.put(role == Role.EXTENT ? role.key + "." + opened.size() : role.key, made);
             return made;
         } catch (BlockException e) {
-            throw owner.told(
+            throw owner.withContext(
                     e,
                     "cannot open the %s '%s' of %s"
                             .formatted(role.title, name, parentFile.isEmpty() ? "the image" : parentFile));
@@ -163,9 +163,9 @@ public final class ImpliedEdge {
         return role == Role.EXTENT ? ImageName.asSaved(path) : path;
     }
 
-    /// Where children are opened from now on.
+    /// Sets the owner of the children that are opened from now on.
     ///
-    /// @param file the parent's file, or empty if it has none
+    /// @param file the parent's file name, or empty
     void attach(Opened owner, String file) {
         parent = owner;
         parentFile = file;
@@ -195,7 +195,7 @@ public final class ImpliedEdge {
         }
     }
 
-    /// The gates to children that the image named, by what they are to their parent.
+    /// Returns the gates to the children that the image named, by role.
     Map<String, Gate> opened() {
         return opened;
     }

@@ -3,16 +3,16 @@ package dev.lockstep.block.open;
 import dev.lockstep.block.file.FileOptions.Aio;
 import java.util.Map;
 
-/// What a node does unless its options say otherwise: what its parent does, or for a root what its
-/// user asks for.
+/// The defaults for a node's common options. A child inherits them from its parent, and a root gets
+/// them from the caller.
 ///
-/// @param readOnly nothing is written to it
-/// @param direct files are read and written past the page cache
-/// @param noFlush a flush does nothing
-/// @param forceShare an image may be read while another program writes to it
-/// @param unmap a discard reaches the device
-/// @param detectZeroes what becomes of a write of nothing but zeroes; children do not inherit it
-/// @param aio how files are read and written past the page cache
+/// @param readOnly whether the node is read-only
+/// @param direct whether files use direct I/O
+/// @param noFlush whether flushes are ignored
+/// @param forceShare whether an image may be read while another program writes to it
+/// @param unmap whether discard requests reach the device
+/// @param detectZeroes how writes of only zeroes are handled; not inherited by children
+/// @param aio how direct I/O is submitted
 public record Inherited(
         boolean readOnly,
         boolean direct,
@@ -22,42 +22,42 @@ public record Inherited(
         DetectZeroes detectZeroes,
         Aio aio) {
 
-    /// What becomes of a write of nothing but zeroes.
+    /// How a write that contains only zeroes is handled.
     public enum DetectZeroes {
-        /// It is a write.
+        /// It stays a write.
         OFF,
-        /// It is a zero that keeps the space.
+        /// It becomes a zero request that keeps the space allocated.
         ON,
-        /// It is a zero that may release the space, where discards do.
+        /// It becomes a zero request that may unmap, if discard is enabled.
         UNMAP
     }
 
-    /// To be written to, through the page cache, with discards ignored: what QEMU's block layer
-    /// does if it is told nothing.
+    /// QEMU's defaults: writable, buffered, and with discards ignored.
     public static final Inherited NOTHING =
             new Inherited(false, false, false, false, false, DetectZeroes.OFF, Aio.AUTO);
 
-    /// The same with read-only or not.
+    /// Returns a copy with another `readOnly`.
     public Inherited withReadOnly(boolean value) {
         return new Inherited(value, direct, noFlush, forceShare, unmap, detectZeroes, aio);
     }
 
-    /// The same past the page cache or not.
+    /// Returns a copy with another `direct`.
     public Inherited withDirect(boolean value) {
         return new Inherited(readOnly, value, noFlush, forceShare, unmap, detectZeroes, aio);
     }
 
-    /// The same with discards or not.
+    /// Returns a copy with another `unmap`.
     public Inherited withUnmap(boolean value) {
         return new Inherited(readOnly, direct, noFlush, forceShare, value, detectZeroes, aio);
     }
 
-    /// The same with another way to make requests past the page cache.
+    /// Returns a copy with another AIO mode.
     public Inherited with(Aio way) {
         return new Inherited(readOnly, direct, noFlush, forceShare, unmap, detectZeroes, way);
     }
 
-    /// Options that say how a node is cached even if its parent is not asked.
+    /// Adds the inherited cache mode to options, so that the node can be reopened without its
+    /// parent.
     Options completed(Options options) {
         Options whole = options;
         for (Map.Entry<String, Boolean> way :
@@ -69,7 +69,8 @@ public record Inherited(
         return whole;
     }
 
-    /// The same for a child: whether a discard comes to it is its parent's decision already.
+    /// Returns the defaults for a child. It accepts discards, because its parent already filters
+    /// them.
     Inherited forChild() {
         return new Inherited(readOnly, direct, noFlush, forceShare, true, DetectZeroes.OFF, aio);
     }

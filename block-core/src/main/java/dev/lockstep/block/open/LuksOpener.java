@@ -3,10 +3,8 @@ package dev.lockstep.block.open;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.luks.LuksDevice;
 
-/// The driver `luks`, and what else is encrypted with LUKS.
-///
-///     file          the volume
-///     key-secret    the name of its password
+/// The driver `luks`, whose options are `file` and `key-secret`, the ID of the password's secret.
+/// It also resolves passwords for qcow2.
 record LuksOpener(Secrets secrets) implements Opener {
     @Override
     public Opening read(NodeOptions options) throws BlockException {

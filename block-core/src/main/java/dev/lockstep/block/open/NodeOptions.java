@@ -10,7 +10,7 @@ import dev.lockstep.block.open.Inherited.DetectZeroes;
 import java.util.ArrayList;
 import java.util.List;
 
-/// The options of one node, as its driver takes them.
+/// The options of one node, from which its driver reads values and requests children.
 public final class NodeOptions extends OptionReader {
     private final String driver;
     private final Common common;
@@ -18,18 +18,17 @@ public final class NodeOptions extends OptionReader {
     private final List<Edge> edges = new ArrayList<>();
     private final List<ImpliedEdge> implied = new ArrayList<>();
 
-    /// What every device has.
+    /// The options that every driver has.
     ///
     /// @param nodeName empty if none was given
-    /// @param inheritable what it does, and its children unless they are told otherwise
+    /// @param inheritable the node's settings, which are also its children's defaults
     public record Common(String nodeName, Inherited inheritable) {
-        /// Whether nothing may be written.
+        /// Returns whether the node is read-only.
         public boolean readOnly() {
             return inheritable.readOnly();
         }
 
-        /// How files are cached. A file that is opened past the cache is flushed although
-        /// `no-flush` is asked for.
+        /// Returns the cache mode. With direct I/O, `no-flush` is not applied.
         public CacheMode cache() {
             if (inheritable.direct()) {
                 return CacheMode.NONE;
@@ -47,25 +46,25 @@ public final class NodeOptions extends OptionReader {
         this.common = readCommon(inherited);
     }
 
-    /// What every device has.
+    /// Returns the options that every driver has.
     public Common common() {
         return common;
     }
 
-    /// A child that has to be there, for a filter: it is written to if the filter is.
+    /// Requests a filter's required child, which is written whenever the filter is.
     public Edge child(String key) throws BlockException {
         return child(key, Sharing.AS_USERS);
     }
 
-    /// The same for a filter that insists on more than it does.
+    /// Requests a filter's required child, with additional permissions.
     public Edge child(String key, Permissions permissions) throws BlockException {
         Edge edge = child(key);
-        edge.insistOn(permissions);
+        edge.require(permissions);
         return edge;
     }
 
-    /// The same for a filter that has to see every write: while somebody writes through it, nobody
-    /// may write to the child beside it.
+    /// Requests the required child of a filter that must see every write. While the filter has a
+    /// writer, nothing else may write to the child.
     public Edge watched(String key) throws BlockException {
         return child(key, Sharing.EVERY_WRITE);
     }
@@ -76,15 +75,15 @@ public final class NodeOptions extends OptionReader {
         return child(key, Sharing.PERMANENT);
     }
 
-    /// A child that has to be there, and that others write to while it is only read from here.
+    /// Requests a required child that this node only reads, and that others may write.
     public Edge observed(String key) throws BlockException {
         Edge edge = child(key);
-        edge.onlyRead();
+        edge.setReadOnly();
         return edge;
     }
 
-    /// A child of a filter that has the two images below its child written to as well. So they
-    /// are opened for that, unless their options say otherwise.
+    /// Requests the required child of a filter that also writes to the two images below that child.
+    /// They are opened writable unless their options say otherwise.
     public Edge childAboveWritten(String key) throws BlockException {
         Option found = required(key);
         return edge(
@@ -94,7 +93,7 @@ public final class NodeOptions extends OptionReader {
                 Sharing.AS_USERS);
     }
 
-    /// What is open already, or explicitly absent, is left as it is.
+    /// Nodes that are already open or explicitly absent are left unchanged.
     private static Options withWritten(Options tree, int depth) {
         String key = Role.BACKING.key();
         Option backing = tree.values().getOrDefault(key, Options.EMPTY);
@@ -105,7 +104,7 @@ public final class NodeOptions extends OptionReader {
         return tree.with(key, withWritten(written, depth - 1));
     }
 
-    /// A child that has to be there, for a format: nobody else may write to it.
+    /// Requests a format's required child, to which nothing else may write.
     public Edge storage(String key) throws BlockException {
         return child(key, Sharing.NOBODY);
     }
@@ -122,24 +121,24 @@ public final class NodeOptions extends OptionReader {
         return found;
     }
 
-    /// The image that is read where the device has nothing, unless the options have none:
-    /// `backing`. No text and null say that there is none, whatever the device's image says. A tree
-    /// without `driver` and `file` adds to what the image says.
+    /// Requests the `backing` child. An empty string or null disables it, regardless of the image's
+    /// header. A tree without `driver` and `file` adds options for the backing file that the image
+    /// names.
     public ImpliedEdge backing() throws BlockException {
         return implied(Role.BACKING, common.inheritable().forChild().withReadOnly(true));
     }
 
-    /// Where the device keeps its guest's data apart from itself, if it does: `data-file`.
+    /// Requests the `data-file` child, for an image with an external data file.
     public ImpliedEdge dataFile() throws BlockException {
         return implied(Role.DATA, common.inheritable().forChild());
     }
 
-    /// The same for a device whose names are relative to the folder that it is in itself.
+    /// Requests the `data-file` child, whose name is relative to the image's directory.
     public ImpliedEdge dataFileBeside() throws BlockException {
         return implied(Role.DATA_BESIDE, common.inheritable().forChild());
     }
 
-    /// The other files of an image that lies in several: `extents`.
+    /// Requests the `extents` children, for an image that consists of several files.
     public ImpliedEdge extents() throws BlockException {
         return implied(Role.EXTENT, common.inheritable().forChild());
     }
@@ -159,10 +158,10 @@ public final class NodeOptions extends OptionReader {
         return edge;
     }
 
-    /// A list of children, as `children.0.driver=...` or as a list of nodes. They are written to if
-    /// the node is, and nobody else may write to them.
+    /// Requests a list of children, given as `children.0.driver=...` or as an array. They are
+    /// written whenever the node is, and nothing else may write to them.
     ///
-    /// @param repairs whether they are written to even if nobody writes to the node itself
+    /// @param repairs whether the node writes to them even if it has no writer itself
     public List<Edge> children(String key, boolean repairs) throws BlockException {
         Inherited inherited = common.inheritable().forChild();
         List<Edge> made = new ArrayList<>();
@@ -176,12 +175,12 @@ public final class NodeOptions extends OptionReader {
         return made;
     }
 
-    /// The children that the driver asked for.
+    /// Returns the children that the driver has requested.
     List<Edge> edges() {
         return List.copyOf(edges);
     }
 
-    /// The children that the driver may ask for later.
+    /// Returns the children that the driver may open once it has read the image.
     List<ImpliedEdge> implied() {
         return List.copyOf(implied);
     }

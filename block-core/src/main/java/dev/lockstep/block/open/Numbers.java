@@ -6,8 +6,8 @@ import java.util.Locale;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
-/// Reads numbers as QEMU's tools do, on command lines and in options: blanks and a plus sign may
-/// come first, and `0x` begins a hexadecimal number.
+/// Parses numbers as QEMU's tools do: leading blanks and a plus sign are allowed, and `0x` starts a
+/// hexadecimal number.
 public final class Numbers {
     private static final Pattern BYTES =
             Pattern.compile("\\s*\\+?(?:0[xX]([0-9a-fA-F]+)|(?=\\.?[0-9])([0-9]*)(\\.[0-9]*)?([bBkKmMgGtTpPeE]?))");
@@ -15,11 +15,10 @@ public final class Numbers {
 
     private Numbers() {}
 
-    /// Reads a number of bytes: `1048576`, `1024K`, `1M`, `1.5G`, `0x200`. Units are powers of
-    /// 1024.
+    /// Parses a size such as `1048576`, `1024K`, `1M`, `1.5G` or `0x200`. Units are powers of 1024.
     ///
-    /// @throws NumberFormatException if it is none, with one sentence that says what is expected
-    /// @throws IllegalArgumentException if it is too large, with one sentence
+    /// @throws NumberFormatException if the text is not a size
+    /// @throws IllegalArgumentException if the size is too large
     public static long bytes(String text) {
         Matcher number = BYTES.matcher(text);
         if (!number.matches()) {
@@ -43,10 +42,10 @@ public final class Numbers {
         }
     }
 
-    /// The same for an option.
+    /// Parses the size in an option.
     ///
-    /// @param what the option's name, for people
-    /// @throws BlockException in place of the IllegalArgumentException
+    /// @param what the option's name, for the message
+    /// @throws BlockException if the size is invalid or too large
     public static long bytes(String what, String text) throws BlockException {
         try {
             return bytes(text);
@@ -55,9 +54,9 @@ public final class Numbers {
         }
     }
 
-    /// Reads a number of something else, which has no units; `0` begins an octal one.
+    /// Parses an integer without a unit. A leading `0` means octal.
     ///
-    /// @throws IllegalArgumentException if it is none or out of range, with one sentence
+    /// @throws IllegalArgumentException if it is invalid or out of range
     public static long whole(String text, long min, long max) {
         try {
             long value = Long.decode(text.stripLeading());
@@ -65,7 +64,7 @@ public final class Numbers {
                 return value;
             }
         } catch (NumberFormatException _) {
-            // Told below, together with what is out of range.
+            // Reported below, like a value that is out of range.
         }
         throw new IllegalArgumentException("'%s' is not a number from %d to %d".formatted(text, min, max));
     }

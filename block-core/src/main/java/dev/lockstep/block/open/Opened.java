@@ -22,13 +22,14 @@ import java.util.Objects;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
-/// The nodes that one tree of options became.
+/// The nodes that were opened from one options tree.
 ///
-/// [#close] takes them out of the graph and closes them, the root first. Whatever was connected to
-/// them must be disconnected by then. Nodes that the tree only named stay open.
+/// [#close] removes them from the graph and closes them, starting at the root. Their users must
+/// have disconnected. Nodes that the tree only referred to stay open.
 public final class Opened implements AutoCloseable {
-    /// The formats of images that keep no bitmaps themselves.
-    private static final Set<String> KEPT_BESIDE = Set.of("raw", "luks", "qed", "overlay");
+    /// The formats that cannot store dirty bitmaps, which are then kept in a file next to the
+    /// image.
+    private static final Set<String> SIDECAR_BITMAP_FORMATS = Set.of("raw", "luks", "qed", "overlay");
 
     private final Graph graph;
     private final Set<String> drivers;
@@ -39,7 +40,7 @@ public final class Opened implements AutoCloseable {
     private final Map<Node, Options> options = new HashMap<>();
 
     private final List<String> guessedRaw = new ArrayList<>();
-    private @Nullable BlockException told;
+    private @Nullable BlockException lastWrapped;
 
     private Opened(Graph graph, Set<String> drivers) {
         this.graph = graph;
@@ -51,7 +52,7 @@ public final class Opened implements AutoCloseable {
         try {
             Node root = opened.add(plan);
             if (root.driver().equals("file") && root.name().startsWith("#")) {
-                // A disk that somebody opened by its name alone, as programs do for a raw image.
+                // A raw image that was opened by name has only a file node.
                 root.keepBitmaps();
             }
             return opened;
@@ -65,7 +66,7 @@ public final class Opened implements AutoCloseable {
         }
     }
 
-    /// The node at the top.
+    /// Returns the top node.
     public Node root() {
         return nodes.getLast();
     }
@@ -74,27 +75,28 @@ public final class Opened implements AutoCloseable {
         return graph;
     }
 
-    /// With which options each node could be opened by itself: those that it was given, and what
-    /// the image above it says of it.
+    /// Returns the options with which each node could be opened alone, including those that came
+    /// from its parent's image.
     public Map<Node, Options> options() {
         return Collections.unmodifiableMap(options);
     }
 
-    /// The files that may be written to and were guessed to be raw: nobody may write to them what
-    /// would look like another format. Their user should be warned.
+    /// Returns the writable files whose format was probed as raw. Writes that would make them look
+    /// like another format are rejected, and the user should be warned.
     public List<String> guessedRaw() {
         return List.copyOf(guessedRaw);
     }
 
-    /// Leaves the nodes to the graph, so that closing this does nothing: the root is whose who
-    /// removes it there, what is below it goes with its last user.
+    /// Transfers the nodes to the graph, so that [#close] does nothing. The root stays until it is
+    /// removed; the other nodes close with their last user.
     public void leaveToGraph() {
         nodes.stream().filter(node -> !node.equals(root())).forEach(graph::leaveToUsers);
         graph.followUsers(nodes);
         nodes.clear();
     }
 
-    /// One that fails while it is closed keeps no file below it open. What is in use stays.
+    /// Continues after a node fails to close, so that no file stays open below it. Nodes in use
+    /// remain.
     @Override
     public void close() throws BlockException {
         BlockException failure = null;
@@ -114,9 +116,9 @@ public final class Opened implements AutoCloseable {
         }
     }
 
-    /// Opens a child that an image names, and leads an edge to it.
+    /// Opens a child that an image names, and connects an edge to it.
     ///
-    /// @param isImage whether it is one, which a raw one is as a mere file
+    /// @param isImage whether the child is an image, even if it is only a file node
     Gate connect(Plan plan, Access access, boolean isImage) throws BlockException {
         Node child = add(plan);
         if (isImage && child.driver().equals("file")) {
@@ -125,14 +127,14 @@ public final class Opened implements AutoCloseable {
         return graph.connect(child, "the image above it", "child", access);
     }
 
-    /// A failure to open a child, told for its parent: once, by the parent that is next to it.
-    BlockException told(BlockException cause, String what) {
-        if (cause.equals(told)) {
+    /// Adds the parent's context to the failure of a child. Only the direct parent adds it.
+    BlockException withContext(BlockException cause, String what) {
+        if (cause.equals(lastWrapped)) {
             return cause;
         }
-        BlockException telling = new BlockException(cause.kind(), what + ": " + cause.getMessage(), cause);
-        told = telling;
-        return telling;
+        BlockException wrapped = new BlockException(cause.kind(), what + ": " + cause.getMessage(), cause);
+        lastWrapped = wrapped;
+        return wrapped;
     }
 
     private Node add(Plan plan) throws BlockException {
@@ -187,7 +189,7 @@ public final class Opened implements AutoCloseable {
             String filename = filename(plan);
             below = below < 0 ? nodes.size() : below;
             BlockDevice device = open(plan, filename, gates);
-            // An image comes before those below it, though they are opened first.
+            // An image is listed before its backing images, although they are opened first.
             Node next = below < nodes.size() ? nodes.get(below) : null;
             Node node = addOrClose(plan, filename, device, gates, next);
             nodes.add(node);
@@ -236,7 +238,7 @@ public final class Opened implements AutoCloseable {
                 edge.checkUsed(plan.driver());
                 edge.noteReference(node);
             }
-            if (KEPT_BESIDE.contains(plan.driver()) && isWhole(node) && !isAboveKept(node)) {
+            if (SIDECAR_BITMAP_FORMATS.contains(plan.driver()) && isWhole(node) && !isAboveSidecarOwner(node)) {
                 node.keepBitmaps();
             }
             graph.add(node, next);
@@ -247,7 +249,7 @@ public final class Opened implements AutoCloseable {
         }
     }
 
-    /// Whether it is not a window into a file that may have others.
+    /// Returns false for a raw node that covers only part of its file.
     private static boolean isWhole(Node node) {
         Gate file = node.children().get("file");
         return !node.driver().equals("raw")
@@ -255,13 +257,13 @@ public final class Opened implements AutoCloseable {
                 || file.size() == node.device().size();
     }
 
-    /// Whether a node below has what is kept beside the same file.
-    private boolean isAboveKept(Node node) {
+    /// Returns whether a node below already owns the bitmap file of the same image.
+    private boolean isAboveSidecarOwner(Node node) {
         return node.children().values().stream()
                 .map(graph::target)
                 .filter(Objects::nonNull)
                 .filter(below -> below.filename().equals(node.filename()))
-                .anyMatch(below -> KEPT_BESIDE.contains(below.driver()) || isAboveKept(below));
+                .anyMatch(below -> SIDECAR_BITMAP_FORMATS.contains(below.driver()) || isAboveSidecarOwner(below));
     }
 
     private Node addGuessed(Plan.Guessed plan) throws BlockException {
@@ -291,7 +293,8 @@ public final class Opened implements AutoCloseable {
         }
     }
 
-    /// The first sector of an image that only looks raw must go on looking so.
+    /// Inserts a filter that keeps the first sector of a probed raw image from looking like another
+    /// format.
     private Node guard(Node file) throws BlockException {
         Gate edge = graph.connect(file, false);
         boolean added = false;
@@ -326,7 +329,7 @@ public final class Opened implements AutoCloseable {
         };
     }
 
-    /// Adds what the common options ask for and the device does not do by itself.
+    /// Wraps the device in filters for the common options that it does not implement itself.
     private static BlockDevice withPolicies(Plan.Known plan, BlockDevice device) {
         Inherited asked = plan.common().inheritable();
         BlockDevice top = device;

@@ -3,22 +3,21 @@ package dev.lockstep.block.open;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 
-/// What a driver makes of its options. It opens nothing yet, so that a whole tree is known to be
-/// right before anything is.
+/// Reads a driver's options. It opens nothing, so that a whole tree is validated before any node is
+/// opened.
 @FunctionalInterface
 public interface Opener {
-    /// Takes from `options` what the driver understands. What it does not take is refused by the
-    /// registry.
+    /// Reads the options that the driver supports. The registry rejects all others.
     ///
-    /// @throws BlockException if something is missing or malformed
+    /// @throws BlockException if an option is missing or invalid
     Opening read(NodeOptions options) throws BlockException;
 
-    /// The second step.
+    /// The second phase, which opens the device.
     @FunctionalInterface
     interface Opening {
-        /// Opens the device. Its children are open: [Edge#gate] leads to them.
+        /// Opens the device. Its children are open and available through [Edge#gate].
         ///
-        /// @throws BlockException if it cannot be opened; then nothing is left open by it
+        /// @throws BlockException if it cannot be opened; it then leaves nothing open
         BlockDevice open() throws BlockException;
     }
 }

@@ -2,24 +2,24 @@ package dev.lockstep.block.open;
 
 import java.util.List;
 
-/// A value in a tree of [Options], which is one itself. Command lines have only texts, so that a
-/// reader takes `"512"` for a number and `"on"` for a truth value.
+/// A value in an [Options] tree; a subtree is a value too. Command lines provide only strings, so
+/// readers accept `"512"` as a number and `"on"` as a boolean.
 public sealed interface Option permits Option.Text, Option.Whole, Option.Truth, Option.Nothing, Option.Items, Options {
-    /// A text.
+    /// A string.
     record Text(String value) implements Option {}
 
-    /// A whole number.
+    /// An integer.
     record Whole(long value) implements Option {}
 
-    /// A truth value.
+    /// A boolean.
     record Truth(boolean value) implements Option {}
 
-    /// Explicitly nothing, where a default would otherwise be something: `"backing": null`.
+    /// An explicit null, which overrides a default: `"backing": null`.
     record Nothing() implements Option {}
 
     /// A list.
     record Items(List<Option> values) implements Option {
-        /// Keeps its own list.
+        /// Copies the list.
         public Items {
             values = List.copyOf(values);
         }

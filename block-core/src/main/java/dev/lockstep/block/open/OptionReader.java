@@ -11,8 +11,8 @@ import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/// Takes values out of a tree of options. Each key that was asked for counts as understood;
-/// [#finish] refuses the rest. Every error names the whole dotted key.
+/// Reads typed values from an options tree. [#finish] rejects every key that was not read. Errors
+/// name the full dotted key.
 public class OptionReader {
     private final String subject;
     private final String prefix;
@@ -20,9 +20,9 @@ public class OptionReader {
     private final List<OptionReader> groups = new ArrayList<>();
     private final Set<String> understood = new TreeSet<>();
 
-    /// A reader of a whole tree.
+    /// Creates a reader for a whole tree.
     ///
-    /// @param subject whose options they are, for people: `the driver 'raw'`
+    /// @param subject the owner of the options in messages, such as `the driver 'raw'`
     public OptionReader(String subject, Options tree) {
         this(subject, "", tree);
     }
@@ -33,7 +33,7 @@ public class OptionReader {
         this.tree = tree;
     }
 
-    /// Whether there is a value.
+    /// Returns whether the key is present.
     public final boolean has(String key) {
         return tree.values().containsKey(key);
     }
@@ -43,7 +43,7 @@ public class OptionReader {
         return tree.values().get(key) instanceof Options;
     }
 
-    /// A text that has to be there.
+    /// Returns a required string.
     public final String text(String key) throws BlockException {
         String found = textOrNull(key);
         if (found == null) {
@@ -52,7 +52,7 @@ public class OptionReader {
         return found;
     }
 
-    /// A text, or null.
+    /// Returns a string, or null.
     public final @Nullable String textOrNull(String key) throws BlockException {
         return switch (take(key)) {
             case null -> null;
@@ -64,13 +64,13 @@ public class OptionReader {
         };
     }
 
-    /// A number of bytes, or the default.
+    /// Returns a size in bytes, or the default.
     public final long bytes(String key, long otherwise) throws BlockException {
         String text = textOrNull(key);
         return text == null ? otherwise : Numbers.bytes("'" + whole(key) + "'", text);
     }
 
-    /// A whole number between two others, or the default.
+    /// Returns an integer from `min` to `max`, or the default.
     public final long number(String key, long min, long max, long otherwise) throws BlockException {
         String text = textOrNull(key);
         if (text == null) {
@@ -83,7 +83,7 @@ public class OptionReader {
         }
     }
 
-    /// A truth value, or the default.
+    /// Returns a boolean, or the default.
     public final boolean truth(String key, boolean otherwise) throws BlockException {
         String text = textOrNull(key);
         return switch (text == null ? "" : text) {
@@ -98,7 +98,7 @@ public class OptionReader {
         };
     }
 
-    /// One of the constants of an enum, written as `read-only` is for `READ_ONLY`, or the default.
+    /// Returns an enum constant, or the default. `READ_ONLY` is written `read-only`.
     public final <E extends Enum<E>> E choice(String key, Class<E> type, E otherwise) throws BlockException {
         String text = textOrNull(key);
         if (text == null) {
@@ -119,7 +119,8 @@ public class OptionReader {
                         Stream.of(constants).map(OptionReader::label).collect(Collectors.joining(" or "))));
     }
 
-    /// A group of options that is no node: `server` in `server.host`. Empty if there is none.
+    /// Returns a reader for a group that is not a node, such as `server` in `server.host`. It is
+    /// empty if the key is absent.
     public final OptionReader group(String key) throws BlockException {
         Option found = take(key);
         if (found != null && !(found instanceof Options)) {
@@ -131,7 +132,7 @@ public class OptionReader {
         return group;
     }
 
-    /// A list of such groups, as `rules.0.match=...` or as a list; empty if there is none.
+    /// Returns readers for a list of groups, given as `rules.0.match=...` or as an array.
     public final List<OptionReader> groups(String key) throws BlockException {
         List<OptionReader> found = new ArrayList<>();
         for (Option item : items(key, "groups")) {
@@ -145,7 +146,7 @@ public class OptionReader {
         return found;
     }
 
-    /// A list of texts, as `names.0=...` or as a list; empty if there is none.
+    /// Returns a list of strings, given as `names.0=...` or as an array.
     public final List<String> texts(String key) throws BlockException {
         List<String> found = new ArrayList<>();
         for (Option item : items(key, "texts")) {
@@ -157,9 +158,9 @@ public class OptionReader {
         return found;
     }
 
-    /// The values of a list, however it is written.
+    /// Returns the values of a list in either notation.
     ///
-    /// @param what they are, for people
+    /// @param what the kind of values, for the message
     final List<Option> items(String key, String what) throws BlockException {
         return switch (take(key)) {
             case null -> List.of();
@@ -181,17 +182,17 @@ public class OptionReader {
         return items;
     }
 
-    /// A failure that says what is wrong with these options.
+    /// Returns an `INVALID` exception with this message.
     public final BlockException invalid(String sentence) {
         return new BlockException(Kind.INVALID, sentence);
     }
 
-    /// The whole dotted name of a key.
+    /// Returns the full dotted name of a key.
     public final String whole(String key) {
         return prefix + key;
     }
 
-    /// Refuses every key that nobody asked for.
+    /// Rejects keys that were not read.
     ///
     /// @throws BlockException if there is one
     public final void finish() throws BlockException {

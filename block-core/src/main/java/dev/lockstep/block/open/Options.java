@@ -5,24 +5,23 @@ import java.util.LinkedHashMap;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/// An immutable tree of options: names, in the order in which they were given, and their values.
-/// Keys are dotted where they are spoken of as a whole: `file.filename` is the key `filename` of
-/// the tree that `file` maps to.
+/// An immutable, ordered tree of options. A dotted key is a path: `file.filename` is the key
+/// `filename` in the subtree `file`.
 ///
-/// @param values by name; no name has a dot
+/// @param values the values by name; names contain no dots
 public record Options(Map<String, Option> values) implements Option {
     /// No options.
     public static final Options EMPTY = new Options(Map.of());
 
-    /// Far more than any graph is deep, and little enough stack.
+    /// The maximum depth of a dotted key, which bounds the stack use.
     private static final int DEPTH_MAX = 64;
 
-    /// Keeps its own map, in the given order.
+    /// Copies the map, keeping its order.
     public Options {
         values = Collections.unmodifiableMap(new LinkedHashMap<>(values));
     }
 
-    /// Whether there is nothing in it.
+    /// Returns whether the tree has no values.
     public boolean isEmpty() {
         return values.isEmpty();
     }
@@ -37,21 +36,21 @@ public record Options(Map<String, Option> values) implements Option {
         return first instanceof Options tree ? tree.find(key.substring(dot + 1)) : null;
     }
 
-    /// The same with a text at a dotted key, in place of what was there.
+    /// Returns a copy in which a dotted key is set to a string.
     ///
-    /// @throws IllegalArgumentException if a part of the key is no name for a tree
+    /// @throws IllegalArgumentException if the key is invalid or a prefix of it is not a subtree
     public Options with(String key, String text) {
         return with(key, new Text(text));
     }
 
-    /// The same with a value at a dotted key, in place of what was there.
+    /// Returns a copy in which a dotted key is set to a value.
     ///
-    /// @throws IllegalArgumentException if a part of the key is no name for a tree
+    /// @throws IllegalArgumentException if the key is invalid or a prefix of it is not a subtree
     public Options with(String key, Option value) {
         return with(key, key, value, DEPTH_MAX);
     }
 
-    /// The same without what is at a key of this tree.
+    /// Returns a copy without a top-level key.
     public Options without(String name) {
         Map<String, Option> fewer = new LinkedHashMap<>(values);
         fewer.remove(name);

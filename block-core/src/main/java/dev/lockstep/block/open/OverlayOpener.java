@@ -8,12 +8,13 @@ import dev.lockstep.block.overlay.ByteBudget;
 import dev.lockstep.block.overlay.DurableStore;
 import dev.lockstep.block.overlay.MapHeader;
 
-/// The driver `overlay`: copy-on-write above an image of any format. Ours alone.
+/// The driver `overlay` (not in QEMU): copy-on-write above an image of any format.
 ///
-///     file       the map
-///     data-file  where what was written lies; default: what the map says, beside the map
-///     backing    what is read where nothing was written; default: what the map says;
-///                none: zeroes
+/// | option | meaning |
+/// |---|---|
+/// | `file` | the map |
+/// | `data-file` | the written data; by default the file that the map names, in its directory |
+/// | `backing` | the backing image; by default the one that the map names, or zeroes |
 final class OverlayOpener {
     private OverlayOpener() {}
 

@@ -9,8 +9,8 @@ import dev.lockstep.block.graph.Step;
 import dev.lockstep.block.graph.StepObserver;
 import java.nio.ByteBuffer;
 
-/// Filters above a device that they are one node with: closing it closes the device. They have
-/// nothing to say to compressed writes, to where data lies, nor to what is about to be done.
+/// A device together with the filters for its common options, as one node. Closing it closes the
+/// device. Compressed writes, allocation and step events bypass the filters.
 final class Owning extends ResizableFilter implements CompressedTarget, Placing, StepObserver {
     private final BlockDevice device;
     private final StepObserver observer;

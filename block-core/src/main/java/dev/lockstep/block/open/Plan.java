@@ -3,17 +3,16 @@ package dev.lockstep.block.open;
 import dev.lockstep.block.BlockException;
 import java.util.List;
 
-/// What is known of a node before anything is opened.
+/// A validated description of a node that is not open yet.
 sealed interface Plan {
-    /// The file at the bottom of it; empty if there is none, or if it is that of a node that is
-    /// open already.
+    /// Returns the node's file name; empty if it has none or its file is already open.
     String filename();
 
-    /// A node whose options were read and found right.
+    /// A node with a known driver.
     ///
-    /// @param options all of them, also those that the image above it gave
-    /// @param name its node name, or empty for one that the graph makes up
-    /// @param edges the children that its options name
+    /// @param options all options, including those from its parent's image
+    /// @param name its node name, or empty for a generated one
+    /// @param edges the children in its options
     /// @param implied the children that its image may name
     /// @param opening opens the device once the edges are connected
     record Known(
@@ -27,11 +26,12 @@ sealed interface Plan {
             Opener.Opening opening)
             implements Plan {}
 
-    /// An image whose format nobody named. Its options are read once its file was looked at.
+    /// An image whose format must be probed. Its options are read afterwards.
     ///
-    /// @param options all of them; they name no format
-    /// @param readOnly whether nothing is written to it, so that a guess does no harm
-    /// @param read reads the options of the image, which has the format and the file of these names
+    /// @param options all options; they contain no driver
+    /// @param readOnly whether it is read-only, so that it needs no protection against a wrong
+    ///     guess
+    /// @param read reads the options once the format is known
     record Guessed(Options options, String filename, boolean readOnly, Edge file, ReadAs read) implements Plan {}
 
     /// A node with `auto-read-only`: it is opened read-only if it cannot be opened for writing.
@@ -48,12 +48,12 @@ sealed interface Plan {
         Plan read() throws BlockException;
     }
 
-    /// Reads options as those of a driver.
+    /// Reads an image's options for a given driver.
     @FunctionalInterface
     interface ReadAs {
-        /// Reads them.
+        /// Returns the plan.
         ///
-        /// @param file the name of the node to be the driver's `file`
+        /// @param file the name of the node that becomes the driver's `file`
         Plan read(String driver, String file) throws BlockException;
     }
 }

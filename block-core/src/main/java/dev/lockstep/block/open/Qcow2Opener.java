@@ -16,24 +16,25 @@ import java.time.Duration;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// The driver `qcow2`, with QEMU's names for its options.
+/// The driver `qcow2`, with QEMU's options.
 ///
-///     file                        the image
-///     backing                     what is read where the image has nothing; default: what it says
-///     data-file                   where an image with an external data file has its data
-///     lazy-refcounts              on or off; default: as the image has it
-///     pass-discard-request        what a guest discards is discarded in the file; default: as
-///                                 `discard`
-///     pass-discard-snapshot       what deleting a snapshot frees is; default: on
-///     pass-discard-other          what becomes free otherwise is; default: off
-///     discard-no-unref            what is discarded keeps its place in the file; default: off
-///     cache-size, l2-cache-size, l2-cache-entry-size, refcount-cache-size, cache-clean-interval
-///                                 see [Qcow2Options]
-///     load-snapshot               the disk as it was at a snapshot inside, by its id or name,
-///                                 or by load-snapshot.id and .name; read-only; ours alone
-///     encrypt.key-secret          the name of an encrypted image's password
-///     encrypt.format              luks; taken, as the image says it
-///     overlap-check               taken and checked; here a cluster is allocated once, or refused
+/// | option | meaning |
+/// |---|---|
+/// | `file` | the image file |
+/// | `backing`, `data-file` | the backing image and the external data file; by default those that
+/// the image names |
+/// | `lazy-refcounts` | on or off; by default as in the image |
+/// | `pass-discard-request` | passes guest discards to the file; by default as `discard` |
+/// | `pass-discard-snapshot` | discards clusters freed by deleting a snapshot; on by default |
+/// | `pass-discard-other` | discards other freed clusters; off by default |
+/// | `discard-no-unref` | keeps discarded clusters allocated; off by default |
+/// | `cache-size`, `l2-cache-size`, `l2-cache-entry-size` | see [Qcow2Options] |
+/// | `refcount-cache-size`, `cache-clean-interval` | see [Qcow2Options] |
+/// | `load-snapshot`, or its `.id` and `.name` | opens an internal snapshot read-only (not in QEMU)
+/// |
+/// | `encrypt.key-secret` | the secret with the password of an encrypted image |
+/// | `encrypt.format` | `luks`; optional |
+/// | `overlap-check` | validated only; the allocator always rejects overlaps |
 record Qcow2Opener(LuksOpener luks) implements Opener {
     private static final List<String> OVERLAP_CHECKS = List.of(
             "main-header",
@@ -48,12 +49,12 @@ record Qcow2Opener(LuksOpener luks) implements Opener {
 
     private static final long UINT32_MAX = (1L << 32) - 1;
 
-    /// How images can be encrypted.
+    /// The supported encryption formats.
     private enum Encryption {
         LUKS
     }
 
-    /// Sets of structures whose overwriting is to be noticed.
+    /// QEMU's templates for `overlap-check`.
     private enum OverlapTemplate {
         NONE,
         CONSTANT,
@@ -102,7 +103,7 @@ record Qcow2Opener(LuksOpener luks) implements Opener {
         return how.with(LuksVolume.unlock(file, where.offset(), password).cipher());
     }
 
-    /// Finds what was asked for in an image, or null if it was nothing.
+    /// Finds the requested snapshot in an image. Returns null if none was requested.
     @FunctionalInterface
     private interface Snapshot {
         @Nullable

@@ -4,10 +4,8 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.qed.Header;
 import dev.lockstep.block.qed.QedDevice;
 
-/// The driver `qed`.
-///
-///     file       the image
-///     backing    what is read where the image has nothing; default: what it says
+/// The driver `qed`. Its options are `file` and `backing`, which defaults to the backing file that
+/// the image names.
 final class QedOpener {
     private QedOpener() {}
 

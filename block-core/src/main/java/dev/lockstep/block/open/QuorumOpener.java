@@ -11,14 +11,16 @@ import java.util.function.Consumer;
 
 /// The driver `quorum`.
 ///
-///     children            the copies
-///     vote-threshold      how many must agree; default: all
-///     read-pattern        quorum (by vote) or fifo (the first that can be read)
-///     rewrite-corrupted   whether a copy that was outvoted is overwritten; default: off
-///     blkverify           whether two copies are compared for a test; default: off
+/// | option | meaning |
+/// |---|---|
+/// | `children` | the copies |
+/// | `vote-threshold` | how many must agree; all by default |
+/// | `read-pattern` | `quorum` (by vote) or `fifo` (the first that does not fail) |
+/// | `rewrite-corrupted` | repairs a child that was outvoted; off by default |
+/// | `blkverify` | compares two children for a test; off by default |
 ///
-/// @param listener is told of events on a request's thread, which it must not block; children have
-///     the names of their nodes there
+/// @param listener receives events on a request's thread and must not block; events name children
+///     by node name
 public record QuorumOpener(Consumer<QuorumEvent> listener) implements Opener {
     @Override
     public Opening read(NodeOptions options) throws BlockException {

@@ -17,9 +17,9 @@ import java.util.TreeMap;
 import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
 
-/// The drivers that a process has, by name, and how it reads the names of images. Immutable.
+/// The available drivers by name, and the parser for file names in images. Immutable.
 public final class Registry {
-    /// Far more than any sensible graph is deep, and little enough stack.
+    /// The maximum nesting of node definitions, which bounds the stack use.
     private static final int DEPTH_MAX = 64;
 
     private final Map<String, Opener> openers;
@@ -33,25 +33,25 @@ public final class Registry {
         this.names = names;
     }
 
-    /// The drivers of this module that need nothing from elsewhere: files, the formats of images,
-    /// and what is in memory or above other devices. A name in an image is a path.
+    /// Returns the drivers of this module that have no further dependencies: files, image formats,
+    /// memory devices and basic filters. File names in images are treated as paths.
     public static Registry ofCore() {
         return ofCore(Secrets.NONE);
     }
 
-    /// The same with passwords that options may name.
+    /// Returns the drivers of [#ofCore()], with secrets that options may refer to.
     public static Registry ofCore(Secrets secrets) {
         return new Registry(CoreOpeners.all(secrets), ImageName::path, UnaryOperator.identity());
     }
 
-    /// The same with one more driver, or another one in its place.
+    /// Returns a copy with a driver added or replaced.
     public Registry with(String driver, Opener opener) {
         Map<String, Opener> more = new TreeMap<>(openers);
         more.put(driver, opener);
         return new Registry(more, names, aliases);
     }
 
-    /// The same with another way of reading the names that are in images.
+    /// Returns a copy with another parser for file names in images.
     public Registry with(ImageName.Reader reader) {
         return new Registry(openers, reader, aliases);
     }
@@ -68,22 +68,21 @@ public final class Registry {
         return openers.keySet();
     }
 
-    /// Opens a tree, and adds its devices to the graph. If it fails, nothing of it is left open.
+    /// Opens a tree and adds its nodes to the graph. On failure nothing stays open.
     ///
-    /// A node without a `driver` but with a `file` is an image whose format is found by looking.
+    /// A node that has a `file` but no `driver` is an image whose format is probed.
     ///
-    /// @throws BlockException with one sentence that names what is wrong: an option by its dotted
-    ///     key, or a device
+    /// @throws BlockException with a message that names the invalid option or the failing device
     public Opened open(Graph graph, Options tree, Inherited inherited) throws BlockException {
         Plan plan = new Reading(0, Set.of(), 0).node(tree, "", inherited);
         return Opened.open(graph, openers.keySet(), plan);
     }
 
-    /// A walk down a tree that is being read.
+    /// The state of reading one level of a tree.
     final class Reading {
         private final int depth;
 
-        /// What identifies the files of the images that led here by naming each other.
+        /// The file keys of the images above this one in the chain, for detecting loops.
         private final Set<Object> filesAbove;
 
         private final int imagesAbove;
@@ -142,10 +141,10 @@ public final class Registry {
                     opening);
         }
 
-        /// Reads what the image in `parentFile` says about a child.
+        /// Returns the plan of a child that the image in `parentFile` names.
         ///
-        /// @param name as it is to be understood in the current folder
-        /// @param more what the options of the parent add
+        /// @param name the child's file name, absolute or relative to the current directory
+        /// @param more the options that the parent adds
         Plan implied(Role role, String parentFile, String name, String format, Options more, Inherited inherited)
                 throws BlockException {
             // The lowest image of a full chain may still have a data file or extents.
@@ -219,7 +218,7 @@ public final class Registry {
                     .orElse("");
         }
 
-        /// What a file is known by whatever its name, or null if there is no such file.
+        /// Returns a file's device and inode as a key, or null if the file does not exist.
         private static @Nullable Object fileKey(String name) {
             try {
                 return name.isEmpty()

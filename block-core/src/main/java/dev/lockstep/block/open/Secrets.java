@@ -2,12 +2,12 @@ package dev.lockstep.block.open;
 
 import org.jspecify.annotations.Nullable;
 
-/// The passwords that options name.
+/// Looks up the passwords and keys that options refer to.
 @FunctionalInterface
 public interface Secrets {
-    /// There are none.
+    /// No secrets.
     Secrets NONE = _ -> null;
 
-    /// The password of a name, or null.
+    /// Returns the secret with this ID, or null.
     byte @Nullable [] find(String id);
 }

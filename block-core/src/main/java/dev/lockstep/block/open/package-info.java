@@ -1,22 +1,22 @@
-/// From a description of devices to open devices.
+/// Opens block nodes from a tree of options.
 ///
-/// A description is a tree: [Options] maps names to values ([Option]), and some values are trees
-/// again. It is text of no kind: who reads `json:{...}`, `driver=raw,file.filename=d` or a URI, or
-/// a monitor's command, makes the same tree of it. A *node* of the tree describes one device:
+/// [Options] maps names to values ([Option]), some of which are subtrees. `json:{...}`,
+/// `driver=raw,file.filename=d`, URIs and QMP commands are all parsed into this form. A node has
+/// these keys:
 ///
-///     driver      which device; the registry knows it by this name
-///     node-name   what people and the monitor call it; made up if it is absent
-///     read-only, discard, detect-zeroes, cache.direct, cache.no-flush, force-share
-///                 what every device has ([NodeOptions.Common])
-///     ...         what the driver itself takes
-///     file, ...   its children: a node again, or the name of a node that is already open
+/// | key | meaning |
+/// |---|---|
+/// | `driver` | the driver's name in the [Registry] |
+/// | `node-name` | the node's name; generated if absent |
+/// | `read-only`, `auto-read-only`, `force-share` | common to all drivers ([NodeOptions.Common]) |
+/// | `discard`, `detect-zeroes`, `cache.*` | common to all drivers |
+/// | `file` and other children | a node definition, or the name of an open node |
+/// | others | the driver's own options |
 ///
-/// [Registry] knows an [Opener] for each driver, and opens a tree in two steps. First it *reads*
-/// the whole tree: every opener takes from [NodeOptions] what it understands, which says by name
-/// what is missing, malformed or left over. Nothing has been opened by then, so a misspelt key
-/// locks no file and connects to no server. Then it *opens* from the bottom up: each device is
-/// added to the [dev.lockstep.block.graph.Graph] as a named node, and each child is an [Edge] to
-/// it.
+/// The registry has an [Opener] for each driver and works in two phases. First every opener reads
+/// its [NodeOptions], and missing, invalid or unknown options are reported. Nothing is open yet, so
+/// a misspelt key locks no file and contacts no server. Then the nodes are opened from the bottom up
+/// and added to the [dev.lockstep.block.graph.Graph], each connected to its children by an [Edge].
 ///
 /// ```java
 /// Registry registry = Registry.ofCore();                     // file, raw, null-co, ...
@@ -27,21 +27,18 @@
 /// }
 /// ```
 ///
-/// **What an image names.** A qcow2 image may name its backing file and its data file. Which, is
-/// known only when its header was read, in the second step; so its opener keeps an [ImpliedEdge]
-/// for each and asks for the child while it opens. The options have the last word: they name
-/// another child, or none, or add to how the named one is opened. A relative name of a backing file
-/// is one in the folder of the overlay's file. Backing files are opened read-only. A chain that
-/// comes back to a file of its own is refused before that file is opened, and so is one of more
-/// than 200.
+/// **Children named by an image.** An image may name its backing file and its data file, which are
+/// known only in the second phase. Its opener therefore keeps an [ImpliedEdge] for each. The options
+/// take precedence: they can replace the child, disable it, or add options for it. A relative backing
+/// file name refers to the overlay's directory. Backing files are opened read-only. A chain with a
+/// loop is rejected before a file is opened twice, and [ChainLimit] bounds its length.
 ///
-/// **What nobody named.** A node without a `driver` but with a `file` is an image whose format its
-/// first sector tells ([dev.lockstep.block.filter.probe]). What then looks raw and may be written
-/// to is guarded, and told of by [Opened#guessedRaw]; a backing file is looked at too, unless the
-/// overlay records its format.
+/// **Probing.** A node with a `file` but no `driver` gets the format that its first sector shows
+/// ([dev.lockstep.block.filter.probe]), and so does a backing file whose format the overlay does not
+/// record. A writable image that is probed as raw is protected against writes that would change its
+/// format, and is listed by [Opened#guessedRaw].
 ///
-/// A module that brings a device brings its opener, and the program puts them together at its
-/// start: `Registry.ofCore().with("nbd", NbdOpener::read)`.
+/// Other modules add their drivers with [Registry#with(String, Opener)].
 @NullMarked
 package dev.lockstep.block.open;
 
