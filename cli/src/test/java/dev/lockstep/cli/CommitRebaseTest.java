@@ -236,4 +236,31 @@ class CommitRebaseTest {
         assertArrayEquals(before, Files.readAllBytes(image));
         assertEquals(0, ours(List.of("commit", "-q", "-r", "100M"), image));
     }
+
+    @Test
+    void rebase_with_c_compresses_what_it_copies() throws Exception {
+        byte[] data = new byte[(4 << 20) + 512];
+        Arrays.fill(data, 4096, data.length, (byte) 1);
+        Files.write(folder.resolve("base"), data);
+        Path top = folder.resolve("top");
+        Host.run(
+                "qemu-img",
+                "create",
+                "-q",
+                "-f",
+                "qcow2",
+                "-o",
+                "extended_l2=on",
+                "-b",
+                "base",
+                "-F",
+                "raw",
+                top.toString());
+        Host.run("qemu-io", "-c", "write -q -P 2 1M 4k", top.toString());
+        Arrays.fill(data, 1 << 20, (1 << 20) + 4096, (byte) 2);
+        assertEquals(0, ours(List.of("rebase", "-c", "-b", ""), top));
+        assertArrayEquals(data, raw(folder, new Layer("top", "qcow2", data.length)));
+        assertTrue(Files.size(top) < 1 << 20);
+        Host.run("qemu-img", "check", "-q", top.toString());
+    }
 }

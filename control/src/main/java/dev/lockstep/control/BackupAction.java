@@ -1,6 +1,8 @@
 package dev.lockstep.control;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Capabilities;
+import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.bitmap.DirtyBitmaps;
@@ -13,7 +15,6 @@ import dev.lockstep.block.job.LiveOptions.Requests;
 import dev.lockstep.control.CopyCommands.AskedSync;
 import dev.lockstep.control.CopyCommands.BitmapMode;
 import dev.lockstep.control.CopyCommands.Performance;
-import dev.lockstep.control.CopyCommands.Sync;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.List;
@@ -61,8 +62,15 @@ final class BackupAction implements TransactionAction {
 
     private BackupWork work(Node source) throws IOException {
         Sync sync = sync();
-        LiveOptions options = CopyCommands.options(
-                names.graph(), id, CopyCommands.layers(sync), requests(asked.xPerf()), asked.filterNodeName());
+        Capabilities can = source.device().capabilities();
+        if (asked.discardSource() && (can.readOnly() || can.discard() != Support.NATIVE)) {
+            throw new QmpException(
+                    ("Cannot use 'discard-source': node '%s' does not accept discards. Open it writable with"
+                                    + " discard=unmap, or omit the option")
+                            .formatted(source.name()));
+        }
+        LiveOptions options =
+                CopyCommands.options(names.graph(), id, sync.layers(), requests(asked.xPerf()), asked.filterNodeName());
         Node target = maker.of(source, sync).node();
         if (target.equals(source)) {
             throw new QmpException("Source and target cannot be the same");

@@ -2,43 +2,33 @@ package dev.lockstep.control;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.WriteFlag;
-import dev.lockstep.block.format.DiskFormat;
-import dev.lockstep.block.format.FreshFile;
+import dev.lockstep.block.format.DiskFormat.Files.Writing;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Access.Sharing;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
-import dev.lockstep.block.luks.LuksLock;
-import dev.lockstep.block.luks.LuksVolume;
-import dev.lockstep.block.open.Formats;
+import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
-import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.open.Options;
-import dev.lockstep.block.qcow2.create.CreateOptions;
 import dev.lockstep.block.qcow2.create.Preallocation;
-import dev.lockstep.block.qcow2.create.Qcow2Creator;
-import dev.lockstep.block.qcow2.layout.CompressionType;
-import dev.lockstep.block.qed.QedCreator;
+import dev.lockstep.image.ImageFiles;
 import dev.lockstep.image.JsonOptions;
-import dev.lockstep.image.NewLock;
-import dev.lockstep.image.NewOverlayImage;
+import dev.lockstep.image.NewFile;
+import dev.lockstep.image.NewImage;
+import dev.lockstep.image.NewImage.Unchecked;
 import dev.lockstep.image.OneFileImage;
-import dev.lockstep.image.StoredFile;
 import dev.lockstep.image.UserObjects;
-import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
-import java.util.LinkedHashMap;
 import java.util.List;
-import java.util.Locale;
 import java.util.Map;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 
-/// `blockdev-create`: a job that makes a file, or an image in one.
+/// `blockdev-create`: a job that creates a file, or formats a node with an image.
+///
+/// It translates QMP's option names to those of `img create`, and [NewImage] does the rest.
 final class BlockdevCreate {
     private static final int SECTOR_BYTES = 512;
 
@@ -48,29 +38,41 @@ final class BlockdevCreate {
     private final JobCommands jobs;
     private final UserObjects objects;
 
-    /// What can be made.
+    /// A driver that can create images.
     enum Format {
-        FILE,
-        GLUSTER,
-        RBD,
-        LUKS,
-        QCOW2,
-        QED,
-        PARALLELS,
-        QCOW,
-        VDI,
-        VHDX,
-        VMDK,
-        VPC
+        FILE("filename preallocation nocow extent-size-hint"),
+        GLUSTER("location preallocation"),
+        RBD("location preallocation cluster-size encrypt"),
+        LUKS("file preallocation key-secret cipher-alg cipher-mode ivgen-alg ivgen-hash-alg hash-alg iter-time"),
+        QCOW2("file data-file data-file-raw extended-l2 version backing-file backing-fmt encrypt cluster-size"
+                + " preallocation lazy-refcounts refcount-bits compression-type"),
+        QED("file backing-file backing-fmt cluster-size table-size"),
+        PARALLELS("file cluster-size"),
+        QCOW("file backing-file"),
+        VDI("file preallocation"),
+        VHDX("file log-size block-size subformat block-state-zero"),
+        VMDK("file subformat backing-file adapter-type hwversion toolsversion zeroed-grain"),
+        VPC("file subformat force-size");
+
+        /// The driver's options besides `driver` and `size`, separated by spaces. The first is required.
+        private final String options;
+
+        Format(String options) {
+            this.options = options;
+        }
+
+        private List<String> options() {
+            return List.of(options.split(" "));
+        }
     }
 
-    /// Versions of qcow2.
+    /// The qcow2 version.
     enum Version {
         V2,
         V3
     }
 
-    /// How clusters are compressed.
+    /// The qcow2 compression type.
     enum Compression {
         ZLIB,
         ZSTD
@@ -78,207 +80,180 @@ final class BlockdevCreate {
 
     /// Arguments of `blockdev-create`.
     record Creation(
-            @Argument("What to call the job. It stays until job-dismiss.")
+            @Argument("The job ID. The job remains until `job-dismiss`.")
             String jobId,
 
-            @Argument("What to make.") NewImage options) {}
+            @Argument("The image to create. An option of another driver is rejected.")
+            CreateOptions options) {}
 
-    /// What is to be made.
-    record NewImage(
-            @Argument("What to make.") Format driver,
+    /// The options of all drivers. The components define the schema; most values are read from `all`.
+    record CreateOptions(
+            @Argument("The format or protocol.") Format driver,
+            @Argument("The virtual size in bytes.") long size,
 
-            @Argument("Its length in bytes; for an image that of the disk.")
-            long size,
-
-            @Argument("For a file: its name. What it held is gone.") @Nullable
+            @Argument("`file`: the file name. Its content is lost.") @Nullable
             String filename,
 
-            @Argument("For a file on a GlusterFS volume or an RBD image: how it is opened.") @Nullable
+            @Argument("`gluster`, `rbd`: the options that open the volume.") @Nullable
             JsonNode location,
 
-            @Argument("For an image: the node that it is written to, by name or described.") @Nullable
+            @Argument("Formats: the node that receives the image, by name or as a definition.") @Nullable
             JsonNode file,
 
-            @Argument("What takes its place at once.") @Nullable
+            @Argument("`file`, `gluster`, `rbd`, `luks`, `qcow2`, `vdi`: how space is allocated in advance.") @Nullable
             Preallocation preallocation,
 
-            @Argument("Taken and without effect.") @Nullable Boolean nocow,
-            @Argument("Taken and without effect.") @Nullable Long extentSizeHint,
+            @Argument("`file`: turns off copy-on-write in the host file system (btrfs).") @Nullable
+            Boolean nocow,
 
-            @Argument("The name that the image tells of the one below it.") @Nullable
+            @Argument("`file`: the extent size hint for the host file system (XFS), in bytes.") @Nullable
+            Long extentSizeHint,
+
+            @Argument("`qcow2`, `qed`, `qcow`, `vmdk`: the backing file name to record.") @Nullable
             String backingFile,
 
-            @Argument("The format of that one.") @Nullable String backingFmt,
-            @Argument("In bytes.") @Nullable Long clusterSize,
+            @Argument("`qcow2`, `qed`: the format of the backing file.") @Nullable
+            String backingFmt,
 
-            @Argument("qcow2: `v3` unless it is given.") @Nullable
+            @Argument("`qcow2`, `qed`, `parallels`, `rbd`: the cluster size in bytes.") @Nullable
+            Long clusterSize,
+
+            @Argument("`qcow2`: the version; `v3` by default.") @Nullable
             Version version,
 
-            @Argument("qcow2: the node that is to hold the guest's data.") @Nullable
+            @Argument("`qcow2`: the node that becomes the external data file.") @Nullable
             JsonNode dataFile,
 
-            @Argument("qcow2: whether that stays a raw image of the disk.") @Nullable
+            @Argument("`qcow2`: whether the data file stays valid as a raw image.") @Nullable
             Boolean dataFileRaw,
 
-            @Argument("qcow2: whether clusters have subclusters.") @Nullable
+            @Argument("`qcow2`: whether clusters have subclusters.") @Nullable
             Boolean extendedL2,
 
-            @Argument("qcow2: whether refcounts may be written late.") @Nullable
+            @Argument("`qcow2`: whether refcount updates may be delayed.") @Nullable
             Boolean lazyRefcounts,
 
-            @Argument("qcow2: 16 unless it is given.") @Nullable
+            @Argument("`qcow2`: the width of a refcount; 16 by default.") @Nullable
             Long refcountBits,
 
-            @Argument("qcow2: `zlib` unless it is given.") @Nullable
+            @Argument("`qcow2`: `zlib` by default.") @Nullable
             Compression compressionType,
 
-            @Argument("QED: how many clusters a table has.") @Nullable
+            @Argument("`qed`: the size of a table in clusters.") @Nullable
             Long tableSize,
 
-            @Argument("VHD, VHDX and VMDK: as for `img create`, but only those of one file.") @Nullable
+            @Argument("`vpc`, `vhdx`, `vmdk`: as for `img create`; only single-file subformats.") @Nullable
             String subformat,
 
-            @Argument("VHD: whether the length is kept though it has no geometry.") @Nullable
+            @Argument("`vpc`: keeps the exact size even if no geometry matches it.") @Nullable
             Boolean forceSize,
 
-            @Argument("VHDX: in bytes.") @Nullable Long logSize,
-            @Argument("VHDX: in bytes.") @Nullable Long blockSize,
+            @Argument("`vhdx`: the log size in bytes.") @Nullable
+            Long logSize,
 
-            @Argument("VHDX: taken and without effect.") @Nullable
+            @Argument("`vhdx`: the block size in bytes.") @Nullable
+            Long blockSize,
+
+            @Argument("`vhdx`: marks the blocks of a dynamic image as zero instead of not present.") @Nullable
             Boolean blockStateZero,
 
-            @Argument("VMDK: `ide` unless it is given.") @Nullable
-            String adapterType,
+            @Argument("`vmdk`: `ide` by default.") @Nullable String adapterType,
 
-            @Argument("VMDK: the version of the hardware.") @Nullable
+            @Argument("`vmdk`: the virtual hardware version.") @Nullable
             String hwversion,
 
-            @Argument("VMDK: the version of the guest's tools.") @Nullable
+            @Argument("`vmdk`: the guest tools version.") @Nullable
             String toolsversion,
 
-            @Argument("VMDK: whether tables can say that a grain is zeroes.") @Nullable
+            @Argument("`vmdk`: enables zeroed-grain table entries.") @Nullable
             Boolean zeroedGrain,
 
-            @Argument("qcow2: how it is encrypted: `format` is `luks`, with the options of LUKS.") @Nullable
+            @Argument(
+                    "`qcow2`, `rbd`: encrypts the image. Has `format` and `key-secret`, and for `qcow2` the options of `luks`.")
+            @Nullable
             JsonNode encrypt,
 
-            @Argument("LUKS: the secret that is the password.") @Nullable
+            @Argument("`luks`: the ID of the secret that holds the passphrase.") @Nullable
             String keySecret,
 
-            @Argument("LUKS: `aes-256` unless it is given.") @Nullable
+            @Argument("`luks`: `aes-256` by default.") @Nullable
             String cipherAlg,
 
-            @Argument("LUKS: `xts` unless it is given.") @Nullable
-            String cipherMode,
+            @Argument("`luks`: `xts` by default.") @Nullable String cipherMode,
 
-            @Argument("LUKS: `plain64` unless it is given.") @Nullable
+            @Argument("`luks`: `plain64` by default.") @Nullable
             String ivgenAlg,
 
-            @Argument("LUKS: the hash of `essiv`.") @Nullable
+            @Argument("`luks`: the hash for `essiv`.") @Nullable
             String ivgenHashAlg,
 
-            @Argument("LUKS: how passwords are hashed; `sha256` unless it is given.") @Nullable
+            @Argument("`luks`: the hash for key derivation; `sha256` by default.") @Nullable
             String hashAlg,
 
-            @Argument("LUKS: how many milliseconds checking the password takes.") @Nullable
-            Long iterTime) {
-        /// What an encrypted image is locked with, or null.
-        private @Nullable LuksLock lock(UserObjects objects) throws BlockException {
-            Options said = encrypt == null ? Options.EMPTY : JsonOptions.of(encrypt);
-            if (driver == Format.LUKS) {
-                Map<String, Object> given = new LinkedHashMap<>();
-                given.put("key-secret", keySecret);
-                given.put("cipher-alg", cipherAlg);
-                given.put("cipher-mode", cipherMode);
-                given.put("ivgen-alg", ivgenAlg);
-                given.put("ivgen-hash-alg", ivgenHashAlg);
-                given.put("hash-alg", hashAlg);
-                given.put("iter-time", iterTime);
-                given.values().removeIf(Objects::isNull);
-                said = JsonOptions.of(Json.of(given));
-            } else if (encrypt == null) {
-                return null;
-            } else if (!new Option.Text("luks").equals(said.find("format"))) {
-                throw new BlockException(Kind.UNSUPPORTED, "'encrypt.format' is luks alone");
+            @Argument("`luks`: the time for key derivation in milliseconds.") @Nullable
+            Long iterTime,
+
+            Options all) {
+        private void check() throws QmpException {
+            List<String> known = driver.options();
+            for (String key : all.values().keySet()) {
+                if (!known.contains(key) && !key.equals("driver") && !key.equals("size")) {
+                    throw new QmpException("Parameter 'options.%s' is unexpected".formatted(key));
+                }
             }
-            OptionReader options = new OptionReader("the new image", said.without("format"));
-            NewLock lock = NewLock.read(options, "key-secret", objects);
-            options.finish();
-            return lock.lock();
-        }
-
-        private CreateOptions qcow2(@Nullable String data, @Nullable LuksLock lock) {
-            return new CreateOptions(
-                    size,
-                    version == Version.V2 ? 2 : 3,
-                    number(clusterSize, CreateOptions.CLUSTER_SIZE_DEFAULT),
-                    number(refcountBits, CreateOptions.REFCOUNT_BITS_DEFAULT),
-                    backingFile,
-                    backingFmt,
-                    Boolean.TRUE.equals(lazyRefcounts),
-                    Boolean.TRUE.equals(extendedL2),
-                    compressionType == Compression.ZSTD ? CompressionType.ZSTD : CompressionType.DEFLATE,
-                    data,
-                    Boolean.TRUE.equals(dataFileRaw),
-                    preallocation == null ? Preallocation.OFF : preallocation,
-                    lock);
-        }
-
-        private dev.lockstep.block.qed.CreateOptions qed() {
-            return new dev.lockstep.block.qed.CreateOptions(
-                    size,
-                    number(clusterSize, dev.lockstep.block.qed.CreateOptions.CLUSTER_SIZE_DEFAULT),
-                    number(tableSize, dev.lockstep.block.qed.CreateOptions.TABLE_SIZE_DEFAULT),
-                    backingFile,
-                    backingFmt);
-        }
-
-        /// What is given for a [DiskFormat], by the names of its settings.
-        private Map<String, String> settings() {
-            Map<String, Object> given = new LinkedHashMap<>();
-            given.put("backing_file", backingFile);
-            given.put("cluster_size", clusterSize);
-            given.put("encrypt", encrypt);
-            given.put(
-                    driver == Format.VDI ? "static" : "preallocation",
-                    preallocation == null ? null : preallocation != Preallocation.OFF);
-            given.put("subformat", subformat);
-            given.put("force_size", forceSize);
-            given.put("log_size", logSize);
-            given.put("block_size", blockSize);
-            given.put("block_state_zero", blockStateZero);
-            given.put("adapter_type", adapterType);
-            given.put("hwversion", hwversion);
-            given.put("toolsversion", toolsversion);
-            given.put("zeroed_grain", zeroedGrain);
-            given.values().removeIf(Objects::isNull);
-            Map<String, String> settings = new LinkedHashMap<>();
-            given.forEach((name, value) ->
-                    settings.put(name, value instanceof Boolean on ? (on ? "on" : "off") : value.toString()));
-            return settings;
-        }
-
-        /// How it is opened if it is a file, or null.
-        private @Nullable Options holder() {
-            String name = driver.name().toLowerCase(Locale.ROOT);
-            if (filename != null && driver == Format.FILE) {
-                return Options.EMPTY.with("driver", name).with("filename", filename);
+            if (all.find(known.getFirst()) == null || (location != null && !location.isObject())) {
+                throw new QmpException("Parameter 'options.%s' is missing".formatted(known.getFirst()));
             }
-            if (location == null || !location.isObject()) {
-                return null;
+        }
+
+        /// The options under the names of `img create -o`, without those that locate the file.
+        private Options createOptions() throws QmpException {
+            Options options = Options.EMPTY;
+            for (Map.Entry<String, Option> given : all.values().entrySet()) {
+                String key = given.getKey();
+                boolean locates = key.equals("driver")
+                        || key.equals(driver.options().getFirst())
+                        || (driver == Format.RBD && (key.equals("cluster-size") || key.equals("encrypt")));
+                String name = key.equals("version") ? "compat" : driver == Format.LUKS ? key : key.replace('-', '_');
+                options = locates ? options : options.with(name, given.getValue());
             }
-            Options place = JsonOptions.of(location).with("driver", name);
-            return driver == Format.RBD && clusterSize != null
-                    ? place.with("cluster-size", Long.toString(clusterSize))
-                    : place;
+            if (driver != Format.VDI || preallocation == null) {
+                return options;
+            } else if (preallocation != Preallocation.OFF && preallocation != Preallocation.METADATA) {
+                throw new QmpException("Preallocation mode not supported for vdi");
+            }
+            return options.without("preallocation")
+                    .with("static", new Option.Truth(preallocation == Preallocation.METADATA));
         }
 
-        private boolean isFile() {
-            return driver == Format.FILE || driver == Format.GLUSTER || driver == Format.RBD;
+        /// The options that create and open a GlusterFS file or an RBD image.
+        private Options volume(JsonNode place) {
+            Options volume = JsonOptions.of(place)
+                    .with("driver", JobCommands.name(driver))
+                    .with("create", "on");
+            volume = clusterSize == null ? volume : volume.with("cluster-size", new Option.Whole(clusterSize));
+            return encrypt == null ? volume : volume.with("encrypt", JsonOptions.value(encrypt));
+        }
+    }
+
+    /// The nodes that receive an image.
+    ///
+    /// @param data the external data file, whose content is kept; null if there is none
+    private record NodeFiles(
+            Gate file, String filename, @Nullable Gate data) implements ImageFiles {
+        @Override
+        public void withDataFile(String name, Writing writing) throws BlockException {
+            writing.to(Objects.requireNonNull(data));
         }
 
-        private static int number(@Nullable Long given, int otherwise) {
-            return given == null ? otherwise : Math.clamp(given, -1, Integer.MAX_VALUE);
+        @Override
+        public void make(String name, Writing writing) throws BlockException {
+            new OneFileImage(file, filename).make(name, writing);
+        }
+
+        @Override
+        public void look(String name, Writing reading) throws BlockException {
+            new OneFileImage(file, filename).look(name, reading);
         }
     }
 
@@ -292,54 +267,55 @@ final class BlockdevCreate {
 
     Command<?> command() {
         return Command.action(
-                "blockdev-create", "Makes a file, or an image in a node, as a job.", Creation.class, this::create);
+                "blockdev-create", "Starts a job that creates a file or formats a node.", Creation.class, this::create);
     }
 
     private void create(Creation asked) throws QmpException {
-        NewImage image = asked.options();
-        if (image.isFile() ? image.holder() == null : image.file() == null) {
-            String missing = image.driver() == Format.FILE ? "filename" : "location";
-            throw new QmpException("Parameter 'options.%s' is missing".formatted(image.isFile() ? missing : "file"));
-        }
-        ImageWork.start(jobs, asked.jobId(), "create", List.of(), () -> make(image));
+        asked.options().check();
+        ImageWork.start(jobs, asked.jobId(), "create", List.of(), () -> create(asked.options()));
     }
 
-    private void make(NewImage image) throws IOException {
-        if (image.size() < 0) {
-            throw new QmpException("'size' is %d: give a length from 0".formatted(image.size()));
+    private void create(CreateOptions asked) throws IOException {
+        if (asked.size() < 0) {
+            throw new QmpException("'size' is %d: it must not be negative".formatted(asked.size()));
         }
-        Options holder = image.isFile() ? image.holder() : null;
-        if (holder != null) {
-            makeFile(image, holder);
+        Options options = asked.createOptions();
+        if (asked.file() != null) {
+            format(asked, asked.file(), options);
             return;
         }
-        if (image.size() % SECTOR_BYTES != 0) {
+        String name = Objects.requireNonNullElse(asked.filename(), "");
+        var image = NewImage.of("raw", options, new Unchecked(name, objects));
+        if (asked.location() == null) {
+            NewFile.Undoing _ = NewFile.of("file:" + name, Inherited.NOTHING).create(image);
+            return;
+        }
+        Gate volume = connect(nodes.open(asked.volume(asked.location())), true);
+        try {
+            image.write(new NodeFiles(volume, volume.description(), null));
+            volume.flush();
+        } finally {
+            graph.disconnect(volume);
+        }
+    }
+
+    private void format(CreateOptions asked, JsonNode reference, Options options) throws IOException {
+        if (asked.size() % SECTOR_BYTES != 0) {
             throw new QmpException("Image size must be a multiple of 512 bytes");
         }
-        if (image.backingFmt() != null && image.backingFile() == null) {
+        if (asked.backingFmt() != null && asked.backingFile() == null) {
             throw new QmpException("Backing format cannot be used without backing file");
         }
-        LuksLock lock = image.lock(objects);
-        Gate file = connect(Objects.requireNonNull(image.file()));
-        JsonNode dataFile = image.dataFile();
+        Gate file = connect(reference);
         Gate data = null;
         try {
-            data = dataFile == null ? null : connect(dataFile);
-            DiskFormat format = Formats.find(JobCommands.name(image.driver()));
-            if (format != null) {
-                String name = Objects.requireNonNull(graph.target(file)).filename();
-                new OneFileImage(file, name).create(format, image.size(), image.settings());
-            } else if (image.driver() == Format.QED) {
-                QedCreator.create(file, image.qed());
-            } else if (image.driver() == Format.LUKS) {
-                boolean _ = FreshFile.empty(file, SECTOR_BYTES);
-                FreshFile.setLength(file, LuksVolume.OVERHEAD_BYTES + image.size());
-                LuksVolume _ = LuksVolume.create(file, 0, Objects.requireNonNull(lock));
-            } else {
-                Node node = data == null ? null : graph.target(data);
-                String name = node == null ? null : nodes.nodeNames().asDataFile(node);
-                Qcow2Creator.create(file, data, image.qcow2(name, lock));
-            }
+            data = asked.dataFile() == null ? null : connect(asked.dataFile());
+            Options all = data == null
+                    ? options
+                    : options.with("data_file", nodes.nodeNames().asDataFile(target(data)));
+            String name = target(file).filename();
+            NewImage.of(JobCommands.name(asked.driver()), all, new Unchecked(name, objects))
+                    .write(new NodeFiles(file, name, data));
             file.flush();
         } finally {
             graph.disconnect(file);
@@ -349,23 +325,8 @@ final class BlockdevCreate {
         }
     }
 
-    private void makeFile(NewImage image, Options file) throws IOException {
-        boolean stored = StoredFile.is(file);
-        if (!stored) {
-            NewOverlayImage.make(file, "raw", image.size(), null);
-        }
-        Gate made = connect(nodes.open(stored ? file.with("create", "on") : file), true);
-        try {
-            if (stored) {
-                boolean _ = FreshFile.empty(made, 0);
-                FreshFile.setExactLength(made, image.size());
-            }
-            if (image.preallocation() != null && image.preallocation() != Preallocation.OFF) {
-                made.zero(0, made.size(), WriteFlag.NONE);
-            }
-        } finally {
-            graph.disconnect(made);
-        }
+    private Node target(Gate edge) {
+        return Objects.requireNonNull(graph.target(edge));
     }
 
     private Gate connect(JsonNode reference) throws IOException {
@@ -376,7 +337,7 @@ final class BlockdevCreate {
         return connect(node, described);
     }
 
-    /// @param described whether the node was opened for this, and goes with it
+    /// @param described whether the node was opened for this job, and closes with the edge
     private Gate connect(Node node, boolean described) throws BlockException {
         try {
             Gate edge = graph.connect(node, "blockdev-create", new Access(false, Sharing.NOBODY));

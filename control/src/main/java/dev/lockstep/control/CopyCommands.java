@@ -26,13 +26,6 @@ final class CopyCommands {
     private final NodeCommands nodes;
     private final TargetImages images;
 
-    /// What of a disk is copied.
-    enum Sync {
-        FULL,
-        TOP,
-        NONE
-    }
-
     /// What of a disk is copied, as it is asked for.
     enum AskedSync {
         TOP,
@@ -103,7 +96,8 @@ final class CopyCommands {
 
     /// How requests of a backup are made.
     record Performance(
-            @Argument("Taken and without effect.") @Nullable Boolean useCopyRange,
+            @Argument("Advisory: permits copy offloading. Lockstep always reads and writes the data.") @Nullable
+            Boolean useCopyRange,
 
             @Argument("How many requests there are at once, at most.") @Nullable
             Long maxWorkers,
@@ -249,7 +243,7 @@ final class CopyCommands {
         }
         int granularity = granularity(mirror.granularity());
         Sync sync = sync(mirror.sync(), source);
-        LiveOptions options = options(names.graph(), id, layers(sync), requests(mirror.bufSize()), filterName);
+        LiveOptions options = options(names.graph(), id, sync.layers(), requests(mirror.bufSize()), filterName);
         Target target = maker.of(source, sync);
         if (target.node().equals(source)) {
             throw new QmpException("Can't mirror node into itself");
@@ -323,15 +317,6 @@ final class CopyCommands {
         return buffer == null || buffer == 0
                 ? Requests.DEFAULT
                 : Requests.near(buffer, buffer / Requests.DEFAULT.bytes());
-    }
-
-    /// How many images are copied.
-    static int layers(Sync sync) {
-        return switch (sync) {
-            case FULL -> LiveOptions.ALL;
-            case TOP -> 1;
-            case NONE -> 0;
-        };
     }
 
     static LiveOptions options(Graph graph, String id, int layers, Requests requests, @Nullable String filterName)

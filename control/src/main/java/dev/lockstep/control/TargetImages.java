@@ -7,7 +7,6 @@ import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.job.MirrorOptions;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
-import dev.lockstep.control.CopyCommands.Sync;
 import dev.lockstep.control.SnapshotCommands.NewImageMode;
 import dev.lockstep.image.ImageText;
 import dev.lockstep.image.NewOverlayImage;

@@ -2,27 +2,20 @@ package dev.lockstep.image;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.filter.probe.ImageFormat;
 import dev.lockstep.block.format.DiskFormat;
-import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
+import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Option.Text;
 import dev.lockstep.block.open.Options;
-import dev.lockstep.block.qcow2.create.CreateOptions;
-import dev.lockstep.block.qcow2.create.Qcow2Creator;
-import dev.lockstep.block.qed.QedCreator;
 import java.io.IOException;
 import java.nio.ByteBuffer;
-import java.nio.file.Files;
 import java.nio.file.Path;
-import java.util.Map;
-import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 
 /// Makes images that take the writes to a disk that is in use, or a copy of it.
@@ -36,8 +29,7 @@ public final class NewOverlayImage {
         /// A node of a graph.
         ///
         /// @throws BlockException if no name leads to it
-        /// @deprecated ignores options that change what the node shows, such as an offset; pass a `json:` name to the
-        /// constructor
+        /// @deprecated ignores options that change the content, such as an offset
         @Deprecated
         public static Below of(Graph graph, Node node) throws BlockException {
             String name = node.filename();
@@ -98,53 +90,19 @@ public final class NewOverlayImage {
                             : "an overlay is a qcow2 or a qed image, not one of the format '%s'".formatted(format));
         }
         Options file = file(image);
-        createFile(file);
-        try (OpenImage opened = OpenImage.open(file, Inherited.NOTHING, Drivers.all())) {
-            Gate gate = opened.connect(false);
-            String name = below == null ? null : below.file();
-            String nameFormat = below == null ? null : below.format();
-            switch (format) {
-                case "qcow2" -> {
-                    CreateOptions plain = CreateOptions.of(bytes);
-                    CreateOptions options = below == null ? plain : plain.withBacking(below.file(), below.format());
-                    System.out.println(FormattingLine.of(opened.image().filename(), options, null, null));
-                    Qcow2Creator.create(gate, null, options);
-                }
-                case "qed" ->
-                    QedCreator.create(
-                            gate,
-                            new dev.lockstep.block.qed.CreateOptions(
-                                    bytes,
-                                    dev.lockstep.block.qed.CreateOptions.CLUSTER_SIZE_DEFAULT,
-                                    dev.lockstep.block.qed.CreateOptions.TABLE_SIZE_DEFAULT,
-                                    name,
-                                    nameFormat));
-                case "raw" -> {
-                    boolean _ = FreshFile.empty(gate, 0);
-                    FreshFile.setLength(gate, bytes);
-                }
-                default ->
-                    new OneFileImage(gate, opened.image().filename())
-                            .create(
-                                    Objects.requireNonNull(other),
-                                    bytes,
-                                    format.equals("vpc") ? Map.of("force_size", "on") : Map.of());
-            }
+        String name = file.find("filename") instanceof Text(String given) ? given : "json:" + JsonOptions.text(file);
+        Options options = Options.EMPTY.with("size", new Option.Whole(bytes));
+        if (below != null) {
+            options = options.with("backing_file", below.file()).with("backing_fmt", below.format());
         }
-    }
-
-    private static void createFile(Options file) throws IOException {
-        if (StoredFile.is(file)) {
-            StoredFile.createIfMissing(file, UserObjects.NONE);
-            return;
+        if (format.equals("vpc")) {
+            // The copy of a disk must have its exact size, whatever the VHD geometry allows.
+            options = options.with("force_size", "on");
         }
-        if (!(file.find("filename") instanceof Text(String name)) || Files.exists(Path.of(name))) {
-            return;
+        NewImage made = NewImage.of(format, options, new NewImage.Unchecked(name, UserObjects.NONE));
+        if (format.equals("qcow2")) {
+            System.out.println(made.announcement(name));
         }
-        try {
-            Path _ = Files.createFile(Path.of(name));
-        } catch (IOException e) {
-            throw new IOException("cannot make %s: %s".formatted(name, FileErrors.reason(e)), e);
-        }
+        NewFile.Undoing _ = new NewFile(name, file, Inherited.NOTHING).create(made);
     }
 }

@@ -4,36 +4,41 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.format.DiskFormat;
 import dev.lockstep.block.format.DiskFormat.NewDisk;
-import dev.lockstep.block.format.DiskFormat.Setting;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
+import dev.lockstep.block.open.Option;
+import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.open.Options;
 import java.io.IOException;
-import java.util.HashMap;
 import java.util.Map;
 
 /// Makes an image in a file that is open already, and touches no other.
 ///
 /// @param filename of that file
-public record OneFileImage(Gate file, String filename) implements DiskFormat.Files {
+public record OneFileImage(Gate file, String filename) implements ImageFiles {
     /// Makes it in place of what the file held.
     ///
     /// @param given values of the format's settings, as [NewDisk] has them
-    /// @throws BlockException also if one is none of the format's
+    /// @throws BlockException also if the format does not have one of them
+    /// @deprecated unused; [NewImage#write] creates images of all formats
+    @Deprecated
     public void create(DiskFormat format, long bytes, Map<String, String> given) throws BlockException {
-        Map<String, String> settings = new HashMap<>(given);
-        for (Setting setting : format.settings()) {
-            settings.computeIfAbsent(setting.name(), _ -> setting.initial());
+        Options options = Options.EMPTY.with("size", new Option.Whole(bytes));
+        for (Map.Entry<String, String> setting : given.entrySet()) {
+            options = options.with(setting.getKey(), setting.getValue());
         }
-        for (String name : given.keySet()) {
-            if (format.settings().stream().noneMatch(setting -> setting.name().equals(name))) {
-                throw new BlockException(
-                        Kind.INVALID,
-                        "%s images have no '%s': leave it out".formatted(format.name(), name.replace('_', '-')));
-            }
+        try {
+            NewOfFormat.read(
+                            format,
+                            new OptionReader("the format '%s'".formatted(format.name()), options),
+                            new NewImage.Unchecked(filename, UserObjects.NONE))
+                    .write(this);
+        } catch (IOException e) {
+            throw e instanceof BlockException known
+                    ? known
+                    : new BlockException(Kind.IO, String.valueOf(e.getMessage()), e);
         }
-        format.create(new NewDisk(file, filename.substring(filename.lastIndexOf('/') + 1), bytes, settings, this));
     }
 
     @Override
@@ -44,9 +49,8 @@ public record OneFileImage(Gate file, String filename) implements DiskFormat.Fil
 
     @Override
     public void look(String name, Writing reading) throws BlockException {
-        Options other = Options.EMPTY
-                .with("driver", "file")
-                .with("filename", ImageName.relativeTo(filename, name))
+        Options other = new ImageSpec(ImageName.relativeTo(filename, name), "raw", false)
+                .tree()
                 .with("read-only", "on")
                 .with("force-share", "on");
         try (OpenImage opened = OpenImage.open(other, Inherited.NOTHING, Drivers.all())) {

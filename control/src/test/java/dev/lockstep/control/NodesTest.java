@@ -154,8 +154,9 @@ class NodesTest {
             for (String wrong : List.of(
                     image.formatted(format, 1L << 62, options, file),
                     image.formatted(format, -512, options, file),
-                    image.formatted(format, 512, "'encrypt': {}", file),
-                    image.formatted(format, 512, "'subformat': 'monolithicFlat'", file))) {
+                    format.matches("vmdk|vhdx|vpc")
+                            ? image.formatted(format, 512, "'subformat': 'monolithicFlat'", file)
+                            : image.formatted(format, 100, options, file))) {
                 JsonNode _ = daemon.run("blockdev-create", "{'job-id': 'j', 'options': %s}".formatted(wrong));
                 String error = outcome(daemon).path("error").asText();
                 assertTrue(!error.isEmpty() && !error.contains("internal"), wrong + error);

@@ -435,6 +435,24 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         return file.lock().claim(needed);
     }
 
+    /// Sets how the file system allocates this file, which must be empty.
+    ///
+    /// @param noCow whether to turn off copy-on-write, on a file system that has it
+    /// @param extentBytes the extent size hint as an unsigned number, or 0 to leave it
+    public void setLayout(boolean noCow, int extentBytes) throws BlockException {
+        checkOpen();
+        int result = noCow ? FileLayout.disableCow(file.fd()) : 0;
+        String option = result < 0 ? "nocow" : "extent_size_hint";
+        if (result >= 0 && extentBytes != 0) {
+            result = FileLayout.setExtentSize(file.fd(), extentBytes);
+        }
+        if (result < 0) {
+            throw new BlockException(
+                    Errno.kind(result),
+                    "cannot set %s on %s: %s. Omit the option".formatted(option, description, Errno.text(result)));
+        }
+    }
+
     @Override
     public Hold hold() throws BlockException {
         checkOpen();

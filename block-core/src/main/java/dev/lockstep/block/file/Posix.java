@@ -245,6 +245,17 @@ final class Posix {
         }
     }
 
+    /// An ioctl that reads or fills a structure of 32-bit fields.
+    static int ioctlInts(int fd, long request, int[] values) {
+        try (Arena arena = Arena.ofConfined()) {
+            MemorySegment memory = arena.allocate((long) values.length * Integer.BYTES, Long.BYTES);
+            fields(memory).asIntBuffer().put(values);
+            int result = intCall(IOCTL, fd, request, memory.address());
+            fields(memory).asIntBuffer().get(values);
+            return result;
+        }
+    }
+
     /// Locks one byte for this descriptor, shared with other readers of the byte.
     static int lockByte(int fd, long position) {
         try (Arena arena = Arena.ofConfined()) {

@@ -30,6 +30,7 @@ public final class VhdxFormat implements DiskFormat {
     private static final String LOG_SIZE = "log_size";
     private static final String SUBFORMAT = "subformat";
     private static final String ZERO_STATE = "block_state_zero";
+    private static final long PAYLOAD_BLOCK_ZERO = 2;
 
     @Override
     public String name() {
@@ -98,7 +99,11 @@ public final class VhdxFormat implements DiskFormat {
                         "0",
                         "A power of two from 1M to 256M, or 0 for one that fits the disk"),
                 new Setting(SUBFORMAT, Setting.Kind.TEXT, null, "dynamic (the default) or fixed"),
-                new Setting(ZERO_STATE, Setting.Kind.TRUTH, null, "Taken, and makes no difference"));
+                new Setting(
+                        ZERO_STATE,
+                        Setting.Kind.TRUTH,
+                        null,
+                        "Mark the blocks of a dynamic image as zero instead of not present"));
     }
 
     private static long blockBytes(NewDisk disk) {
@@ -140,8 +145,8 @@ public final class VhdxFormat implements DiskFormat {
             file.zero(0, Math.min(file.size(), end), WriteFlag.NONE);
         }
         FreshFile.setExactLength(file, end);
-        if (fixed) {
-            writeTable(file, layout, table);
+        if (fixed || disk.isOn(ZERO_STATE)) {
+            writeTable(file, layout, table, fixed);
         }
         Metadata.writeRegions(file, table, items);
         Metadata.writeItems(file, items, block, size, fixed);
@@ -152,11 +157,11 @@ public final class VhdxFormat implements DiskFormat {
     }
 
     /// All blocks have their place, one after the other.
-    private static void writeTable(Gate file, VhdxLayout layout, Place table) throws BlockException {
+    private static void writeTable(Gate file, VhdxLayout layout, Place table, boolean fixed) throws BlockException {
         ByteBuffer entries = ByteBuffer.allocate((int) table.bytes()).order(ByteOrder.LITTLE_ENDIAN);
         for (long block = 0; block * layout.blockBytes() < layout.size(); block++) {
             long place = layout.reservedEnd() + block * layout.blockBytes();
-            entries.putLong((int) layout.index(block) * Long.BYTES, layout.entry(place));
+            entries.putLong((int) layout.index(block) * Long.BYTES, fixed ? layout.entry(place) : PAYLOAD_BLOCK_ZERO);
         }
         file.write(table.start(), entries, WriteFlag.NONE);
     }

@@ -11,6 +11,8 @@ import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.check.Qcow2Checker;
 import dev.lockstep.block.qcow2.layout.Header;
 import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.NewImage;
+import dev.lockstep.image.NewQcow2;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.PasswordChange;
 import java.io.IOException;

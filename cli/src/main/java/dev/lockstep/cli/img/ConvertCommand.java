@@ -7,6 +7,7 @@ import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.NewImage;
 import dev.lockstep.image.OpenImage;
 import java.io.IOException;
 import java.util.ArrayList;

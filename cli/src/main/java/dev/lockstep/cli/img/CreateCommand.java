@@ -1,6 +1,8 @@
 package dev.lockstep.cli.img;
 
 import dev.lockstep.block.open.Numbers;
+import dev.lockstep.image.NewFile;
+import dev.lockstep.image.NewImage;
 import dev.lockstep.image.UserObjects;
 import java.io.IOException;
 import java.util.List;
@@ -90,7 +92,7 @@ final class CreateCommand implements Callable<Integer> {
         if (!quiet) {
             System.out.println(image.announcement(file));
         }
-        NewFile.make(image, file, "writeback");
+        NewFile.of(file, Images.inherited(false, "writeback", false)).create(image);
         return 0;
     }
 }

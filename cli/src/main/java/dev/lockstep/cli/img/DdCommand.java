@@ -8,6 +8,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.Numbers;
 import dev.lockstep.block.raw.RawDevice;
 import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.NewImage;
 import dev.lockstep.image.OpenImage;
 import java.io.IOException;
 import java.util.List;

@@ -10,6 +10,10 @@ import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.create.CreateOptions;
 import dev.lockstep.block.qcow2.create.ImageSize;
 import dev.lockstep.block.qcow2.create.Preallocation;
+import dev.lockstep.image.NewImage;
+import dev.lockstep.image.NewLuks;
+import dev.lockstep.image.NewQcow2;
+import dev.lockstep.image.NewRaw;
 import dev.lockstep.image.OpenImage;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
@@ -28,11 +32,11 @@ record Measure(long required, long fullyAllocated, long bitmaps) {
         return switch (target) {
             case NewRaw raw -> whole((raw.bytes() + SECTOR_BYTES - 1) & -SECTOR_BYTES);
             case NewLuks luks -> whole(LuksVolume.OVERHEAD_BYTES + luks.bytes());
-            case NewQcow2(CreateOptions options, var _, var _) ->
+            case NewQcow2(CreateOptions options, var _, var _, var _) ->
                 source == null
                         ? ofQcow2(options, 0, -1)
                         : ofQcow2(options, dataBytes(source, options), bitmapBytes(source, options));
-            case NewQed _, NewOverlay _, NewOfFormat _ ->
+            default ->
                 throw new BlockException(
                         Kind.UNSUPPORTED, "the space of such images cannot be told: say -O qcow2, luks or raw");
         };

@@ -4,6 +4,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.open.Numbers;
+import dev.lockstep.image.NewImage;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;

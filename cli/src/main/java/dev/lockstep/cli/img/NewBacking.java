@@ -4,6 +4,7 @@ import dev.lockstep.block.open.ChainLimit;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.NewImage;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.UserObjects;
 import java.io.IOException;
@@ -14,12 +15,13 @@ import org.jspecify.annotations.Nullable;
 /// @param file the image's name, from which a relative name counts
 /// @param unsafe the backing file is not looked at
 /// @param objects what the options of the backing file may name
-record NewBacking(String file, boolean unsafe, UserObjects objects) {
+record NewBacking(String file, boolean unsafe, UserObjects objects) implements NewImage.Context {
     /// How long the image becomes: looks at the backing file, which says so if nobody else does.
     ///
     /// @param options that are complained about
     /// @param bytes what its user said, or negative
-    long length(OptionReader options, long bytes, @Nullable String backing, @Nullable String format)
+    @Override
+    public long length(OptionReader options, long bytes, @Nullable String backing, @Nullable String format)
             throws IOException {
         if (backing != null && backing.isEmpty()) {
             throw options.invalid("the backing file's name is empty: leave -b out");

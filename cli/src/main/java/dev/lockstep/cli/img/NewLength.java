@@ -8,6 +8,7 @@ import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.create.Preallocation;
 import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.NewFile;
 import dev.lockstep.image.OpenImage;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -83,7 +84,7 @@ public record NewLength(long bytes, Preallocation preallocation) {
     }
 
     /// Writes zeroes as data from a position to the end.
-    static void writeZeroes(Gate gate, long from) throws BlockException {
+    private static void writeZeroes(Gate gate, long from) throws BlockException {
         ByteBuffer zeroes = ByteBuffer.allocateDirect(STEP_BYTES);
         for (long at = from; at < gate.size(); at += STEP_BYTES) {
             int step = (int) Math.min(STEP_BYTES, gate.size() - at);

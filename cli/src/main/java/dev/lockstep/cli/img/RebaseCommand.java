@@ -2,6 +2,7 @@ package dev.lockstep.cli.img;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.filter.compress.CompressDevice;
 import dev.lockstep.block.format.Layer;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.job.RebaseJob;
@@ -70,8 +71,8 @@ final class RebaseCommand implements Callable<Integer> {
 
     @Option(
             names = {"-c", "--compress"},
-            description = "Taken; what is copied into the image is not compressed.")
-    private boolean ignored;
+            description = "Compress the data that is copied into the image (qcow2 only).")
+    private boolean compress;
 
     @Option(
             names = {"-U", "--force-share"},
@@ -86,6 +87,9 @@ final class RebaseCommand implements Callable<Integer> {
         if (backing == null && !unsafe) {
             throw new BlockException(Kind.INVALID, "Must specify backing file (-b) or use unsafe mode (-u)");
         }
+        if (compress && unsafe) {
+            throw new BlockException(Kind.INVALID, "cannot use -c with -u, which copies no data. Omit one of them");
+        }
         checkFormat();
         ImageSpec spec = image.spec();
         try (OpenImage opened = unsafe ? Images.openAlone(spec, cache) : Images.openToResize(spec, cache)) {
@@ -94,7 +98,8 @@ final class RebaseCommand implements Callable<Integer> {
                 throw refused("Operation not supported");
             }
             if (!unsafe) {
-                copy(opened.connect(false));
+                Gate gate = opened.connect(false);
+                copy(compress ? new Gate(new CompressDevice(gate)) : gate);
             }
             try (PercentProgress shown = new PercentProgress(telling.progress() && unsafe, () -> 0, 0)) {
                 layer.changeBacking(name(), name() == null ? null : backingFormat);

@@ -1,8 +1,12 @@
 package dev.lockstep.cli.img;
 
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.cli.img.NewFile.Undoing;
 import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.NewFile;
+import dev.lockstep.image.NewFile.Undoing;
+import dev.lockstep.image.NewImage;
+import dev.lockstep.image.NewLuks;
+import dev.lockstep.image.NewRaw;
 import dev.lockstep.image.OpenImage;
 import java.io.IOException;
 
@@ -33,12 +37,13 @@ final class Target implements AutoCloseable {
     ///
     /// @param bare whether nothing lies below it
     static Target make(NewImage image, ImageSpec spec, String cache, boolean bare) throws IOException {
-        Undoing undoing = NewFile.make(image, spec.text(), cache);
+        NewFile file = NewFile.of(spec.text(), Images.inherited(false, cache, false));
+        Undoing undoing = file.create(image);
         boolean done = false;
         try {
             Target target = new Target(
                     Images.openToWrite(image.unlocked(spec), cache),
-                    bare && isZero(image, NewFile.isResizable(spec)),
+                    bare && isZero(image, file.isResizable()),
                     undoing);
             done = true;
             return target;

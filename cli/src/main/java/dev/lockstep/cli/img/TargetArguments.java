@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.open.Option.Text;
 import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.NewImage;
 import java.io.IOException;
 import java.util.List;
 import org.jspecify.annotations.Nullable;

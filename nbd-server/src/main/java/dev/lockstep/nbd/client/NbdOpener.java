@@ -123,6 +123,10 @@ public record NbdOpener(Function<String, @Nullable TlsCredentials> credentials, 
         String export = options.textOrNull("export");
         String id = options.textOrNull("tls-creds");
         String hostname = options.textOrNull("tls-hostname");
+        if (id == null && hostname != null && !hostname.isEmpty()) {
+            throw options.invalid("'%s' needs 'tls-creds': without it the connection is not encrypted"
+                    .formatted(options.whole("tls-hostname")));
+        }
         try {
             RemoteOptions remote = RemoteOptions.of(new NbdUri(address(server), export == null ? "" : export));
             RemoteOptions dialled = remote.withDialer(dialer(server));

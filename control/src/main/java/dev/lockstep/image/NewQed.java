@@ -1,14 +1,13 @@
-package dev.lockstep.cli.img;
+package dev.lockstep.image;
 
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.qed.CreateOptions;
 import dev.lockstep.block.qed.QedCreator;
-import dev.lockstep.image.OpenImage;
 import java.io.IOException;
 
-/// A QED image that is to be made.
+/// A QED image to create.
 ///
-/// @param tablesNamed whether a table's length was asked for
+/// @param tablesNamed whether `table_size` was given
 record NewQed(CreateOptions options, boolean tablesNamed) implements NewImage {
     static final String HELP = """
           backing_file=<str>     - File name of a base image
@@ -18,10 +17,7 @@ record NewQed(CreateOptions options, boolean tablesNamed) implements NewImage {
           table_size=<num>       - Clusters in a table: 2, 4 (the default), 8 or 16
         """;
 
-    /// Understands options.
-    ///
-    /// @param below finds what is to lie below it
-    static NewQed read(OptionReader options, NewBacking below) throws IOException {
+    static NewQed read(OptionReader options, Context below) throws IOException {
         boolean tablesNamed = options.has("table_size");
         CreateOptions wanted = new CreateOptions(
                 options.bytes("size", -1),
@@ -56,9 +52,7 @@ record NewQed(CreateOptions options, boolean tablesNamed) implements NewImage {
     }
 
     @Override
-    public void make(String file, String cache) throws IOException {
-        try (OpenImage holder = NewImage.openHolder(file, cache)) {
-            QedCreator.create(holder.connect(false), options);
-        }
+    public void write(ImageFiles files) throws IOException {
+        QedCreator.create(files.file(), options);
     }
 }

@@ -1,15 +1,14 @@
-package dev.lockstep.cli.img;
+package dev.lockstep.image;
 
 import static java.util.Objects.requireNonNullElse;
 
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.overlay.DurableStore;
 import dev.lockstep.block.overlay.MapHeader;
-import dev.lockstep.image.OpenImage;
 import java.io.IOException;
 import java.nio.file.Path;
 
-/// An overlay that is to be made: its map, and a data file beside it.
+/// An image of the `overlay` format to create: a map file and a data file.
 record NewOverlay(MapHeader header) implements NewImage {
     static final String HELP = """
           backing_file=<str>     - File name of the image below, which there has to be
@@ -21,10 +20,7 @@ record NewOverlay(MapHeader header) implements NewImage {
 
     private static final int CLUSTER_SIZE_DEFAULT = 64 << 10;
 
-    /// Understands options.
-    ///
-    /// @param below finds the image below it
-    static NewOverlay read(OptionReader options, NewBacking below) throws IOException {
+    static NewOverlay read(OptionReader options, Context below) throws IOException {
         String backing = options.textOrNull("backing_file");
         String format = options.textOrNull("backing_fmt");
         long clusterBytes = options.bytes("cluster_size", CLUSTER_SIZE_DEFAULT);
@@ -61,10 +57,7 @@ record NewOverlay(MapHeader header) implements NewImage {
     }
 
     @Override
-    public void make(String file, String cache) throws IOException {
-        try (OpenImage map = NewImage.openHolder(file, cache);
-                OpenImage data = NewImage.openBeside(file, header.dataFile(), cache)) {
-            DurableStore.create(map.connect(false), data.connect(false), header);
-        }
+    public void write(ImageFiles files) throws IOException {
+        files.make(header.dataFile(), data -> DurableStore.create(files.file(), data, header));
     }
 }

@@ -1,34 +1,44 @@
-package dev.lockstep.cli.img;
+package dev.lockstep.image;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.OptionReader;
-import dev.lockstep.image.ImageSpec;
-import dev.lockstep.image.OpenImage;
 import java.io.IOException;
 import java.util.Locale;
 
-/// A raw image that is to be made.
+/// A raw image to create.
 ///
-/// @param bytes its length as it was asked for; it becomes a multiple of 512
-/// @param announced whether a preallocation was asked for
-record NewRaw(long bytes, Preallocation preallocation, boolean announced) implements NewImage {
+/// @param bytes the requested size, which is rounded up to a multiple of 512
+/// @param announced whether `preallocation` was given
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
+public record NewRaw(long bytes, Preallocation preallocation, boolean announced, FileHints hints) implements NewImage {
     static final String HELP = """
-          extent_size_hint=<size> - Taken, and makes no difference
-          nocow=<bool>           - Taken, and makes no difference
+          extent_size_hint=<size> - Extent size hint for the host file system (XFS)
+          nocow=<bool>           - Turn off copy-on-write in the host file system (btrfs)
           preallocation=<str>    - off, falloc or full
           size=<size>            - Virtual disk size
         """;
 
     private static final int SECTOR_BYTES = 512;
 
-    /// How much of it takes its place at once.
-    enum Preallocation {
+    /// How space is allocated in advance.
+    public enum Preallocation {
         OFF,
         FALLOC,
-        FULL
+        FULL;
+
+        /// Allocates all of a file that reads as zeroes.
+        void apply(Gate file) throws BlockException {
+            if (this == FALLOC) {
+                file.zero(0, file.size(), WriteFlag.NONE);
+            } else if (this == FULL) {
+                Zeroes.write(0, file.size(), (at, zeroes) -> file.write(at, zeroes, WriteFlag.NONE));
+            }
+        }
     }
 
     static NewRaw read(OptionReader options) throws BlockException {
@@ -37,13 +47,13 @@ record NewRaw(long bytes, Preallocation preallocation, boolean announced) implem
         }
         boolean announced = options.has("preallocation");
         Preallocation preallocation = options.choice("preallocation", Preallocation.class, Preallocation.OFF);
-        NewFile.readHints(options);
+        FileHints hints = FileHints.read(options);
         long bytes = options.bytes("size", -1);
         options.finish();
         if (bytes < 0) {
             throw options.invalid("say how long the image is to be: SIZE is missing");
         }
-        return new NewRaw(bytes, preallocation, announced);
+        return new NewRaw(bytes, preallocation, announced, hints);
     }
 
     @Override
@@ -56,27 +66,22 @@ record NewRaw(long bytes, Preallocation preallocation, boolean announced) implem
     }
 
     @Override
-    public void make(String file, String cache) throws IOException {
+    public void write(ImageFiles files) throws IOException {
         long length = (bytes + SECTOR_BYTES - 1) & -SECTOR_BYTES;
-        boolean resizable = NewFile.isResizable(new ImageSpec(file, "raw", false));
-        try (OpenImage image = NewImage.openHolder(file, cache)) {
-            Gate gate = image.connect(false);
-            if (!resizable) {
-                useFixed(gate, length);
-                return;
+        Gate gate = files.file();
+        hints.apply(files);
+        if (!files.isResizable()) {
+            useFixed(gate, length);
+        } else {
+            if (gate.size() > 0) {
+                gate.resize(0);
             }
-            gate.resize(0);
             gate.resize(length);
-            if (length > 0 && preallocation == Preallocation.FALLOC) {
-                gate.zero(0, length, WriteFlag.NONE);
-            } else if (preallocation == Preallocation.FULL) {
-                NewLength.writeZeroes(gate, 0);
-            }
+            preallocation.apply(gate);
         }
     }
 
-    /// A device or a server is as long as it is. Its first sector is what may look like another
-    /// format.
+    /// Uses a device of fixed size. Its first sector is zeroed so that it is not probed as another format.
     private static void useFixed(Gate gate, long length) throws BlockException {
         if (gate.size() < length) {
             throw new BlockException(

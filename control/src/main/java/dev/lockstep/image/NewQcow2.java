@@ -1,27 +1,25 @@
-package dev.lockstep.cli.img;
+package dev.lockstep.image;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.qcow2.create.CreateOptions;
 import dev.lockstep.block.qcow2.create.Preallocation;
 import dev.lockstep.block.qcow2.create.Qcow2Creator;
 import dev.lockstep.block.qcow2.layout.CompressionType;
-import dev.lockstep.image.FormattingLine;
-import dev.lockstep.image.ImageSpec;
-import dev.lockstep.image.NewLock;
-import dev.lockstep.image.OpenImage;
 import java.io.IOException;
 import org.jspecify.annotations.Nullable;
 
-/// A qcow2 image that is to be made.
+/// A qcow2 image to create.
 ///
-/// @param compat the version in the words of its user, or null if nothing was said
-/// @param lock what it is encrypted with, or null
-record NewQcow2(
+/// @param compat the version as it was given, or null
+/// @param lock the encryption settings, or null
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
+public record NewQcow2(
         CreateOptions options,
         @Nullable String compat,
-        @Nullable NewLock lock) implements NewImage {
+        @Nullable NewLock lock,
+        FileHints hints) implements NewImage {
     static final String HELP = """
           backing_file=<str>     - File name of a base image
           backing_fmt=<str>      - Image format of the base image
@@ -34,9 +32,9 @@ record NewQcow2(
           encrypt.iter-time=<num> - Milliseconds that checking the password takes; 2000 by default
           encrypt.key-secret=<str> - ID of the secret that is the password
           extended_l2=<bool>     - Clusters have subclusters
-          extent_size_hint=<size> - Taken, and makes no difference
+          extent_size_hint=<size> - Extent size hint for the host file system (XFS)
           lazy_refcounts=<bool>  - Postpone refcount updates
-          nocow=<bool>           - Taken, and makes no difference
+          nocow=<bool>           - Turn off copy-on-write in the host file system (btrfs)
           preallocation=<str>    - off, metadata, falloc or full
           refcount_bits=<num>    - A power of two from 1 to 64; 16 by default
           size=<size>            - Virtual disk size
@@ -51,15 +49,12 @@ record NewQcow2(
         LUKS
     }
 
-    /// Understands options.
-    ///
-    /// @param below finds what is to lie below it
-    static NewQcow2 read(OptionReader options, NewBacking below) throws IOException {
+    static NewQcow2 read(OptionReader options, Context below) throws IOException {
         String compat = options.textOrNull("compat");
         String backing = options.textOrNull("backing_file");
         String backingFormat = options.textOrNull("backing_fmt");
         Compression compression = options.choice("compression_type", Compression.class, Compression.ZLIB);
-        NewFile.readHints(options);
+        FileHints hints = FileHints.read(options);
         NewLock lock = lock(options, below);
         CreateOptions wanted = new CreateOptions(
                 options.bytes("size", -1),
@@ -77,23 +72,24 @@ record NewQcow2(
                 lock == null ? null : lock.lock());
         options.finish();
         long bytes = below.length(options, wanted.size(), backing, backingFormat);
-        return new NewQcow2(withSize(wanted, bytes), compat, lock);
+        return new NewQcow2(withSize(wanted, bytes), compat, lock, hints);
     }
 
-    private static @Nullable NewLock lock(OptionReader options, NewBacking below) throws BlockException {
+    private static @Nullable NewLock lock(OptionReader options, Context below) throws BlockException {
         if (options.truth("encryption", false)) {
-            throw options.invalid("the encryption of old is not made: say encrypt.format=luks");
+            throw options.invalid("cannot create an image with the legacy AES encryption: use encrypt.format=luks");
         }
         OptionReader encrypt = options.group("encrypt");
-        if (!encrypt.has("format")) {
+        if (!options.has("encrypt")) {
             return null;
         }
+        String _ = encrypt.text("format");
         Encryption _ = encrypt.choice("format", Encryption.class, Encryption.LUKS);
         return NewLock.read(encrypt, "key-secret", below.objects());
     }
 
-    /// The version that `compat` means; by default the newest.
-    static int version(OptionReader options, @Nullable String compat) throws BlockException {
+    /// The qcow2 version for a value of `compat`; 3 for null.
+    public static int version(OptionReader options, @Nullable String compat) throws BlockException {
         return switch (compat == null ? "" : compat) {
             case "", "1.1", "v3" -> 3;
             case "0.10", "v2" -> 2;
@@ -134,19 +130,13 @@ record NewQcow2(
     }
 
     @Override
-    public void make(String file, String cache) throws IOException {
-        try (OpenImage holder = NewImage.openHolder(file, cache)) {
-            Gate gate = holder.connect(false);
-            String dataFile = options.dataFile();
-            if (dataFile == null) {
-                Qcow2Creator.create(gate, null, options);
-                return;
-            }
-            try (OpenImage data = NewImage.openBeside(file, dataFile, cache)) {
-                Gate dataGate = data.connect(false);
-                dataGate.resize(0);
-                Qcow2Creator.create(gate, dataGate, options);
-            }
+    public void write(ImageFiles files) throws IOException {
+        hints.apply(files);
+        String dataFile = options.dataFile();
+        if (dataFile == null) {
+            Qcow2Creator.create(files.file(), null, options);
+        } else {
+            files.withDataFile(dataFile, data -> Qcow2Creator.create(files.file(), data, options));
         }
     }
 }

@@ -1,31 +1,24 @@
-package dev.lockstep.cli.img;
+package dev.lockstep.image;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.format.DiskFormat;
 import dev.lockstep.block.format.DiskFormat.NewDisk;
 import dev.lockstep.block.format.DiskFormat.Setting;
-import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.OptionReader;
-import dev.lockstep.image.ImageSpec;
-import dev.lockstep.image.OpenImage;
 import java.io.IOException;
-import java.nio.file.Path;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
-/// An image of a [DiskFormat] that is to be made.
+/// An image of a [DiskFormat] to create.
 ///
 /// @param settings the options that have a value, in the format's order
 record NewOfFormat(DiskFormat format, long bytes, Map<String, String> settings) implements NewImage {
     private static final String BACKING_FILE = "backing_file";
     private static final String BACKING_FORMAT = "backing_fmt";
 
-    /// Understands options.
-    ///
-    /// @param below finds what is to lie below it
-    static NewOfFormat read(DiskFormat format, OptionReader options, NewBacking below) throws IOException {
+    static NewOfFormat read(DiskFormat format, OptionReader options, Context below) throws IOException {
         Map<String, String> settings = new LinkedHashMap<>();
         for (Setting setting : format.settings()) {
             String value = value(setting, options);
@@ -50,7 +43,7 @@ record NewOfFormat(DiskFormat format, long bytes, Map<String, String> settings) 
         };
     }
 
-    /// The options of a format, for people.
+    /// The text of `-o help`.
     static String help(DiskFormat format) {
         return format.settings().stream()
                 .map(setting ->
@@ -80,32 +73,8 @@ record NewOfFormat(DiskFormat format, long bytes, Map<String, String> settings) 
     }
 
     @Override
-    public void make(String file, String cache) throws IOException {
-        try (OpenImage holder = NewImage.openHolder(file, cache)) {
-            String name = String.valueOf(Path.of(file).getFileName());
-            format.create(new NewDisk(holder.connect(false), name, bytes, settings, new Beside(file, cache)));
-        }
-    }
-
-    /// The files in the image's folder.
-    private record Beside(String file, String cache) implements DiskFormat.Files {
-        @Override
-        public void make(String name, Writing writing) throws BlockException {
-            try (OpenImage holder = NewImage.openBeside(file, name, cache)) {
-                writing.to(holder.connect(false));
-            } catch (BlockException e) {
-                throw e;
-            } catch (IOException e) {
-                throw new BlockException(BlockException.Kind.IO, String.valueOf(e.getMessage()), e);
-            }
-        }
-
-        @Override
-        public void look(String name, Writing reading) throws BlockException {
-            ImageSpec spec = new ImageSpec(ImageName.relativeTo(file, name), "raw", false);
-            try (Holder holder = Holder.open(spec, Images.inherited(true, cache, true))) {
-                reading.to(holder.gate());
-            }
-        }
+    public void write(ImageFiles files) throws IOException {
+        String name = files.filename().substring(files.filename().lastIndexOf('/') + 1);
+        format.create(new NewDisk(files.file(), name, bytes, settings, files));
     }
 }

@@ -1,43 +1,60 @@
-package dev.lockstep.cli.img;
+package dev.lockstep.image;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.format.DiskFormat;
 import dev.lockstep.block.open.Formats;
-import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.open.Options;
-import dev.lockstep.image.ImageSpec;
-import dev.lockstep.image.KeyValues;
-import dev.lockstep.image.OpenImage;
 import java.io.IOException;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// An image that is to be made: what `-o`, `-b`, `-F` and SIZE say, understood and complete.
-sealed interface NewImage permits NewLuks, NewOfFormat, NewOverlay, NewQcow2, NewQed, NewRaw {
-    /// What qemu-img prints first.
+/// A validated description of an image to create. Every command that creates an image uses it:
+/// `img create`, `img convert`, `blockdev-create`, snapshots, and the targets of jobs.
+///
+/// [#of] reads the options under the names of `img create -o`. [#write] formats files that are
+/// already open; [NewFile] creates and opens them by name.
+///
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
+public sealed interface NewImage permits NewLuks, NewOfFormat, NewOverlay, NewQcow2, NewQed, NewRaw {
+    /// The `Formatting ...` line that qemu-img prints.
     String announcement(String file);
 
-    /// Makes it, in place of what is there.
-    ///
-    /// @param file its name
-    /// @param cache the cache mode that it is written with
-    void make(String file, String cache) throws IOException;
+    /// Writes the image, replacing the content of its files.
+    void write(ImageFiles files) throws IOException;
 
-    /// How it is opened once it is made.
-    ///
-    /// @param spec its name and format
+    /// Adds to `spec` the secret that opens the new image, if it is encrypted.
     default ImageSpec unlocked(ImageSpec spec) {
         return spec;
     }
 
-    /// What is asked for.
+    /// What the options of a new image refer to.
+    interface Context {
+        /// The file name of the new image.
+        String file();
+
+        /// The objects, such as secrets, that options may name.
+        UserObjects objects();
+
+        /// Checks the backing file and returns the size of the new image in bytes.
+        ///
+        /// @param bytes the requested size, or negative for that of the backing file
+        default long length(OptionReader options, long bytes, @Nullable String backing, @Nullable String format)
+                throws IOException {
+            return bytes;
+        }
+    }
+
+    /// A context for a caller that gives the size, and whose backing file is not to be opened.
+    record Unchecked(String file, UserObjects objects) implements Context {}
+
+    /// The arguments of a command line.
     ///
-    /// @param format its format
-    /// @param options the values of `-o`, each with commas between its parts
-    /// @param bytes its length, or -1 if nobody has said
+    /// @param options the values of `-o`, each a comma-separated list
+    /// @param bytes the size, or -1 if none was given
     /// @param backing `-b`, or null
     /// @param backingFormat `-F`, or null
     record Request(
@@ -46,24 +63,24 @@ sealed interface NewImage permits NewLuks, NewOfFormat, NewOverlay, NewQcow2, Ne
             long bytes,
             @Nullable String backing,
             @Nullable String backingFormat) {
-        boolean isHelp() throws BlockException {
+        public boolean isHelp() throws BlockException {
             return NewImage.isHelp(options);
         }
 
-        /// Whether `-o` says the length.
-        boolean hasSizeOption() throws BlockException {
+        /// Whether `-o` has a size.
+        public boolean hasSizeOption() throws BlockException {
             return withBytes(-1).tree().find("size") != null;
         }
 
-        Request withBytes(long length) {
+        public Request withBytes(long length) {
             return new Request(format, options, length, backing, backingFormat);
         }
 
-        OptionReader reader() throws BlockException {
+        public OptionReader reader() throws BlockException {
             return new OptionReader("the format '%s'".formatted(format), tree());
         }
 
-        /// All of it as a tree, in which what has an option of its own wins.
+        /// All options as one tree. `-b`, `-F` and the size override `-o`.
         private Options tree() throws BlockException {
             Options tree = parse(options);
             tree = backing == null ? tree : tree.with("backing_file", backing);
@@ -72,7 +89,7 @@ sealed interface NewImage permits NewLuks, NewOfFormat, NewOverlay, NewQcow2, Ne
         }
     }
 
-    /// What the values of `-o` say together.
+    /// Parses the values of `-o`.
     static Options parse(List<String> options) throws BlockException {
         try {
             return KeyValues.parse(String.join(",", options));
@@ -81,28 +98,31 @@ sealed interface NewImage permits NewLuks, NewOfFormat, NewOverlay, NewQcow2, Ne
         }
     }
 
-    /// Whether the values of `-o` ask what there is.
+    /// Whether `-o` asks for the list of options.
     static boolean isHelp(List<String> options) throws BlockException {
         Options tree = parse(options);
         return tree.find("help") != null || tree.find("?") != null;
     }
 
-    /// Understands a request.
-    ///
-    /// @param below finds what is to lie below the image
-    static NewImage of(Request request, NewBacking below) throws IOException {
-        OptionReader reader = request.reader();
-        return switch (request.format()) {
+    /// Validates the arguments of a command line.
+    static NewImage of(Request request, Context below) throws IOException {
+        return of(request.format(), request.tree(), below);
+    }
+
+    /// Validates options, and rejects those that the format does not have.
+    static NewImage of(String format, Options options, Context below) throws IOException {
+        OptionReader reader = new OptionReader("the format '%s'".formatted(format), options);
+        return switch (format) {
             case "raw" -> NewRaw.read(reader);
             case "qcow2" -> NewQcow2.read(reader, below);
             case "qed" -> NewQed.read(reader, below);
             case "overlay" -> NewOverlay.read(reader, below);
             case "luks" -> NewLuks.read(reader, below.objects());
-            default -> NewOfFormat.read(format(request.format()), reader, below);
+            default -> NewOfFormat.read(format(format), reader, below);
         };
     }
 
-    /// The options of a format, for people.
+    /// The text of `-o help` for a format.
     static String help(String format) throws BlockException {
         return "Supported options:\n"
                 + switch (format) {
@@ -124,17 +144,5 @@ sealed interface NewImage permits NewLuks, NewOfFormat, NewOverlay, NewQcow2, Ne
                             .formatted(name, String.join(", ", Formats.names())));
         }
         return format;
-    }
-
-    /// Opens the file or device that is to hold an image.
-    static OpenImage openHolder(String file, String cache) throws IOException {
-        return Images.openToResize(new ImageSpec(file, "raw", false), cache);
-    }
-
-    /// The same for another file of the image, which is made if there is none.
-    static OpenImage openBeside(String file, String name, String cache) throws IOException {
-        String beside = ImageName.relativeTo(file, name);
-        NewFile.createIfMissing(beside);
-        return openHolder(beside, cache);
     }
 }

@@ -1,20 +1,18 @@
-package dev.lockstep.cli.img;
+package dev.lockstep.image;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.luks.LuksVolume;
 import dev.lockstep.block.open.OptionReader;
-import dev.lockstep.image.ImageSpec;
-import dev.lockstep.image.NewLock;
-import dev.lockstep.image.OpenImage;
-import dev.lockstep.image.UserObjects;
 import java.io.IOException;
 
-/// A LUKS volume that is to be made. What its disk holds is random until it is written.
+/// A LUKS volume to create. Its sectors read as random data until they are written.
 ///
-/// @param bytes the length of its disk
-record NewLuks(long bytes, NewLock lock) implements NewImage {
+/// @param bytes the virtual size
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
+public record NewLuks(long bytes, NewLock lock, NewRaw.Preallocation preallocation) implements NewImage {
     static final String HELP = """
           cipher-alg=<str>       - aes, serpent or twofish-128, -192 or -256, or cast5-128; aes-256
           cipher-mode=<str>      - xts (the default), cbc or ecb
@@ -23,22 +21,24 @@ record NewLuks(long bytes, NewLock lock) implements NewImage {
           ivgen-alg=<str>        - plain64 (the default), plain or essiv
           ivgen-hash-alg=<str>   - The hash of essiv
           key-secret=<str>       - ID of the secret that is the password
+          preallocation=<str>    - off, falloc or full
           size=<size>            - Virtual disk size
         """;
 
     private static final int SECTOR_BYTES = 512;
 
-    /// Understands options.
-    ///
-    /// @param objects has the password
     static NewLuks read(OptionReader options, UserObjects objects) throws BlockException {
         NewLock lock = NewLock.read(options, "key-secret", objects);
+        // A volume has no metadata besides its header, which is always written.
+        NewRaw.Preallocation preallocation = "metadata".equals(options.textOrNull("preallocation"))
+                ? NewRaw.Preallocation.OFF
+                : options.choice("preallocation", NewRaw.Preallocation.class, NewRaw.Preallocation.OFF);
         long bytes = options.bytes("size", -1);
         options.finish();
         if (bytes < 0) {
             throw options.invalid("say how long the image is to be: SIZE is missing");
         }
-        return new NewLuks((bytes + SECTOR_BYTES - 1) & -SECTOR_BYTES, lock);
+        return new NewLuks((bytes + SECTOR_BYTES - 1) & -SECTOR_BYTES, lock, preallocation);
     }
 
     @Override
@@ -52,12 +52,11 @@ record NewLuks(long bytes, NewLock lock) implements NewImage {
     }
 
     @Override
-    public void make(String file, String cache) throws IOException {
-        try (OpenImage holder = NewImage.openHolder(file, cache)) {
-            Gate gate = holder.connect(false);
-            FreshFile.empty(gate, SECTOR_BYTES);
-            FreshFile.setLength(gate, LuksVolume.OVERHEAD_BYTES + bytes);
-            LuksVolume _ = LuksVolume.create(gate, 0, lock.lock());
-        }
+    public void write(ImageFiles files) throws IOException {
+        Gate gate = files.file();
+        FreshFile.empty(gate, SECTOR_BYTES);
+        FreshFile.setLength(gate, LuksVolume.OVERHEAD_BYTES + bytes);
+        preallocation.apply(gate);
+        LuksVolume _ = LuksVolume.create(gate, 0, lock.lock());
     }
 }

@@ -1,0 +1,148 @@
+package dev.lockstep.image;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.format.DiskFormat.Files.Writing;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.open.ImageName;
+import dev.lockstep.block.open.Inherited;
+import dev.lockstep.block.open.Option;
+import dev.lockstep.block.open.Options;
+import java.io.IOException;
+import java.nio.file.FileAlreadyExistsException;
+import java.nio.file.Files;
+import java.nio.file.NoSuchFileException;
+import java.nio.file.Path;
+import org.jspecify.annotations.Nullable;
+
+/// The file, device or remote volume that receives a new image. It is created if it does not exist.
+///
+/// @param name the file name as it was given; the image's other files are relative to it
+/// @param tree the options that open it as a raw image
+/// @param inherited the cache mode and other defaults that it is opened with
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
+public record NewFile(String name, Options tree, Inherited inherited) {
+    /// The kernel's limit on a chain of symbolic links.
+    private static final int LINKS_MAX = 40;
+
+    /// Deletes a file that was created for an image that is not kept.
+    @FunctionalInterface
+    public interface Undoing {
+        /// Does nothing if the file existed before.
+        void run() throws IOException;
+    }
+
+    /// The file of a name, URI or `json:` text.
+    public static NewFile of(String name, Inherited inherited) throws BlockException {
+        return new NewFile(name, tree(new ImageSpec(name, "raw", false)), inherited);
+    }
+
+    /// The regular file that holds an image, with symbolic links resolved; null for a device or server.
+    public static @Nullable Path pathOf(ImageSpec spec) throws IOException {
+        return new NewFile(spec.text(), tree(spec), Inherited.NOTHING).path();
+    }
+
+    /// Whether the file can have any size. A block device or an NBD export cannot.
+    public boolean isResizable() throws IOException {
+        return path() != null || StoredFile.is(holder());
+    }
+
+    /// Writes an image. If that fails, a file that did not exist before is deleted.
+    public Undoing create(NewImage image) throws IOException {
+        Undoing undoing = createIfMissing();
+        boolean done = false;
+        try {
+            try (OpenImage opened = open()) {
+                image.write(new OpenFiles(opened.connect(false), name, isResizable(), inherited));
+            }
+            done = true;
+            return undoing;
+        } finally {
+            if (!done) {
+                undoing.run();
+            }
+        }
+    }
+
+    private record OpenFiles(Gate file, String filename, boolean isResizable, Inherited inherited)
+            implements ImageFiles {
+        @Override
+        public void make(String name, Writing writing) throws BlockException {
+            NewFile other = of(ImageName.relativeTo(filename, name), inherited);
+            try {
+                Undoing _ = other.createIfMissing();
+                try (OpenImage opened = other.open()) {
+                    writing.to(opened.connect(false));
+                }
+            } catch (IOException e) {
+                throw e instanceof BlockException known
+                        ? known
+                        : new BlockException(Kind.IO, String.valueOf(e.getMessage()), e);
+            }
+        }
+
+        @Override
+        public void look(String name, Writing reading) throws BlockException {
+            new OneFileImage(file, filename).look(name, reading);
+        }
+    }
+
+    private OpenImage open() throws BlockException {
+        return OpenImage.open(tree, inherited, Drivers.forCopies(UserObjects.NONE));
+    }
+
+    private static Options tree(ImageSpec spec) throws BlockException {
+        try {
+            return spec.tree();
+        } catch (IllegalArgumentException e) {
+            throw new BlockException(Kind.INVALID, String.valueOf(e.getMessage()), e);
+        }
+    }
+
+    private Options holder() {
+        return tree.find("file") instanceof Options child ? child : tree;
+    }
+
+    private @Nullable Path path() throws IOException {
+        boolean file = new Option.Text("file").equals(holder().find("driver"));
+        return file && holder().find("filename") instanceof Option.Text(String path) ? followed(Path.of(path)) : null;
+    }
+
+    private static Path followed(Path path) throws IOException {
+        Path end = path;
+        for (int links = 0; Files.isSymbolicLink(end); links++) {
+            if (links == LINKS_MAX) {
+                throw new BlockException(
+                        Kind.INVALID, "cannot create %s: too many levels of symbolic links".formatted(path));
+            }
+            end = end.resolveSibling(Files.readSymbolicLink(end));
+        }
+        return end;
+    }
+
+    private Undoing createIfMissing() throws IOException {
+        Options holder = holder();
+        if (StoredFile.is(holder)) {
+            return StoredFile.createIfMissing(holder, UserObjects.NONE)
+                    ? () -> StoredFile.delete(holder, UserObjects.NONE)
+                    : () -> {};
+        }
+        Path path = path();
+        if (path == null || Files.exists(path)) {
+            return () -> {};
+        }
+        try {
+            Files.createFile(path);
+            return () -> Files.deleteIfExists(path);
+        } catch (FileAlreadyExistsException _) {
+            // Another process created it first. The image lock decides which of the two may use it.
+            return () -> {};
+        } catch (NoSuchFileException e) {
+            throw new IOException("cannot make %s: its folder does not exist".formatted(path), e);
+        } catch (IOException e) {
+            throw new IOException("cannot make %s: %s".formatted(path, FileErrors.reason(e)), e);
+        }
+    }
+}
