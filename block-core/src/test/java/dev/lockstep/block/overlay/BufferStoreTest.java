@@ -33,7 +33,7 @@ class BufferStoreTest {
     }
 
     @Test
-    void a_folder_that_cannot_be_one_is_named() throws Exception {
+    void an_unusable_directory_is_named_in_the_error() throws Exception {
         Path file = Files.createFile(folder.resolve("file"));
         BufferStore stores = BufferStore.inFolder(file);
         BlockDeviceContract.assertKind(Kind.IO, () -> stores.create("hidden", 1 << 20));

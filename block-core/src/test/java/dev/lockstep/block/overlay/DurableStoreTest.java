@@ -107,7 +107,7 @@ class DurableStoreTest {
     }
 
     @Test
-    void another_image_below_is_named_for_good() throws Exception {
+    void a_new_backing_file_is_recorded_durably() throws Exception {
         write(0, 1);
         gate.flush();
         DurableStore store = DurableStore.open(new Gate(map), data);
@@ -133,7 +133,7 @@ class DurableStoreTest {
     }
 
     @Test
-    void what_is_damaged_is_told_and_not_opened() throws Exception {
+    void a_damaged_map_is_reported_and_not_opened() throws Exception {
         write(0, CLUSTER);
         write(SIZE - 1, 1);
         gate.flush();
@@ -158,7 +158,7 @@ class DurableStoreTest {
     }
 
     @Test
-    void however_a_map_is_changed_it_opens_or_is_refused_with_a_sentence() throws Exception {
+    void any_modified_map_opens_or_is_rejected_with_a_message() throws Exception {
         write(0, 5 * CLUSTER);
         overlay.makeEmpty();
         write(CLUSTER, 3 * CLUSTER);

@@ -235,7 +235,7 @@ class ReplicationTest {
     }
 
     @Test
-    void a_commit_that_fails_leaves_the_guest_its_images_and_can_be_had_again() throws Exception {
+    void a_failed_commit_keeps_the_images_and_can_be_retried() throws Exception {
         Gate guest = start();
         User here = new User(guest);
         here.goOn();
@@ -289,7 +289,7 @@ class ReplicationTest {
     }
 
     @Test
-    void nobody_writes_to_the_disk_beside_the_filter_that_saves_it() throws Exception {
+    void no_write_bypasses_the_copy_before_write_filter() throws Exception {
         Gate guest = start();
         byte[] checkpoint = DiskModel.read(guest, 0, SIZE);
         connect("disk").write(0, ByteBuffer.allocate(4096), WriteFlag.NONE);
@@ -298,7 +298,7 @@ class ReplicationTest {
     }
 
     @Test
-    void a_primary_is_written_to_only_and_fails_nobody() throws Exception {
+    void a_primary_is_write_only_and_hides_failures_from_its_guest() throws Exception {
         Node node = add("driver=replication", "node-name=copy", "mode=primary", "file=disk");
         Gate copy = graph.connect(node, "quorum", Access.shared(false));
         assertKind(Kind.IO, () -> copy.write(0, ByteBuffer.allocate(512), WriteFlag.NONE));

@@ -22,7 +22,7 @@ class CopyShareTest {
     }
 
     @Test
-    void a_long_burst_takes_more_steps_only_while_the_guest_rests() throws InterruptedException {
+    void a_long_burst_continues_only_while_the_guest_is_idle() throws InterruptedException {
         share.enter();
         long began = System.nanoTime();
         await().until(() -> System.nanoTime() - began > TimeUnit.MILLISECONDS.toNanos(50));

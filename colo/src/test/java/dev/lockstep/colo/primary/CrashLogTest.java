@@ -45,13 +45,13 @@ class CrashLogTest {
     }
 
     @Test
-    void a_write_that_cannot_be_noted_is_done_all_the_same() throws BlockException {
+    void a_write_succeeds_even_if_it_cannot_be_marked() throws BlockException {
         log.mark(0, 1);
         assertGivenUp();
     }
 
     @Test
-    void a_record_is_stored_also_where_the_log_cannot_follow() throws BlockException {
+    void the_state_is_stored_even_if_the_bitmap_cannot_be_rebased() throws BlockException {
         assertFalse(log.follow(Optional.of(new Nonce(3, 4))));
         assertGivenUp();
     }

@@ -65,14 +65,14 @@ class LoneWriteTest {
     }
 
     @Test
-    void they_are_on_both_sides_once_they_are_done() throws Exception {
+    void completed_inline_writes_are_on_both_disks() throws Exception {
         int value = writeUntilDoneAtOnce();
         assertHolds(near, value);
         assertHolds(far, value);
     }
 
     @Test
-    void one_that_the_peer_keeps_waiting_is_done_again_after_it_has_ended() throws Exception {
+    void an_inline_write_that_times_out_is_repeated_after_it_has_finished() throws Exception {
         int value = writeUntilDoneAtOnce();
         FaultDevice.Rule hold = far.add(Fault.hold().on(Operation.WRITE));
         ByteBuffer late = bytes(value + 1);
@@ -93,7 +93,7 @@ class LoneWriteTest {
     }
 
     @Test
-    void none_is_begun_for_a_peer_that_is_too_far_away() throws Exception {
+    void no_inline_write_is_tried_for_a_slow_peer() throws Exception {
         far.add(Fault.delay(Duration.ofNanos(2 * InlineWaits.NANOS)).on(Operation.WRITE));
 
         for (int value = 1; value < 50; value++) {
@@ -105,7 +105,7 @@ class LoneWriteTest {
 
     /// Its client may have gone.
     @Test
-    void one_that_is_not_done_again_is_on_both_sides_before_a_checkpoint() throws Exception {
+    void an_abandoned_inline_write_is_on_both_disks_before_a_checkpoint() throws Exception {
         int value = writeUntilDoneAtOnce();
         FaultDevice.Rule hold = far.add(Fault.hold().on(Operation.WRITE));
         assertFalse(pair.writeNow(0, bytes(value + 1)));

@@ -180,7 +180,7 @@ class PairDeviceTest {
     }
 
     @Test
-    void a_flush_reaches_both_and_what_it_covers_is_not_lacking_any_more() throws BlockException {
+    void a_flush_reaches_both_disks_and_clears_the_out_of_sync_ranges() throws BlockException {
         pairUp();
         guest.write(0, bytes(4096, 7), WriteFlag.NONE);
         assertEquals(Lacking.CLUSTER_BYTES, pair.lacking().bytes());
@@ -191,7 +191,7 @@ class PairDeviceTest {
     }
 
     @Test
-    void the_context_of_replication_tells_what_the_peer_may_lack() throws BlockException {
+    void the_replication_context_reports_the_out_of_sync_ranges() throws BlockException {
         pairUp();
         MetaContext context = MetaContext.replication(pair.lacking());
         long size = pair.size();
@@ -215,7 +215,7 @@ class PairDeviceTest {
     }
 
     @Test
-    void a_flush_that_only_one_side_did_leaves_what_it_covers_lacking() throws BlockException {
+    void a_flush_of_only_one_disk_leaves_its_ranges_out_of_sync() throws BlockException {
         pairUp();
         guest.write(0, bytes(4096, 7), WriteFlag.NONE);
         far.failure = new BlockException(Kind.IO, "no more");
@@ -227,7 +227,7 @@ class PairDeviceTest {
     }
 
     @Test
-    void a_flush_that_began_before_the_copy_ended_leaves_what_it_covers_lacking() throws BlockException {
+    void a_flush_that_began_during_a_resync_leaves_its_ranges_out_of_sync() throws BlockException {
         FilterDevice peer = new FilterDevice(new Gate(far)) {
             @Override
             public void flush() throws BlockException {
@@ -262,7 +262,7 @@ class PairDeviceTest {
     }
 
     @Test
-    void a_comparison_gives_no_peer_up_and_what_it_repairs_is_lacking_until_a_flush() throws BlockException {
+    void verification_keeps_the_peer_and_repaired_ranges_are_out_of_sync_until_a_flush() throws BlockException {
         FilterDevice peer = new FilterDevice(new Gate(far)) {
             @Override
             public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
@@ -289,7 +289,7 @@ class PairDeviceTest {
     }
 
     @Test
-    void a_place_where_the_local_disk_failed_is_nobodys_trouble_once_the_peer_is_gone() throws BlockException {
+    void a_failed_local_range_needs_no_reconciliation_without_a_peer() throws BlockException {
         pairUp();
         near.badByte = 5000;
         assertThrows(BlockException.class, () -> guest.write(4096, bytes(4096, 9), WriteFlag.NONE));
@@ -320,7 +320,7 @@ class PairDeviceTest {
     }
 
     @Test
-    void a_held_write_fails_when_nobody_will_decide_any_more() {
+    void a_suspended_write_fails_at_shutdown() {
         pairUp();
         pair.permit(Acknowledgement.HOLD);
         Request held = new Request(() -> guest.write(0, bytes(512, 1), WriteFlag.NONE));

@@ -1,0 +1,66 @@
+package dev.lockstep.colo.primary;
+
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.fail;
+
+import dev.lockstep.block.BlockDeviceContract;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.DiskModel;
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.Seeds;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.file.FileDevice;
+import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.graph.Gate;
+import java.nio.ByteBuffer;
+import java.util.List;
+import java.util.Random;
+import java.util.concurrent.atomic.AtomicInteger;
+import org.junit.jupiter.api.Test;
+
+class SparseResyncTest implements PairListener {
+    private static final int SIZE = 16 << 20;
+    private static final int BLOCK = 4096;
+
+    @Override
+    public void peerFailed(Gate peer, Failure failure) {
+        fail(failure.cause());
+    }
+
+    @Override
+    public void localFailed(Failure failure) {
+        fail(failure.cause());
+    }
+
+    @Test
+    void scattered_blocks_cost_one_query_and_stale_data_beside_them_is_zeroed() throws BlockException {
+        Random random = new Random(Seeds.get());
+        AtomicInteger queries = new AtomicInteger();
+        try (FileDevice local = FileDevice.inMemory("local", SIZE);
+                FileDevice remote = FileDevice.inMemory("remote", SIZE)) {
+            PairDevice pair = new PairDevice(new Gate(local), new Lacking(SIZE), this);
+            for (int cluster = 0; cluster < 200; cluster += 2) {
+                int offset = cluster * Lacking.CLUSTER_BYTES + (1 + random.nextInt(14)) * BLOCK;
+                pair.write(offset, ByteBuffer.wrap(BlockDeviceContract.randomBytes(random, BLOCK)), WriteFlag.NONE);
+            }
+            remote.write(0, ByteBuffer.wrap(BlockDeviceContract.randomBytes(random, BLOCK)), WriteFlag.NONE);
+            pair.attach(
+                    new Gate(new FilterDevice(remote) {
+                        @Override
+                        public List<Extent> extents(long offset, long length) throws BlockException {
+                            queries.incrementAndGet();
+                            return super.extents(offset, length);
+                        }
+                    }),
+                    false);
+            InitialSync resync = new InitialSync(pair, true);
+            resync.run();
+
+            assertEquals(2, queries.get(), "one for the map, one before the stale block is zeroed");
+            assertEquals(resync.totalBytes(), resync.doneBytes());
+            assertEquals(100 * BLOCK, remote.allocatedBytes());
+            assertArrayEquals(DiskModel.read(local, 0, SIZE), DiskModel.read(remote, 0, SIZE));
+        }
+    }
+}
