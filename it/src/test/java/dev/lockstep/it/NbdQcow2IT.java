@@ -178,9 +178,9 @@ class NbdQcow2IT {
         String bochs = folder.resolve("x.bochs").toString();
         Files.writeString(Path.of(bochs), "Bochs Virtual HD Image" + "\0".repeat(1002));
         refused("cannot open the backing file 'gone' of " + missing, missing);
-        refused("there is no snapshot 'none'", "-l", "none", top);
+        refused("the image has no snapshot 'none'", "-l", "none", top);
         refused("has a bitmap 'none'", "-B", "none", top);
-        refused("no qcow2 image", "-f", "qcow2", bochs);
+        refused("not a qcow2 image", "-f", "qcow2", bochs);
         refused("'bogus'", "--image-opts", "driver=qcow2,bogus=1,file.filename=" + top);
         String loop = folder.resolve("loop").toString();
         qemuImg("create", "-u", "-f", "qcow2", "-b", "loop", "-F", "qcow2", loop, "1M");

@@ -46,7 +46,7 @@ public record Fields(HostFile file, String format, ByteBuffer bytes) {
             Object[] numbers = Arrays.stream(values).boxed().toArray();
             throw new BlockException(
                     Kind.CORRUPT,
-                    "%s: no valid %s header: %s".formatted(file.description(), format, problem.formatted(numbers)));
+                    "%s: invalid %s header: %s".formatted(file.description(), format, problem.formatted(numbers)));
         }
     }
 

@@ -48,7 +48,7 @@ public final class FreshFile {
         if (!resized(device, length) && device.size() < needed) {
             throw new BlockException(
                     Kind.NO_SPACE,
-                    "%s: the image needs %d bytes; the device has only %d and its length is fixed"
+                    "%s: the image needs %d bytes, but the device has only %d and cannot grow"
                             .formatted(device.description(), needed, device.size()));
         }
     }

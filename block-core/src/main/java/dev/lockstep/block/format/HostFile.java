@@ -228,14 +228,15 @@ public final class HostFile {
     /// @param kind what it is that is only read
     public BlockException readOnly(String kind) {
         return new BlockException(
-                Kind.READ_ONLY, "%s: %s is only read: open it read-only, or convert it".formatted(description(), kind));
+                Kind.READ_ONLY,
+                "%s: %s cannot be written; open it read-only, or convert it".formatted(description(), kind));
     }
 
     /// A failure that says that the image's tables cannot count more.
     public BlockException full() {
         return new BlockException(
                 Kind.NO_SPACE,
-                "%s: the image cannot have more clusters: convert it to one with larger clusters"
+                "%s: the image has reached its maximum number of clusters; convert it to one with larger clusters"
                         .formatted(description()));
     }
 }

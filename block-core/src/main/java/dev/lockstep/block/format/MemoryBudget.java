@@ -25,7 +25,9 @@ public final class MemoryBudget {
         if (takenBytes > limitBytes) {
             throw new BlockException(
                     Kind.NO_MEMORY,
-                    "%s: to check the image takes more than %d MiB of memory".formatted(description, limitBytes >> 20));
+                    ("%s: checking the image needs more than %d MiB of memory; raise the Java heap with "
+                                    + "LOCKSTEP_JAVA_OPTS=-Xmx...")
+                            .formatted(description, limitBytes >> 20));
         }
     }
 }

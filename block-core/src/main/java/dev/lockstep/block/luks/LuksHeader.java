@@ -102,7 +102,7 @@ public record LuksHeader(
     private record Reader(ByteBuffer bytes, long volumeBytes, String description) {
         LuksHeader read() throws BlockException {
             if (bytes.remaining() < BYTES || !MAGIC_TEXT.equals(latin(MAGIC.length))) {
-                throw error(Kind.INVALID, "this is no LUKS volume");
+                throw error(Kind.INVALID, "this is not a LUKS volume");
             }
             int version = bytes.getShort();
             require("version", String.valueOf(version), String.valueOf(VERSION));
@@ -127,13 +127,13 @@ public record LuksHeader(
             if (!cipher.keyBytes().contains(keyBytes)) {
                 throw error(
                         Kind.CORRUPT,
-                        "key-bytes is %s; possible are %s"
+                        "key-bytes is %s; allowed values: %s"
                                 .formatted(Integer.toUnsignedString(keyBytes), cipher.keyBytes()));
             }
             if (payload < BYTES || payload > volumeBytes) {
                 throw error(
                         Kind.CORRUPT,
-                        "payload-offset is %d bytes, and the volume has %d".formatted(payload, volumeBytes));
+                        "payload-offset is %d bytes, but the volume has only %d".formatted(payload, volumeBytes));
             }
             ByteBuffer digest = ByteBuffer.wrap(take(DIGEST_BYTES));
             ByteBuffer salt = ByteBuffer.wrap(take(SALT_BYTES));
@@ -158,7 +158,7 @@ public record LuksHeader(
             if (active && !fits) {
                 throw error(
                         Kind.CORRUPT,
-                        "the key of slot %d, %s stripes at offset %d, does not lie before the disk"
+                        "the key material of slot %d, %s stripes at offset %d, does not end before the payload"
                                 .formatted(number, Integer.toUnsignedString(slot.stripes()), slot.offset()));
             }
             return slot;
@@ -167,7 +167,8 @@ public record LuksHeader(
         private long rounds(String field) throws BlockException {
             long rounds = Integer.toUnsignedLong(bytes.getInt());
             if (rounds < 1 || rounds > ROUNDS_MAX) {
-                throw error(Kind.CORRUPT, "%s is %d; possible are 1 to %d".formatted(field, rounds, ROUNDS_MAX));
+                throw error(
+                        Kind.CORRUPT, "%s is %d; the allowed range is 1 to %d".formatted(field, rounds, ROUNDS_MAX));
             }
             return rounds;
         }
@@ -200,7 +201,7 @@ public record LuksHeader(
         }
 
         private BlockException unknown(String what, String found, String known) {
-            return error(Kind.UNSUPPORTED, "its %s is '%s'; known here: %s".formatted(what, found, known));
+            return error(Kind.UNSUPPORTED, "its %s is '%s'; supported: %s".formatted(what, found, known));
         }
 
         private BlockException error(Kind kind, String reason) {

@@ -37,10 +37,10 @@ public final class LuksSlots {
     public LuksVolume activate(LuksLock lock, @Nullable Integer wanted, boolean force) throws BlockException {
         int number = wanted == null ? firstFree() : wanted;
         if (number < 0 || number >= LuksHeader.SLOTS) {
-            throw invalid("slot %d does not exist: there are 0 to %d".formatted(number, LuksHeader.SLOTS - 1));
+            throw invalid("slot %d does not exist; the slots are 0 to %d".formatted(number, LuksHeader.SLOTS - 1));
         }
         if (volume.header().slots().get(number).active() && !force) {
-            throw invalid("slot %d has a password: remove it first, or force the change".formatted(number));
+            throw invalid("slot %d is in use; remove its password first, or force the change".formatted(number));
         }
         return add(lock, number);
     }
@@ -65,10 +65,10 @@ public final class LuksSlots {
             }
         }
         if (gone.isEmpty()) {
-            throw invalid("there is no such password");
+            throw invalid("no active slot matches");
         }
         if (gone.size() == active && !force) {
-            throw invalid("nobody could read the image without its last password: add another one first");
+            throw invalid("removing the last password would make the image unreadable; add another one first");
         }
         LuksVolume left = volume;
         for (int number : gone) {

@@ -28,7 +28,7 @@ public final class ParallelsFormat implements DiskFormat {
 
     @Override
     public List<Setting> settings() {
-        return List.of(new Setting(CLUSTER_SIZE, Setting.Kind.SIZE, "1048576", "The length of a block"));
+        return List.of(new Setting(CLUSTER_SIZE, Setting.Kind.SIZE, "1048576", "Cluster size in bytes"));
     }
 
     @Override

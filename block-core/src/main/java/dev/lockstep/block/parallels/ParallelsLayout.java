@@ -39,7 +39,7 @@ record ParallelsLayout(long size, long blockBytes, long unit, long dataStart, bo
         long block = header.u32(28) * SECTOR_BYTES;
         long blocks = header.u32(32);
         long sectors = old ? header.u32(36) : header.u64(36);
-        header.require(block > 0 && block <= Integer.MAX_VALUE, "its blocks have %d bytes", block);
+        header.require(block > 0 && block <= Integer.MAX_VALUE, "its cluster size is %d bytes", block);
         header.require(blocks <= BLOCKS_MAX, "its table has %d entries", blocks);
         header.require(
                 sectors >= 0 && sectors <= blocks * block / SECTOR_BYTES,
@@ -47,7 +47,7 @@ record ParallelsLayout(long size, long blockBytes, long unit, long dataStart, bo
                 sectors,
                 blocks);
         long tableEnd = HEADER_BYTES + blocks * Integer.BYTES;
-        header.require(tableEnd <= file.size(), "its table of %d blocks ends beyond the file", blocks);
+        header.require(tableEnd <= file.size(), "its table of %d blocks extends past the end of the file", blocks);
         long data = header.u32(48) * SECTOR_BYTES;
         data = data == 0 ? Math.ceilDiv(tableEnd, SECTOR_BYTES) * SECTOR_BYTES : data;
         header.require(data >= tableEnd, "its data begins at %d, within its table", data);
@@ -69,8 +69,9 @@ record ParallelsLayout(long size, long blockBytes, long unit, long dataStart, bo
                 || blocks > BLOCKS_MAX) {
             throw new BlockException(
                     Kind.INVALID,
-                    "no such Parallels image: cluster_size is a multiple of 512, and there are at"
-                            + " most %d clusters".formatted(BLOCKS_MAX));
+                    ("cannot create the Parallels image: cluster_size must be a multiple of 512, and large enough "
+                                    + "for the disk to fit in %d clusters")
+                            .formatted(BLOCKS_MAX));
         }
         long data = Math.ceilDiv(HEADER_BYTES + blocks * Integer.BYTES, blockBytes) * blockBytes;
         long size = Math.ceilDiv(bytes, SECTOR_BYTES) * SECTOR_BYTES;

@@ -33,7 +33,7 @@ public final class QcowFormat implements DiskFormat {
     public List<Setting> settings() {
         return List.of(
                 new Setting(BACKING_FILE, Setting.Kind.TEXT, null, "File name of a base image"),
-                new Setting("backing_fmt", Setting.Kind.TEXT, null, "Its format, which is not kept"));
+                new Setting("backing_fmt", Setting.Kind.TEXT, null, "Format of the base image (not recorded)"));
     }
 
     @Override

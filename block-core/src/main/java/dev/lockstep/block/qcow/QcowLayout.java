@@ -31,7 +31,7 @@ record QcowLayout(long size, int clusterBits, int tableBits, long upperStart, St
         header.require(header.bytes().getInt(0) == MAGIC && header.u32(4) == 1, "its signature is missing");
         if (header.u32(36) != 0) {
             throw header.unsupported(
-                    "an encrypted image of the first qcow version is not supported: convert it with qemu-img");
+                    "encrypted qcow version 1 images are not supported; convert the image with qemu-img");
         }
         int clusterBits = header.bytes().get(32);
         int tableBits = header.bytes().get(33);

@@ -84,8 +84,8 @@ final class Amender {
         require(!lazy || version >= 3, "lazy_refcounts needs an image of version 3 (compat=1.1)");
         require(
                 changes.dataFile() == null || before.has(Feature.EXTERNAL_DATA),
-                "data_file is for an image that has an external data file");
-        require(!raw || before.has(Feature.RAW_EXTERNAL), "data_file_raw cannot be set on an image that exists");
+                "data_file applies only to an image with an external data file");
+        require(!raw || before.has(Feature.RAW_EXTERNAL), "data_file_raw cannot be enabled on an existing image");
         if (version < before.version()) {
             checkOld(before);
         }
@@ -93,16 +93,16 @@ final class Amender {
 
     /// Refuses what version 2 does not know.
     private void checkOld(Header before) throws BlockException {
-        String no = "it cannot become one of version 2: ";
+        String no = "cannot downgrade to version 2: ";
         require(!before.has(Feature.EXTERNAL_DATA), no + "it has an external data file");
-        require(!before.has(Feature.COMPRESSION_TYPE), no + "its clusters are not zlib's");
+        require(!before.has(Feature.COMPRESSION_TYPE), no + "its compression type is not zlib");
         require(!before.has(Feature.EXTENDED_L2), no + "it has extended L2 entries");
         require(
                 before.refcountOrder() == Header.REFCOUNT_ORDER_DEFAULT,
-                no + "its refcounts do not have 16 bits (refcount_bits=16)");
+                no + "its refcount width is not 16 bits (refcount_bits=16)");
         for (SnapshotEntry snapshot : snapshots) {
             boolean plain = snapshot.vmStateBytes() == 0 && snapshot.diskBytes().orElse(before.size()) == before.size();
-            require(plain, no + "its snapshot '%s' has another length or a saved state".formatted(snapshot.name()));
+            require(plain, no + "its snapshot '%s' has a different disk size or a VM state".formatted(snapshot.name()));
             eachL2Table(snapshot, (_, table) -> checkZeroClusters(no, snapshot, table));
         }
     }

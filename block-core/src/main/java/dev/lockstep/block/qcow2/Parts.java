@@ -44,19 +44,19 @@ final class Parts {
     static Header soundHeader(HostFile file) throws BlockException {
         Header header = header(file);
         if (header.has(Feature.CORRUPT)) {
-            throw file.corrupt("it is marked as corrupt, so that it can only be read");
+            throw file.corrupt("it is marked as corrupt and can only be opened read-only");
         }
         if (!header.has(Feature.DIRTY)) {
             return header;
         }
-        LOG.warn("{}: the image was not closed properly: it is repaired", file.description());
+        LOG.warn("{}: the image was not closed cleanly; repairing it", file.description());
         CheckResult result = Qcow2Checker.check(file.gate(), Repair.ALL, LOG::debug);
         if (!result.isSound()) {
-            throw file.corrupt("it was not closed properly and could not be repaired");
+            throw file.corrupt("it was not closed cleanly and could not be repaired");
         }
         if (result.lost() > 0) {
             LOG.warn(
-                    "{}: {} clusters or tables of them were not in the file and are lost",
+                    "{}: {} clusters or tables were missing from the file, and their data is lost",
                     file.description(),
                     result.lost());
         }
@@ -77,15 +77,14 @@ final class Parts {
                             .formatted(
                                     file.description(),
                                     dataFile == null
-                                            ? "its data lies in another file: name it as data-file"
-                                            : "its data lies in itself: leave data-file out"));
+                                            ? "the image has an external data file; specify it with data-file"
+                                            : "the image has no external data file; omit data-file"));
         }
         if (header.encryption() != null && options.cipher() == null) {
             throw new BlockException(
                     Kind.INVALID,
-                    "%s: the image is encrypted: name its password, as in encrypt.key-secret=ID,"
-                                    .formatted(file.description())
-                            + " which --object secret,id=ID,file=FILE defines");
+                    "%s: the image is encrypted; pass encrypt.key-secret=ID,".formatted(file.description())
+                            + " and define the secret with --object secret,id=ID,file=FILE");
         }
         return new Tables(
                 file, header, l1, dataFile == null ? null : HostFile.ofData(dataFile), settings(header, options));

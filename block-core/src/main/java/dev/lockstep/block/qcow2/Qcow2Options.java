@@ -136,7 +136,7 @@ public record Qcow2Options(
 
     private void checkTotal() throws BlockException {
         if (l2CacheBytes >= 0 && refcountCacheBytes >= 0) {
-            throw invalid("cache-size, l2-cache-size and refcount-cache-size are given: give two of them");
+            throw invalid("cache-size, l2-cache-size and refcount-cache-size cannot all be set; set at most two");
         }
         if (l2CacheBytes > cacheBytes) {
             throw invalid("l2-cache-size may not exceed cache-size");

@@ -33,11 +33,11 @@ final class Resizer {
         require(
                 bytes >= 0 && bytes % SECTOR_BYTES == 0,
                 Kind.INVALID,
-                "its length is a multiple of %d bytes, not %d".formatted(SECTOR_BYTES, bytes));
+                "the size must be a multiple of %d bytes, not %d".formatted(SECTOR_BYTES, bytes));
         require(
                 geometry.l1Entries(bytes) <= Header.L1_ENTRIES_MAX,
                 Kind.INVALID,
-                "%d bytes are too many for clusters of %d bytes".formatted(bytes, geometry.clusterBytes()));
+                "a size of %d bytes is too large for clusters of %d bytes".formatted(bytes, geometry.clusterBytes()));
         require(
                 header.version() >= 3 || header.snapshotCount() == 0,
                 Kind.UNSUPPORTED,

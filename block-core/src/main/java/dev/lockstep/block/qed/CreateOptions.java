@@ -43,24 +43,26 @@ public record CreateOptions(
                 Integer.bitCount(clusterSize) == 1
                         && clusterSize >= 1 << Header.CLUSTER_BITS_MIN
                         && clusterSize <= 1 << Header.CLUSTER_BITS_MAX,
-                "cluster_size is a power of two from 4096 to 64M");
+                "cluster_size must be a power of two from 4096 to 64M");
         require(
                 Integer.bitCount(tableSize) == 1 && tableSize > 1 && tableSize <= Header.TABLE_CLUSTERS_MAX,
-                "table_size is 2, 4, 8 or 16");
+                "table_size must be 2, 4, 8 or 16");
         int clusterBits = Integer.numberOfTrailingZeros(clusterSize);
         long max = Header.sizeMax(clusterBits, tableSize);
-        require(size >= 0 && size <= max, "with such clusters and tables it has at most %d bytes".formatted(max));
+        require(
+                size >= 0 && size <= max,
+                "the maximum size with this cluster_size and table_size is %d bytes".formatted(max));
         String name = backingFile;
         require(
                 name == null || name.getBytes(StandardCharsets.UTF_8).length <= Header.NAME_BYTES_MAX,
-                "a backing file's name has at most %d bytes".formatted(Header.NAME_BYTES_MAX));
+                "the backing file name is longer than %d bytes".formatted(Header.NAME_BYTES_MAX));
         Header bare = new Header(clusterBits, tableSize, 1, 0, 0, 0, 1L << clusterBits, size, 0, null);
         return bare.withBacking(name, "raw".equals(backingFormat));
     }
 
     private static void require(boolean possible, String rule) throws BlockException {
         if (!possible) {
-            throw new BlockException(Kind.INVALID, "no such QED image: " + rule);
+            throw new BlockException(Kind.INVALID, "cannot create the QED image: " + rule);
         }
     }
 }

@@ -112,14 +112,14 @@ public record Header(
         require(
                 headerClusters > 0 && headerBytes <= file.size(),
                 file,
-                "header_size is %d clusters, but the header lies within the file",
+                "header_size is %d clusters, which is zero or larger than the file",
                 Integer.toUnsignedLong(headerClusters));
         require(
                 (l1Offset & (clusterBytes() - 1)) == 0
                         && l1Offset >= headerBytes
                         && l1Offset <= file.size() - tableBytes(),
                 file,
-                "l1_table_offset is %d, where no whole table lies within the file",
+                "l1_table_offset is %d, which is not a valid position for the table",
                 l1Offset);
         require(
                 size >= 0 && size % SECTOR_BYTES == 0 && size <= sizeMax(clusterBits, tableClusters),
@@ -159,7 +159,7 @@ public record Header(
     }
 
     private static BlockException invalid(HostFile file, String problem) {
-        return new BlockException(Kind.CORRUPT, "%s: no valid QED header: %s".formatted(file.description(), problem));
+        return new BlockException(Kind.CORRUPT, "%s: invalid QED header: %s".formatted(file.description(), problem));
     }
 
     /// The longest disk of an image, in whole sectors.

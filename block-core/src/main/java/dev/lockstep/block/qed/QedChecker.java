@@ -124,7 +124,7 @@ public final class QedChecker {
         }
         long leaks = (end >> header.clusterBits()) - usedClusters;
         if (leaks > 0) {
-            findings.leaks("%d clusters are used by nobody".formatted(leaks), leaks);
+            findings.leaks("%d clusters are unused".formatted(leaks), leaks);
         }
     }
 
@@ -136,7 +136,7 @@ public final class QedChecker {
 
     private boolean l1Entry(long place, long value) throws BlockException {
         if (!header.isPlace(value, header.tableBytes(), end)) {
-            findings.corruption("the L1 entry at 0x%x cannot be: 0x%x".formatted(place, value));
+            findings.corruption("the L1 entry at 0x%x is invalid: 0x%x".formatted(place, value));
             return false;
         }
         if (use(value, header.tableBytes())) {
@@ -150,7 +150,7 @@ public final class QedChecker {
             return true;
         }
         if (!header.isPlace(value, header.clusterBytes(), end)) {
-            findings.corruption("the L2 entry at 0x%x cannot be: 0x%x".formatted(place, value));
+            findings.corruption("the L2 entry at 0x%x is invalid: 0x%x".formatted(place, value));
             return false;
         }
         allocated++;

@@ -20,7 +20,7 @@ public final class QedCreator {
         if (!FreshFile.empty(file, Header.BYTES)) {
             throw new BlockException(
                     Kind.UNSUPPORTED,
-                    "%s: a QED image grows at its end, and this device's length is fixed"
+                    "%s: a QED image needs a file that can grow, but this device has a fixed size"
                             .formatted(file.description()));
         }
         FreshFile.setLength(file, header.l1Offset() + header.tableBytes());

@@ -35,10 +35,10 @@ public final class QedDevice extends TableDevice implements Resizable, Layer {
         HostFile host = HostFile.ofImage(file);
         Header header = Header.read(host);
         if (!readOnly && header.has(Header.NEED_CHECK)) {
-            LOG.warn("{}: the image was not closed properly: it is checked", file.description());
+            LOG.warn("{}: the image was not closed cleanly; checking it", file.description());
             CheckResult result = QedChecker.check(file, Repair.ALL, LOG::debug);
             if (!result.isSound()) {
-                throw host.corrupt("it was not closed properly and could not be repaired");
+                throw host.corrupt("it was not closed cleanly and could not be repaired");
             }
             header = Header.read(host);
         }
@@ -69,13 +69,13 @@ public final class QedDevice extends TableDevice implements Resizable, Layer {
         long before = size();
         if (bytes < before) {
             throw new BlockException(
-                    Kind.UNSUPPORTED, description() + ": a QED image cannot become shorter: convert it to another");
+                    Kind.UNSUPPORTED, description() + ": a QED image cannot shrink; convert it to another format");
         }
         long max = Header.sizeMax(header.clusterBits(), header.tableClusters());
         if (bytes % Header.SECTOR_BYTES != 0 || bytes > max) {
             throw new BlockException(
                     Kind.INVALID,
-                    "%s: its length is a multiple of %d bytes, at most %d, not %d"
+                    "%s: the size must be a multiple of %d bytes and at most %d, not %d"
                             .formatted(description(), Header.SECTOR_BYTES, max, bytes));
         }
         tables.setSize(bytes);

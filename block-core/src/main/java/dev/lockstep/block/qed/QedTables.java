@@ -105,8 +105,7 @@ final class QedTables implements BlockMap {
         boolean data = first != 0 && first != ZERO;
         long cluster = header.clusterBytes();
         if (data && !header.isPlace(first, cluster, end)) {
-            throw file.corrupt(
-                    "the L2 entry of byte 0x%x of the disk is 0x%x, where no cluster can be".formatted(guest, first));
+            throw file.corrupt("the L2 entry for guest offset 0x%x is invalid: 0x%x".formatted(guest, first));
         }
         long inside = guest - header.clusterStart(guest);
         long length = cluster - inside;
@@ -127,8 +126,7 @@ final class QedTables implements BlockMap {
 
     private void checkTable(long table, long guest) throws BlockException {
         if (!header.isPlace(table, header.tableBytes(), end)) {
-            throw file.corrupt(
-                    "the L1 entry of byte 0x%x of the disk is 0x%x, where no table can be".formatted(guest, table));
+            throw file.corrupt("the L1 entry for guest offset 0x%x is invalid: 0x%x".formatted(guest, table));
         }
     }
 
@@ -170,8 +168,7 @@ final class QedTables implements BlockMap {
             long start = end;
             long bytes = clusters << header.clusterBits();
             if (start > Long.MAX_VALUE / 2 - bytes) {
-                throw new BlockException(
-                        Kind.NO_SPACE, "%s: its file cannot become longer".formatted(file.description()));
+                throw new BlockException(Kind.NO_SPACE, "%s: the file cannot grow".formatted(file.description()));
             }
             file.growZeroed(start, bytes);
             end = start + bytes;
@@ -234,7 +231,7 @@ final class QedTables implements BlockMap {
         if (bytes.length > Header.NAME_BYTES_MAX) {
             throw new BlockException(
                     Kind.INVALID,
-                    "%s: a backing file's name has at most %d bytes"
+                    "%s: the backing file name is longer than %d bytes"
                             .formatted(file.description(), Header.NAME_BYTES_MAX));
         }
         if (bytes.length > 0) {

@@ -62,7 +62,7 @@ public final class TableChecker {
         Arrays.sort(places, 0, allocated);
         for (int index = 1; index < allocated; index++) {
             if (places[index] - places[index - 1] < (packed > 0 ? 1 : map.blockBytes())) {
-                findings.corruption("blocks lie over each other at 0x%x".formatted(places[index]));
+                findings.corruption("blocks overlap at 0x%x".formatted(places[index]));
             }
         }
         if (lost > 0) {
@@ -107,7 +107,7 @@ public final class TableChecker {
                     map.commit();
                 }
             } else {
-                findings.corruption("block %d would be at 0x%x, where no block can be".formatted(block, place));
+                findings.corruption("block %d has the invalid offset 0x%x".formatted(block, place));
             }
             return;
         }

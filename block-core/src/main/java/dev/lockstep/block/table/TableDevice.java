@@ -241,7 +241,8 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
     @Override
     public final Compressed compress(long offset, ByteBuffer source) throws BlockException {
         if (!map.packs()) {
-            throw new BlockException(Kind.UNSUPPORTED, "%s: nothing is compressed in it".formatted(description));
+            throw new BlockException(
+                    Kind.UNSUPPORTED, "%s: this image does not support compression".formatted(description));
         }
         ByteBuffer unit = source.duplicate();
         source.position(source.limit());

@@ -88,7 +88,7 @@ public final class TableMap implements BlockMap {
     private long lowerPlace(long table, long index, long block) throws BlockException {
         int width = layout.form().bytes();
         if (table < 0 || table % width != 0 || table > limit - levels.lowerEntries() * width) {
-            throw file.corrupt("the table of block %d would be at 0x%x, where no table can be".formatted(block, table));
+            throw file.corrupt("the table of block %d has the invalid offset 0x%x".formatted(block, table));
         }
         return table + index % levels.lowerEntries() * width;
     }
@@ -163,7 +163,7 @@ public final class TableMap implements BlockMap {
     private long checked(long entry, long block) throws BlockException {
         long place = layout.place(entry);
         if (!isPlace(place)) {
-            throw file.corrupt("block %d would be at 0x%x, where no block can be".formatted(block, place));
+            throw file.corrupt("block %d has the invalid offset 0x%x".formatted(block, place));
         }
         return place;
     }

@@ -26,7 +26,7 @@ public final class VdiFormat implements DiskFormat {
 
     @Override
     public List<Setting> settings() {
-        return List.of(new Setting("static", Setting.Kind.TRUTH, "off", "All blocks take their place at once"));
+        return List.of(new Setting("static", Setting.Kind.TRUTH, "off", "Preallocate all blocks"));
     }
 
     @Override

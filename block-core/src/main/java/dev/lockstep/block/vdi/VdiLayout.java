@@ -42,23 +42,23 @@ record VdiLayout(long size, long blockBytes, long tableStart, long dataStart) im
         Fields header = Fields.read(file, "VDI", 0, HEADER_BYTES, ByteOrder.LITTLE_ENDIAN);
         header.require(header.bytes().getInt(0x40) == SIGNATURE, "its signature is missing");
         if (header.u32(0x44) != VERSION) {
-            throw header.unsupported("a VDI of version %d.%d; only 1.1 is supported"
+            throw header.unsupported("VDI version %d.%d is not supported; only 1.1 is"
                     .formatted(header.u32(0x44) >>> 16, header.u32(0x44) & 0xffff));
         }
         long type = header.u32(FLAGS);
         if ((type != DYNAMIC && type != STATIC) || !isNone(header, PARENT)) {
-            throw header.unsupported("a VDI that depends on another one is not supported: merge its snapshots with"
-                    + " VirtualBox, or clone it there");
+            throw header.unsupported(
+                    "differencing VDI images are not supported; merge the snapshots or clone the disk in VirtualBox");
         }
         long block = header.u32(0x178);
         long blocks = header.u32(0x180);
         long size = header.u64(0x170);
         long table = header.u32(TABLE);
         long data = header.u32(TABLE + 4);
-        header.require(header.u32(0x168) == SECTOR_BYTES, "its sectors have %d bytes", header.u32(0x168));
+        header.require(header.u32(0x168) == SECTOR_BYTES, "its sector size is %d bytes", header.u32(0x168));
         header.require(
                 block >= SECTOR_BYTES && Long.bitCount(block) == 1 && header.u32(0x17c) == 0,
-                "its blocks have %d + %d bytes",
+                "its block size is %d + %d bytes",
                 block,
                 header.u32(0x17c));
         header.require(
@@ -86,7 +86,8 @@ record VdiLayout(long size, long blockBytes, long tableStart, long dataStart) im
         long blocks = Math.ceilDiv(bytes, (long) BLOCK_BYTES);
         if (blocks > BLOCKS_MAX) {
             throw new BlockException(
-                    Kind.INVALID, "no such VDI image: it has at most %d bytes".formatted(BLOCKS_MAX * BLOCK_BYTES));
+                    Kind.INVALID,
+                    "cannot create the VDI image: the maximum size is %d bytes".formatted(BLOCKS_MAX * BLOCK_BYTES));
         }
         long data = roundUp(HEADER_BYTES + blocks * Integer.BYTES, SECTOR_BYTES);
         return new VdiLayout(roundUp(bytes, SECTOR_BYTES), BLOCK_BYTES, HEADER_BYTES, data);

@@ -45,7 +45,8 @@ record Chs(int cylinders, int heads, int sectors) {
         long total = Math.ceilDiv(bytes, SECTOR_BYTES);
         if (total > SECTORS_MAX) {
             throw new BlockException(
-                    Kind.INVALID, "no such VHD image: it has at most %d bytes".formatted(SECTORS_MAX * SECTOR_BYTES));
+                    Kind.INVALID,
+                    "cannot create the VHD image: the maximum size is %d bytes".formatted(SECTORS_MAX * SECTOR_BYTES));
         }
         if (exact || total >= MAX.total()) {
             return MAX;

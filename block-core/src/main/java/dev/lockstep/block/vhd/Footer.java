@@ -74,11 +74,11 @@ record Footer(DiskType type, long size, long headerOffset, ByteBuffer bytes) {
             case "" -> BY_GEOMETRY.contains(new String(creator, StandardCharsets.ISO_8859_1));
             default ->
                 throw new BlockException(
-                        Kind.INVALID, "force_size_calc is chs or current_size, not '%s'".formatted(sizeBy));
+                        Kind.INVALID, "force_size_calc must be chs or current_size, not '%s'".formatted(sizeBy));
         };
         size = byGeometry ? geometry.length(size) : size;
         long most = type == DiskType.FIXED ? fields.file().size() - BYTES : Long.MAX_VALUE;
-        fields.require(size >= 0 && size % BYTES == 0 && size <= most, "its disk has %d bytes", size);
+        fields.require(size >= 0 && size % BYTES == 0 && size <= most, "its disk size is %d bytes", size);
         return new Footer(type, size, fields.u64(16), bytes);
     }
 

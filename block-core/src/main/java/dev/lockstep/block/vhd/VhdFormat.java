@@ -71,7 +71,7 @@ public final class VhdFormat implements DiskFormat {
                         FORCE_SIZE,
                         Setting.Kind.TRUTH,
                         null,
-                        "Exactly the length that is asked for, not the next that has a geometry"));
+                        "Use the exact size instead of rounding it up to a CHS geometry"));
     }
 
     @Override
@@ -94,7 +94,8 @@ public final class VhdFormat implements DiskFormat {
             default ->
                 throw new BlockException(
                         Kind.INVALID,
-                        "no such VHD image: subformat is dynamic or fixed, not '%s'".formatted(disk.get(SUBFORMAT)));
+                        "cannot create the VHD image: subformat must be dynamic or fixed, not '%s'"
+                                .formatted(disk.get(SUBFORMAT)));
         }
     }
 

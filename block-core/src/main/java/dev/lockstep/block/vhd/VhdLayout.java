@@ -32,7 +32,7 @@ record VhdLayout(Footer footer, long blockBytes, long tableStart, long entries) 
     static Fields header(HostFile file, Footer footer) throws BlockException {
         Fields header =
                 Fields.read(file, "VHD", Math.max(0, footer.headerOffset()), HEADER_BYTES, ByteOrder.BIG_ENDIAN);
-        header.require(header.has(0, COOKIE), "no header is at %d", footer.headerOffset());
+        header.require(header.has(0, COOKIE), "there is no dynamic header at offset %d", footer.headerOffset());
         header.require(
                 header.bytes().getInt(CHECKSUM) == Footer.checksum(header.bytes(), CHECKSUM),
                 "the dynamic header's checksum is wrong; restore the file from a backup");
@@ -45,7 +45,7 @@ record VhdLayout(Footer footer, long blockBytes, long tableStart, long entries) 
         long table = header.u64(16);
         header.require(
                 block >= SECTOR_BYTES && Long.bitCount(block) == 1 && block <= BLOCK_BYTES_MAX,
-                "its blocks have %d bytes",
+                "its block size is %d bytes",
                 block);
         header.require(
                 footer.size() <= entries * block,
@@ -56,7 +56,7 @@ record VhdLayout(Footer footer, long blockBytes, long tableStart, long entries) 
                 table >= HEADER_BYTES
                         && table % SECTOR_BYTES == 0
                         && table <= header.file().size() - entries * Integer.BYTES,
-                "its table of %d blocks would be at %d, outside of the file",
+                "its table of %d blocks at offset %d is outside the file",
                 entries,
                 table);
         return new VhdLayout(footer, block, table, entries);

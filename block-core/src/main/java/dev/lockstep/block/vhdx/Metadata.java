@@ -51,7 +51,7 @@ final class Metadata {
                 return regions(list);
             }
         }
-        throw file.corrupt("both lists of regions are damaged");
+        throw file.corrupt("both region tables are damaged");
     }
 
     private static Map<String, Place> regions(Fields list) throws BlockException {
@@ -76,12 +76,16 @@ final class Metadata {
         Fields list = Fields.read(file, "VHDX", region.start(), LIST_BYTES, ByteOrder.LITTLE_ENDIAN);
         list.require(list.has(0, "metadata"), "its metadata is missing");
         int count = list.bytes().getShort(10) & 0xffff;
-        list.require(count <= ENTRIES_MAX, "it has %d items of metadata", count);
+        list.require(count <= ENTRIES_MAX, "it has %d metadata items", count);
         Map<String, Place> items = new TreeMap<>();
         for (int at = ENTRY_BYTES; at < (count + 1) * ENTRY_BYTES; at += ENTRY_BYTES) {
             long offset = list.u32(at + 16);
             long length = list.u32(at + 20);
-            list.require(offset + length <= region.bytes(), "an item of metadata has %d bytes at %d", length, offset);
+            list.require(
+                    offset + length <= region.bytes(),
+                    "a metadata item of %d bytes at %d is outside its region",
+                    length,
+                    offset);
             boolean required = (list.u32(at + 24) & 4) != 0;
             items.put(identity(list, at), new Place(region.start() + offset, length, required));
         }
@@ -95,13 +99,13 @@ final class Metadata {
     private static Map<String, Place> known(Fields list, Map<String, Place> found, List<String> identities)
             throws BlockException {
         for (String each : identities) {
-            list.require(found.containsKey(each), "a part of it is missing: " + each);
+            list.require(found.containsKey(each), "a required region or metadata item is missing: " + each);
         }
         for (Map.Entry<String, Place> each : found.entrySet()) {
             if (each.getValue().required()
                     && !identities.contains(each.getKey())
                     && !each.getKey().equals(PARENT)) {
-                throw list.unsupported("a VHDX with a part that is not supported");
+                throw list.unsupported("the VHDX requires a region or metadata item that is not supported");
             }
         }
         return found;

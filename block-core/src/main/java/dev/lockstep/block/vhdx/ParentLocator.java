@@ -24,9 +24,9 @@ final class ParentLocator {
     static Parent parent(HostFile file, Place item) throws BlockException {
         int length = (int) Math.min(BYTES_MAX, item.bytes());
         Fields list = Fields.read(file, "VHDX", item.start(), length, ByteOrder.LITTLE_ENDIAN);
-        list.require(length >= ENTRIES, "it does not say where its parent is");
+        list.require(length >= ENTRIES, "the parent locator is too short");
         int end = ENTRIES + (list.bytes().getShort(COUNT) & 0xffff) * ENTRY_BYTES;
-        list.require(end <= length, "the list of its parent's names is longer than its place");
+        list.require(end <= length, "the parent locator has more entries than fit into it");
         String beside = "";
         String relative = "";
         List<String> ids = new ArrayList<>();
@@ -50,7 +50,7 @@ final class ParentLocator {
     private static String text(Fields list, int offset, int length) throws BlockException {
         long start = list.u32(offset);
         int bytes = list.bytes().getShort(length) & 0xffff;
-        list.require(start + bytes <= list.bytes().limit(), "a name of its parent lies outside of it");
+        list.require(start + bytes <= list.bytes().limit(), "an entry of the parent locator points outside it");
         byte[] text = new byte[bytes];
         list.bytes().get((int) start, text);
         return new String(text, StandardCharsets.UTF_16LE);

@@ -92,12 +92,12 @@ public final class VhdxFormat implements DiskFormat {
     @Override
     public List<Setting> settings() {
         return List.of(
-                new Setting(LOG_SIZE, Setting.Kind.SIZE, "1048576", "A multiple of 1M"),
+                new Setting(LOG_SIZE, Setting.Kind.SIZE, "1048576", "Log size, a multiple of 1M"),
                 new Setting(
                         BLOCK_SIZE,
                         Setting.Kind.SIZE,
                         "0",
-                        "A power of two from 1M to 256M, or 0 for one that fits the disk"),
+                        "Block size, a power of two from 1M to 256M; 0 chooses it from the disk size"),
                 new Setting(SUBFORMAT, Setting.Kind.TEXT, null, "dynamic (the default) or fixed"),
                 new Setting(
                         ZERO_STATE,
@@ -123,13 +123,13 @@ public final class VhdxFormat implements DiskFormat {
         long size = Math.ceilDiv(disk.bytes(), 512) * 512;
         require(
                 Long.bitCount(block) == 1 && block >= VhdxLayout.MEBIBYTE && block <= 256 * VhdxLayout.MEBIBYTE,
-                "block_size is a power of two from 1M to 256M");
+                "block_size must be a power of two from 1M to 256M");
         require(
                 log >= VhdxLayout.MEBIBYTE && log <= VhdxLog.BYTES_MAX && log % VhdxLayout.MEBIBYTE == 0,
-                "log_size is a multiple of 1M, at most 256M");
-        require(size <= SIZE_MAX * GIBIBYTE, "it has at most 64 TiB");
+                "log_size must be a multiple of 1M, at most 256M");
+        require(size <= SIZE_MAX * GIBIBYTE, "the maximum size is 64 TiB");
         boolean fixed = disk.get(SUBFORMAT).equals("fixed");
-        require(fixed || List.of("", "dynamic").contains(disk.get(SUBFORMAT)), "subformat is dynamic or fixed");
+        require(fixed || List.of("", "dynamic").contains(disk.get(SUBFORMAT)), "subformat must be dynamic or fixed");
         long blocks = Math.ceilDiv(size, block);
         long entries = blocks + blocks / ((512L << 23) / block);
         long start = VhdxHeader.END + log;
@@ -168,7 +168,7 @@ public final class VhdxFormat implements DiskFormat {
 
     private static void require(boolean possible, String rule) throws BlockException {
         if (!possible) {
-            throw new BlockException(Kind.INVALID, "no such VHDX image: " + rule);
+            throw new BlockException(Kind.INVALID, "cannot create the VHDX image: " + rule);
         }
     }
 }

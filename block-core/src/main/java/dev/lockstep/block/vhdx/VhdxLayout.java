@@ -58,12 +58,12 @@ record VhdxLayout(
         long sector = item(file, items, Metadata.SECTOR_BYTES).u32(0);
         Place locator = items.get(Metadata.PARENT);
         boolean above = (parameters.u32(4) & HAS_PARENT) != 0;
-        parameters.require(!above || locator != null, "it does not say where its parent is");
+        parameters.require(!above || locator != null, "the parent locator is missing");
         parameters.require(
                 block >= MEBIBYTE && block <= (above ? UNITED_BYTES_MAX : BLOCK_BYTES_MAX) && Long.bitCount(block) == 1,
-                "its blocks have %d bytes",
+                "its block size is %d bytes",
                 block);
-        parameters.require(sector == 512 || sector == 4096, "its sectors have %d bytes", sector);
+        parameters.require(sector == 512 || sector == 4096, "its sector size is %d bytes", sector);
         long group = (sector << 23) / block;
         long blocks = Math.ceilDiv(size, block);
         parameters.require(
@@ -123,7 +123,7 @@ record VhdxLayout(
         file.read(tableStart + (index(block - block % group) + group) * Long.BYTES, leads);
         long bits = leads.getLong(0);
         if ((bits & STATE) != PRESENT || place(bits) > file.size() - BITMAP_BYTES) {
-            throw file.corrupt("nothing tells which sectors of a block are its parent's");
+            throw file.corrupt("the sector bitmap of a partially present block is missing");
         }
         ByteBuffer bitmap = ByteBuffer.allocate(bitmapBytes);
         file.read(place(bits) + block % group * bitmapBytes, bitmap);

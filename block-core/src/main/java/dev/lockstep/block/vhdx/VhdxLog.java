@@ -58,7 +58,7 @@ final class VhdxLog {
                 || log.bytes % SECTOR != 0
                 || log.start < VhdxHeader.END
                 || log.start > file.size() - log.bytes) {
-            throw file.corrupt("its log would have %d bytes at %d".formatted(log.bytes, log.start));
+            throw file.corrupt("its log of %d bytes at offset %d is invalid".formatted(log.bytes, log.start));
         }
         log.find();
         log.active = log.findActive();
@@ -69,7 +69,7 @@ final class VhdxLog {
                             .formatted(file.description(), log.active.getLast().flushedBytes()));
         }
         if (log.fileBytes() - file.size() > GROWTH_MAX) {
-            throw file.corrupt("its log would make it %d bytes long".formatted(log.fileBytes()));
+            throw file.corrupt("its log would grow the file to %d bytes".formatted(log.fileBytes()));
         }
         return log;
     }
@@ -169,7 +169,7 @@ final class VhdxLog {
             int at = place % SECTOR;
             long target = sector.u64(at + 16);
             if (target < 0 || target % SECTOR != 0 || target > entry.fileBytes) {
-                throw file.corrupt("its log changes what would be at %d".formatted(target));
+                throw file.corrupt("its log has an entry for the invalid offset %d".formatted(target));
             }
             if (sector.has(at, "zero")) {
                 changed.zero(target, Math.max(0, sector.u64(at + 8)), WriteFlag.NONE);

@@ -28,7 +28,9 @@ record DescriptorText(HostFile file, long start, long bytes) {
 
     private byte[] contents() throws BlockException {
         if (start < 0 || bytes < 0 || bytes > Descriptor.BYTES_MAX) {
-            throw Descriptor.invalid(file.description(), "it would have %d bytes at %d".formatted(bytes, start));
+            throw Descriptor.invalid(
+                    file.description(),
+                    "its size of %d bytes or its offset %d is out of range".formatted(bytes, start));
         }
         byte[] contents = new byte[(int) bytes];
         file.read(start, ByteBuffer.wrap(contents));

@@ -68,7 +68,7 @@ record SparseLayout(
         if (header.u64(56) == AT_END) {
             Fields last = Fields.read(
                     file, "VMDK", Math.max(0, file.size() - 2 * SECTOR_BYTES), SECTOR_BYTES, ByteOrder.LITTLE_ENDIAN);
-            last.require(last.has(0, MAGIC), "the file ends before its directory does");
+            last.require(last.has(0, MAGIC), "the footer is missing; the file may be truncated");
             header = last;
         }
         return of(header);
@@ -84,7 +84,7 @@ record SparseLayout(
         long flags = header.u32(8);
         long version = header.u32(4);
         if (version < 1 || version > 3) {
-            throw header.unsupported("a VMDK of version %d; versions 1 to 3 are supported".formatted(version));
+            throw header.unsupported("VMDK version %d is not supported; versions 1 to 3 are".formatted(version));
         }
         long capacity = header.u64(12);
         long grain = header.u64(20);
@@ -97,7 +97,7 @@ record SparseLayout(
                 "its line ends were converted; transfer the file again in binary mode");
         header.require(
                 grain >= 1 && grain <= (packed ? PACKED_BYTES_MAX : 1 << 30) / SECTOR_BYTES,
-                "its grains have %d sectors",
+                "its grain size is %d sectors",
                 grain);
         header.require(entries >= 1 && entries <= TABLE_ENTRIES, "its tables have %d entries", entries);
         checkDirectory(header, directory, capacity, grain * entries);
@@ -124,7 +124,7 @@ record SparseLayout(
     private static SparseLayout readOld(Fields header) throws BlockException {
         long grain = header.u32(16);
         long entries = 4096;
-        header.require(grain >= 1 && grain <= 1 << 21, "its grains have %d sectors", grain);
+        header.require(grain >= 1 && grain <= 1 << 21, "its grain size is %d sectors", grain);
         checkDirectory(header, header.u32(20), header.u32(12), grain * entries);
         return new SparseLayout(
                 header.u32(12) * SECTOR_BYTES,
@@ -164,8 +164,8 @@ record SparseLayout(
         if (data + Math.ceilDiv(bytes, SECTOR_BYTES) >= 1L << 32) {
             throw new BlockException(
                     Kind.INVALID,
-                    "no such VMDK image: a sparse extent has less than 2 TiB; say -o"
-                            + " subformat=twoGbMaxExtentSparse or monolithicFlat");
+                    "cannot create the VMDK image: a sparse extent must be smaller than 2 TiB; use -o "
+                            + "subformat=twoGbMaxExtentSparse or monolithicFlat");
         }
         return new SparseLayout(
                 Math.ceilDiv(bytes, SECTOR_BYTES) * SECTOR_BYTES,
@@ -256,7 +256,7 @@ record SparseLayout(
         file.read(place(entry), marker);
         long length = Integer.toUnsignedLong(marker.getInt(8));
         if (length > 2 * blockBytes + SECTOR_BYTES) {
-            throw file.corrupt("grain %d would have %d compressed bytes".formatted(block, length));
+            throw file.corrupt("grain %d has an invalid compressed size of %d bytes".formatted(block, length));
         }
         byte[] packed = new byte[(int) length];
         file.read(place(entry) + MARKER_BYTES, ByteBuffer.wrap(packed));

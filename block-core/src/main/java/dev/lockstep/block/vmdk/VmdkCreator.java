@@ -21,16 +21,16 @@ import org.jspecify.annotations.Nullable;
 record VmdkCreator(NewDisk disk) {
     static final List<Setting> SETTINGS = List.of(
             text("adapter_type", "ide (the default), lsilogic, buslogic or legacyESX"),
-            text("backing_file", "File name of a base image, a VMDK as well"),
+            text("backing_file", "File name of a base image, which must be a VMDK"),
             text("backing_fmt", "vmdk"),
-            truth("compat6", "off", "Of version 6 of VMware's hardware"),
-            new Setting("hwversion", Setting.Kind.TEXT, "undefined", "Another version of the hardware"),
+            truth("compat6", "off", "Use virtual hardware version 6"),
+            new Setting("hwversion", Setting.Kind.TEXT, "undefined", "Virtual hardware version"),
             text(
                     "subformat",
                     "monolithicSparse (the default), monolithicFlat, twoGbMaxExtentSparse,"
                             + " twoGbMaxExtentFlat or streamOptimized"),
-            text("toolsversion", "The version of the guest's tools"),
-            truth("zeroed_grain", null, "Tables can say that a grain is zeroes"));
+            text("toolsversion", "Version of VMware Tools in the guest"),
+            truth("zeroed_grain", null, "Allow table entries that mark a grain as zeroed"));
 
     private static final long SPLIT_BYTES = 2L << 30;
     private static final int SECTOR_BYTES = 512;

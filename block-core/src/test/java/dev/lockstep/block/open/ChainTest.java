@@ -210,7 +210,7 @@ class ChainTest {
         try (Opened opened = open(image("top").with("data-file", moved))) {
             assertEquals(6, bytes(opened, 0).getFirst());
         }
-        assertRefused("leave data-file out", image("base").with("data-file", moved));
+        assertRefused("omit data-file", image("base").with("data-file", moved));
     }
 
     @Test
@@ -225,8 +225,8 @@ class ChainTest {
         }
         Options both = image("base").with("load-snapshot.id", "1");
         open(both.with("load-snapshot.name", "before")).close();
-        assertRefused("there is no snapshot '1, x'", both.with("load-snapshot.name", "x"));
-        assertRefused("there is no snapshot 'after'", image("base").with("load-snapshot", "after"));
+        assertRefused("the image has no snapshot '1, x'", both.with("load-snapshot.name", "x"));
+        assertRefused("the image has no snapshot 'after'", image("base").with("load-snapshot", "after"));
     }
 
     @Test

@@ -100,7 +100,7 @@ class DifferencingVhdTest {
 
         BlockException refused =
                 assertThrows(BlockException.class, () -> new VhdFormat().open(new Below(file, false, below)));
-        assertTrue(refused.getMessage().contains("only read"), refused.getMessage());
+        assertTrue(refused.getMessage().contains("cannot be written"), refused.getMessage());
     }
 
     /// Other programs mark only the sectors that they wrote, and read the others as zeroes.

@@ -220,7 +220,7 @@ class PrimaryNodeTest {
                 Optional.empty(),
                 false);
         IOException refusal = assertThrows(IOException.class, () -> PrimaryNode.start(options));
-        assertEquals("the file %s holds no key of the user 'bob'".formatted(keys), refusal.getMessage());
+        assertEquals("%s has no key for the user 'bob'".formatted(keys), refusal.getMessage());
     }
 
     @Test

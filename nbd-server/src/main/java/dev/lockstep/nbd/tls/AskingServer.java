@@ -146,7 +146,7 @@ final class AskingServer extends DefaultTlsServer {
         }
         throw new TlsFatalAlert(
                 AlertDescription.handshake_failure,
-                new SSLException("the client knows no signature of the server's key"));
+                new SSLException("the client supports no signature algorithm for the server's key"));
     }
 
     private static boolean isMadeBy(PrivateKey key, int scheme, boolean latest) {
@@ -187,7 +187,7 @@ final class AskingServer extends DefaultTlsServer {
                     TlsUtils.isTLSv13(context)
                             ? AlertDescription.certificate_required
                             : AlertDescription.bad_certificate,
-                    new SSLException("the client shows no certificate"));
+                    new SSLException("the client sent no certificate"));
         }
         TlsCertificate[] sent = certificate.getCertificateList();
         X509Certificate[] chain = new X509Certificate[sent.length];

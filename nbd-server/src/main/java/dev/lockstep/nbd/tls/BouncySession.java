@@ -20,7 +20,7 @@ final class BouncySession implements SSLSession {
     public Principal getPeerPrincipal() throws SSLPeerUnverifiedException {
         Principal known = peer;
         if (known == null) {
-            throw new SSLPeerUnverifiedException("the handshake has not ended");
+            throw new SSLPeerUnverifiedException("the handshake is not complete");
         }
         return known;
     }

@@ -36,7 +36,7 @@ final class HeapEngine extends SSLEngine {
             return new SSLEngineResult(Status.BUFFER_UNDERFLOW, engine.getHandshakeStatus(), 0, 0);
         }
         if (established && TlsRecord.isHandshake(src)) {
-            throw new SSLException("a second handshake is refused");
+            throw new SSLException("TLS renegotiation is not allowed");
         }
         int count = Math.min(record, src.remaining());
         encrypted.clear().put(0, src, src.position(), count).limit(count);

@@ -34,8 +34,7 @@ final class OwnCertificate {
         } catch (GeneralSecurityException e) {
             throw new IOException("the key in %s cannot be used: %s".formatted(keyFile, e.getMessage()), e);
         }
-        throw new IOException(
-                "the key in %s does not belong to the certificate in %s".formatted(keyFile, certificateFile));
+        throw new IOException("the key in %s does not match the certificate in %s".formatted(keyFile, certificateFile));
     }
 
     /// Makes sure that others will accept it today, if they know the same authorities.
@@ -56,7 +55,8 @@ final class OwnCertificate {
                     .validate(CertificateFactory.getInstance("X.509").generateCertPath(chain), parameters);
         } catch (CertificateExpiredException | CertificateNotYetValidException e) {
             throw new IOException(
-                    "the certificate in %s is not valid today (%s)".formatted(certificateFile, e.getMessage()), e);
+                    "the certificate in %s is expired or not yet valid (%s)".formatted(certificateFile, e.getMessage()),
+                    e);
         } catch (GeneralSecurityException e) {
             throw new IOException(
                     "the certificate in %s is not signed by an authority in %s (%s)"

@@ -143,7 +143,9 @@ final class Pem {
     private static byte[] decrypted(Path file, byte[] encrypted, char @Nullable [] password)
             throws IOException, GeneralSecurityException {
         if (password == null) {
-            throw new IOException("the private key in %s is encrypted: its password is missing".formatted(file));
+            throw new IOException(
+                    "the private key in %s is encrypted, and its password is missing; pass passwordid=SECRET"
+                            .formatted(file));
         }
         try {
             return decrypt(encrypted, password);

@@ -59,7 +59,7 @@ final class PskCredentials implements TlsCredentials {
     }
 
     private IOException unknownUser() {
-        return new IOException("the file %s holds no key of the user '%s'".formatted(file, username));
+        return new IOException("%s has no key for the user '%s'".formatted(file, username));
     }
 
     private Map<String, byte[]> load() throws IOException {

@@ -68,7 +68,7 @@ public final class ReloadedFiles<T> {
         try {
             return loader.load();
         } catch (IOException e) {
-            LOG.error("{}; what was read before stays in use", e.getMessage());
+            LOG.error("{}; the previous contents remain in use", e.getMessage());
             return old;
         }
     }

@@ -110,9 +110,10 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
         try {
             handshake();
         } catch (SSLException e) {
-            throw new IOException("TLS does not come about: " + TlsFailure.words(e), e);
+            throw new IOException("the TLS handshake failed: " + TlsFailure.words(e), e);
         } catch (IOException e) {
-            throw new IOException("the other side hung up in the TLS handshake; perhaps it wants other credentials", e);
+            throw new IOException(
+                    "the peer disconnected during the TLS handshake; it may require different credentials", e);
         }
     }
 
@@ -300,7 +301,7 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
         switch (result.getStatus()) {
             case CLOSED -> {
                 flush();
-                throw new EOFException("the other side has ended TLS");
+                throw new EOFException("the peer has closed the TLS session");
             }
             case BUFFER_OVERFLOW, BUFFER_UNDERFLOW ->
                 throw new SSLException("a record of %d bytes".formatted(sending.remaining()));

@@ -13,9 +13,9 @@ import org.jspecify.annotations.Nullable;
 
 /// Why a handshake failed, in words for people.
 public final class TlsFailure {
-    private static final String STRANGER = "the certificate is not signed by an authority that is trusted here";
+    private static final String STRANGER = "the certificate is not signed by a trusted authority";
 
-    private static final String GONE = "the other side hung up";
+    private static final String GONE = "the peer disconnected";
 
     static final String NOT_TLS = "the other side does not use TLS; configure TLS on both sides or on neither";
 
@@ -34,11 +34,11 @@ public final class TlsFailure {
                 case NotSslRecordException _ -> NOT_TLS;
                 case SSLException e
                 when String.valueOf(e.getMessage()).contains("certificate_required") ->
-                    "the server wants a certificate: client-cert.pem, client-key.pem";
+                    "the server requires a client certificate; provide client-cert.pem and client-key.pem";
                 case CertificateRevokedException _ -> "the certificate has been revoked";
                 case CertPathValidatorException e
                 when e.getReason() == CertPathValidatorException.BasicReason.UNDETERMINED_REVOCATION_STATUS ->
-                    "no list in ca-crl.pem says whether the certificate was revoked";
+                    "ca-crl.pem has no current revocation list from the certificate's issuer";
                 case CertPathValidatorException e when e.getReason() == PKIXReason.NO_TRUST_ANCHOR -> STRANGER;
                 case CertPathBuilderException e when e.getCause() == null -> STRANGER;
                 default -> cause.getMessage() == null ? words : cause.getMessage();

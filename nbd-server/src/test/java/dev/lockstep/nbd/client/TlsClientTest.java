@@ -256,7 +256,7 @@ class TlsClientTest {
             wire.answer(NbdProtocol.OPT_GO, new OptionReply.Ack());
         })) {
             String words = failure(server.options().withTls(x509()));
-            assertTrue(words.contains("unencrypted data") || words.contains("TLS does not"), words);
+            assertTrue(words.contains("unencrypted data") || words.contains("the TLS handshake failed"), words);
         }
     }
 

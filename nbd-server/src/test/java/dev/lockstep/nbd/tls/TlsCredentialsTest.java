@@ -239,7 +239,7 @@ class TlsCredentialsTest {
                         "activation_date = \"2020-01-01 00:00:00\"",
                         "expiration_date = \"2020-02-01 00:00:00\"");
         assertClientRefuses(careless, client(), "localhost", "expired");
-        assertComplains("is not valid today (NotAfter: ", careless);
+        assertComplains("is expired or not yet valid (NotAfter: ", careless);
         TlsCredentials.x509(dir, Endpoint.SERVER, false, null, false).check();
     }
 
@@ -252,7 +252,7 @@ class TlsCredentialsTest {
                 String words =
                         String.valueOf(assertThrows(IOException.class, handshake(near, client(), "localhost")::call)
                                 .getMessage());
-                assertTrue(words.contains("perhaps it wants other credentials"), words);
+                assertTrue(words.contains("may require different credentials"), words);
             }
         }
     }
@@ -283,7 +283,7 @@ class TlsCredentialsTest {
         Path stranger = authority().server(folder.resolve("stranger"));
         Files.copy(
                 stranger.resolve("server-key.pem"), dir.resolve("server-key.pem"), StandardCopyOption.REPLACE_EXISTING);
-        assertComplains("does not belong to the certificate", server());
+        assertComplains("does not match the certificate", server());
         Files.copy(
                 stranger.resolve("server-cert.pem"),
                 dir.resolve("server-cert.pem"),

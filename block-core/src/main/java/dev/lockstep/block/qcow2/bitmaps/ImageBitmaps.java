@@ -132,11 +132,14 @@ public final class ImageBitmaps implements BitmapKeeper {
 
     @Override
     public void checkAddition(int granularityBits, int kept) throws BlockException {
-        require(header.version() >= 3, Kind.UNSUPPORTED, "images of version 2 have no bitmaps");
+        require(
+                header.version() >= 3,
+                Kind.UNSUPPORTED,
+                "version 2 images cannot store bitmaps; upgrade with `img amend -o compat=1.1`");
         require(
                 kept < BitmapsExtension.COUNT_MAX,
                 Kind.UNSUPPORTED,
-                "%d bitmaps are the most that are possible".formatted(BitmapsExtension.COUNT_MAX));
+                "the limit of %d bitmaps is reached; remove one first".formatted(BitmapsExtension.COUNT_MAX));
         require(
                 fits(bitmaps.size(), granularityBits),
                 Kind.INVALID,

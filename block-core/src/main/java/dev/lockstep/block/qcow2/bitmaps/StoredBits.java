@@ -40,7 +40,7 @@ final class StoredBits implements StoredMarks {
     static StoredBits of(HostFile file, BitmapEntry entry, int clusterBytes, long size) throws BlockException {
         StoredBits bits = new StoredBits(file, entry, clusterBytes, DirtyBitmap.count(size, entry.granularityBits()));
         if (bits.tableEntries() != entry.tableEntries() && !entry.inUse()) {
-            throw bits.corrupt("bitmap_table_size is %d, and the disk's length demands %d"
+            throw bits.corrupt("bitmap_table_size is %d, but the disk size requires %d"
                     .formatted(entry.tableEntries(), bits.tableEntries()));
         }
         return bits;
@@ -145,7 +145,7 @@ final class StoredBits implements StoredMarks {
     /// A damaged image may have put something else there as well.
     private long own(long offset, int index, Tables tables) throws BlockException {
         if (tables.refcounts().get(tables.geometry().cluster(offset)) != 1) {
-            throw corrupt("entry %d of the bitmap table is 0x%x, not its own".formatted(index, offset));
+            throw corrupt("entry %d of the bitmap table is 0x%x, whose refcount is not 1".formatted(index, offset));
         }
         return offset;
     }

@@ -59,7 +59,7 @@ final class BitmapScan {
             boolean aligned = geometry.clusterStart(offset) == offset;
             if (!aligned || (others != 0 && (others != ALL_ONES || offset != 0))) {
                 findings.corruption(
-                        "the table of bitmap '%s' has an entry that cannot be: 0x%x".formatted(bitmap.name(), word));
+                        "the table of bitmap '%s' has an invalid entry: 0x%x".formatted(bitmap.name(), word));
             } else if (offset != 0) {
                 references.add("a bitmap's cluster", offset, geometry.clusterBytes(), 1);
             }

@@ -130,13 +130,13 @@ final class EntryScan implements L2Visitor {
     /// @return what the entry is to be
     private Entry compressed(Entry entry, long tables, boolean active) throws BlockException {
         if (external) {
-            findings.corruption("the L2 entry at 0x%x is of a compressed cluster, and the data are in a data file"
+            findings.corruption("the L2 entry at 0x%x is compressed, which is not allowed with an external data file"
                     .formatted(entry.at));
             return withoutData(entry);
         }
         Entry wanted = entry;
         if (L2Entry.isCopied(entry.word) || entry.bitmap != 0) {
-            findings.corruption("the L2 entry at 0x%x cannot be of a compressed cluster: 0x%x 0x%x"
+            findings.corruption("the L2 entry at 0x%x is not a valid compressed cluster: 0x%x 0x%x"
                     .formatted(entry.at, entry.word, entry.bitmap));
             wanted = entry.with(entry.word & ~L2Entry.COPIED).withBitmap(0);
         }
@@ -163,7 +163,7 @@ final class EntryScan implements L2Visitor {
         }
         long bitmap = impossibleSubclusters(entry.bitmap, hasPlace);
         if (bitmap != 0) {
-            findings.corruption("the L2 entry at 0x%x has impossible subclusters: 0x%x 0x%x"
+            findings.corruption("the L2 entry at 0x%x has an invalid subcluster bitmap: 0x%x 0x%x"
                     .formatted(entry.at, entry.word, entry.bitmap));
             wanted = wanted.withBitmap(entry.bitmap & ~bitmap);
         }

@@ -57,7 +57,7 @@ public final class Qcow2Checker {
             if (references.found(at) > most) {
                 throw new BlockException(
                         Kind.UNSUPPORTED,
-                        "%s: the cluster at 0x%x has %d references, more than %d bits can count"
+                        "%s: the cluster at 0x%x has %d references, which exceeds a refcount of %d bits"
                                 .formatted(
                                         image.description(),
                                         at << image.geometry().clusterBits(),

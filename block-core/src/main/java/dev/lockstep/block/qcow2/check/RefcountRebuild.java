@@ -40,8 +40,8 @@ final class RefcountRebuild {
             throw new BlockException(
                     Kind.CORRUPT,
                     image.description()
-                            + ": the refcounts cannot be rebuilt: there are clusters in use so far"
-                            + " back in the file that a refcount table for them would be too long");
+                            + ": cannot rebuild the refcounts: clusters are in use at such high offsets that the refcount "
+                            + "table would be too large");
         }
         write();
         image.sync();

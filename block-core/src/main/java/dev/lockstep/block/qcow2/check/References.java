@@ -134,7 +134,7 @@ final class References {
             long refcount = recorded(at);
             if (total > 1 && structure.get(at) > 0) {
                 overlapping = true;
-                findings.corruption("cluster %d: refcounts, and in use for something else".formatted(at));
+                findings.corruption("cluster %d: a refcount block is also used for something else".formatted(at));
             }
             end = total != 0 || refcount != 0 ? at + 1 : end;
             int order = Long.compareUnsigned(refcount, total);

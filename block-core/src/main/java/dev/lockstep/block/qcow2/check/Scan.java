@@ -45,8 +45,7 @@ final class Scan {
         if (scan.isIncomplete()) {
             throw new BlockException(
                     Kind.IO,
-                    "%s: a table cannot be read, so that no refcount is changed any more"
-                            .formatted(image.description()));
+                    "%s: a table cannot be read, so the refcounts are left unchanged".formatted(image.description()));
         }
         return scan;
     }

@@ -95,7 +95,7 @@ final class TableWalk {
     private long l1Entry(long word, long at, long weight) throws BlockException {
         long mended = word;
         if (L2Entry.isDamagedL1(word, geometry)) {
-            findings.corruption("the L1 entry at 0x%x cannot be: 0x%x".formatted(at, word));
+            findings.corruption("the L1 entry at 0x%x is invalid: 0x%x".formatted(at, word));
             mended &= L2Entry.COPIED | L2Entry.OFFSET_MASK;
         }
         long offset = L2Entry.offset(word);

@@ -46,7 +46,7 @@ final class DeflateCodec implements ClusterCodec {
             inflater.setInput(stored);
             while (cluster.hasRemaining()) {
                 if (inflater.inflate(cluster) == 0) {
-                    throw damaged("they end %d bytes short of a cluster".formatted(cluster.remaining()));
+                    throw damaged("the data ends %d bytes short of a cluster".formatted(cluster.remaining()));
                 }
             }
         } catch (DataFormatException e) {
@@ -58,6 +58,6 @@ final class DeflateCodec implements ClusterCodec {
     }
 
     private static BlockException damaged(String why) {
-        return new BlockException(Kind.CORRUPT, "the deflated bytes are damaged: " + why);
+        return new BlockException(Kind.CORRUPT, "the deflate stream is damaged: " + why);
     }
 }

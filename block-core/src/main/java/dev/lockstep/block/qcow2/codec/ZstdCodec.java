@@ -72,14 +72,14 @@ final class ZstdCodec implements ClusterCodec {
             stored.position(stored.position() + (int) length);
             cluster.position(cluster.position() + made);
         } catch (ZstdException e) {
-            throw new BlockException(Kind.CORRUPT, "the frame of zstd is damaged: " + e.getMessage(), e);
+            throw new BlockException(Kind.CORRUPT, "the zstd frame is damaged: " + e.getMessage(), e);
         }
     }
 
     private static BlockException unavailable(LinkageError e) {
         return new BlockException(
                 Kind.UNSUPPORTED,
-                "zstd's library cannot be loaded: %s (-DZstdTempFolder=DIR names a folder that it"
+                "the zstd library cannot be loaded: %s (set -DZstdTempFolder=DIR to a directory that it"
                                 .formatted(e.getMessage())
                         + " can be unpacked to)",
                 e);

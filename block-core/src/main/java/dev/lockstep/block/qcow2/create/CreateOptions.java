@@ -91,15 +91,15 @@ public record CreateOptions(
     /// Says in one sentence what of these options is not possible, alone or together.
     void check() throws BlockException {
         require(size >= 0, "its size is negative or more than 2^63 bytes");
-        require(version == 2 || version == 3, "compat is 0.10 or 1.1");
+        require(version == 2 || version == 3, "compat must be 0.10 or 1.1");
         require(
                 Integer.bitCount(clusterSize) == 1
                         && clusterSize >= 1 << Geometry.CLUSTER_BITS_MIN
                         && clusterSize <= 1 << Geometry.CLUSTER_BITS_MAX,
-                "cluster_size is a power of two from 512 to 2M");
+                "cluster_size must be a power of two from 512 to 2M");
         require(
                 Integer.bitCount(refcountBits) == 1 && refcountBits > 0 && refcountBits <= 64,
-                "refcount_bits is a power of two from 1 to 64");
+                "refcount_bits must be a power of two from 1 to 64");
         require(
                 !extendedL2 || clusterSize >= 1 << Header.EXTENDED_CLUSTER_BITS_MIN,
                 "extended_l2 needs a cluster_size of at least 16384");
@@ -111,10 +111,10 @@ public record CreateOptions(
             require(dataFile == null, "data_file needs compat=1.1");
         }
         require(!dataFileRaw || dataFile != null, "data_file_raw needs a data_file");
-        require(!dataFileRaw || lock == null, "nobody could read an encrypted data_file as raw");
+        require(!dataFileRaw || lock == null, "data_file_raw cannot be combined with encryption");
         require(
                 lock == null || preallocation == Preallocation.OFF,
-                "an encrypted image has no preallocation: what is not written yet would be no zeroes");
+                "an encrypted image cannot be preallocated, because unwritten clusters would not read as zeroes");
         require(!dataFileRaw || backingFile == null, "an image with data_file_raw cannot have a backing file");
         require(
                 preallocation == Preallocation.OFF || backingFile == null || extendedL2,
@@ -122,7 +122,7 @@ public record CreateOptions(
         require(
                 backingFile == null
                         || backingFile.getBytes(StandardCharsets.UTF_8).length <= Header.BACKING_FILE_BYTES_MAX,
-                "a backing file's name has at most 1023 bytes");
+                "the backing file name is longer than 1023 bytes");
         long l1Entries = geometry().l1Entries(size);
         require(
                 l1Entries <= Header.L1_ENTRIES_MAX,
@@ -141,7 +141,7 @@ public record CreateOptions(
 
     private static void require(boolean possible, String rule) throws BlockException {
         if (!possible) {
-            throw new BlockException(Kind.INVALID, "no such qcow2 image: " + rule);
+            throw new BlockException(Kind.INVALID, "cannot create the qcow2 image: " + rule);
         }
     }
 }

@@ -50,7 +50,8 @@ record ImagePlan(long luks, long refcountTable, long refcountBlocks, long l1, lo
         if (refcountTable * options.clusterSize() > Header.REFCOUNT_TABLE_BYTES_MAX) {
             throw new BlockException(
                     Kind.INVALID,
-                    "no such qcow2 image: preallocated, its size, %d bytes, is too large for".formatted(options.size())
+                    "cannot create the qcow2 image: with preallocation, a size of %d bytes is too large for"
+                                    .formatted(options.size())
                             + " clusters of %d bytes and refcounts of %d bits"
                                     .formatted(options.clusterSize(), options.refcountBits()));
         }

@@ -82,7 +82,7 @@ public record BitmapEntry(
         for (int index = 0; index < count; index++) {
             BitmapEntry entry = new Reader(bytes, header, index, description).read();
             if (!names.add(entry.name)) {
-                throw corrupt(description, index, "its name was the name of another");
+                throw corrupt(description, index, "its name is not unique");
             }
             entries.add(entry);
         }

@@ -67,7 +67,7 @@ final class HeaderExtensions {
     /// Where the LUKS header is.
     EncryptionExtension encryption() throws BlockException {
         if (encryption == null || encryption.remaining() != EncryptionExtension.BYTES) {
-            throw reader.corrupt("crypt_method is 2, and no extension says where the LUKS header is");
+            throw reader.corrupt("crypt_method is 2, but the encryption header extension is missing");
         }
         long bytes = encryption.getLong(8);
         if (bytes <= 0) {
@@ -84,17 +84,18 @@ final class HeaderExtensions {
             return null;
         }
         if (bitmaps.remaining() != BitmapsExtension.BYTES) {
-            throw reader.corrupt("the bitmaps extension has %d bytes; it is %d bytes long"
+            throw reader.corrupt("the bitmaps extension has %d bytes instead of %d"
                     .formatted(bitmaps.remaining(), BitmapsExtension.BYTES));
         }
         long count = Integer.toUnsignedLong(bitmaps.getInt(0));
         if (count < 1 || count > BitmapsExtension.COUNT_MAX) {
-            throw reader.corrupt("nb_bitmaps is %d; possible are 1 to %d".formatted(count, BitmapsExtension.COUNT_MAX));
+            throw reader.corrupt(
+                    "nb_bitmaps is %d; the allowed range is 1 to %d".formatted(count, BitmapsExtension.COUNT_MAX));
         }
         long bytes = bitmaps.getLong(8);
         long bytesMin = count * BitmapEntry.BYTES_MIN;
         if (bytes < bytesMin || bytes > BitmapsExtension.DIRECTORY_BYTES_MAX) {
-            throw reader.corrupt("bitmap_directory_size is %s; %d bitmaps need %d, and at most %d is possible"
+            throw reader.corrupt("bitmap_directory_size is %s; %d bitmaps need %d, and the maximum is %d"
                     .formatted(Long.toUnsignedString(bytes), count, bytesMin, BitmapsExtension.DIRECTORY_BYTES_MAX));
         }
         long offset = bitmaps.getLong(16);

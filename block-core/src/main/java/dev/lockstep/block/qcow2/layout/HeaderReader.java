@@ -20,17 +20,17 @@ final class HeaderReader {
 
     int clusterBytes() throws BlockException {
         if (head.limit() < Header.PROBE_BYTES || head.getInt(0) != Header.MAGIC) {
-            throw error(Kind.INVALID, "this is no qcow2 image: it does not begin with 'QFI\\xfb'");
+            throw error(Kind.INVALID, "this is not a qcow2 image: it does not begin with 'QFI\\xfb'");
         }
         int version = version();
         if (version != 2 && version != 3) {
-            throw error(Kind.UNSUPPORTED, "version is %s; known are 2 and 3".formatted(unsigned(version)));
+            throw error(Kind.UNSUPPORTED, "version is %s; only 2 and 3 are supported".formatted(unsigned(version)));
         }
         int bits = head.getInt(HeaderFormat.CLUSTER_BITS);
         if (bits < Geometry.CLUSTER_BITS_MIN || bits > Geometry.CLUSTER_BITS_MAX) {
             throw error(
                     Kind.UNSUPPORTED,
-                    "cluster_bits is %s; possible are %d to %d"
+                    "cluster_bits is %s; the allowed range is %d to %d"
                             .formatted(unsigned(bits), Geometry.CLUSTER_BITS_MIN, Geometry.CLUSTER_BITS_MAX));
         }
         return 1 << bits;
@@ -63,14 +63,14 @@ final class HeaderReader {
         if (version() == 3 && head.limit() >= HeaderFormat.V3_BYTES) {
             bytes = head.getInt(HeaderFormat.HEADER_LENGTH);
             if (bytes < HeaderFormat.V3_BYTES || bytes % 8 != 0) {
-                throw corrupt("header_length is %s; it is a multiple of 8 and at least %d"
+                throw corrupt("header_length is %s; it must be a multiple of 8 and at least %d"
                         .formatted(unsigned(bytes), HeaderFormat.V3_BYTES));
             }
         } else if (version() == 3) {
             bytes = HeaderFormat.V3_BYTES;
         }
         if (bytes > head.limit()) {
-            throw corrupt("it is %d bytes long, of which the first cluster or the file has only %d"
+            throw corrupt("it is %d bytes long, but the first cluster or the file has only %d"
                     .formatted(bytes, head.limit()));
         }
         return bytes;
@@ -84,11 +84,11 @@ final class HeaderReader {
         }
         long bytes = Integer.toUnsignedLong(head.getInt(HeaderFormat.BACKING_FILE_SIZE));
         if (bytes > Header.BACKING_FILE_BYTES_MAX) {
-            throw corrupt(
-                    "backing_file_size is %d; at most %d is possible".formatted(bytes, Header.BACKING_FILE_BYTES_MAX));
+            throw corrupt("backing_file_size is %d; the maximum is %d".formatted(bytes, Header.BACKING_FILE_BYTES_MAX));
         }
         if (offset < headerBytes || offset > head.limit() - bytes) {
-            throw corrupt("backing_file_offset is 0x%x; a name of %d bytes has no room there".formatted(offset, bytes));
+            throw corrupt(
+                    "backing_file_offset is 0x%x; a name of %d bytes does not fit there".formatted(offset, bytes));
         }
         String name = text("backing file name", head.slice((int) offset, (int) bytes));
         builder.backing(name.isEmpty() ? null : name, null);
@@ -102,14 +102,12 @@ final class HeaderReader {
                 head.getLong(HeaderFormat.AUTOCLEAR_FEATURES));
         long unknown = features.unknownIncompatible();
         if (unknown != 0) {
-            throw error(
-                    Kind.UNSUPPORTED,
-                    "the image uses features that are not known here: " + extensions.featureNames(unknown));
+            throw error(Kind.UNSUPPORTED, "the image uses unsupported features: " + extensions.featureNames(unknown));
         }
         int order = head.getInt(HeaderFormat.REFCOUNT_ORDER);
         if (order < 0 || order > Header.REFCOUNT_ORDER_MAX) {
-            throw corrupt("refcount_order is %s; at most %d is possible"
-                    .formatted(unsigned(order), Header.REFCOUNT_ORDER_MAX));
+            throw corrupt(
+                    "refcount_order is %s; the maximum is %d".formatted(unsigned(order), Header.REFCOUNT_ORDER_MAX));
         }
         int clusterBits = head.getInt(HeaderFormat.CLUSTER_BITS);
         if (features.has(Feature.EXTENDED_L2) && clusterBits < Header.EXTENDED_CLUSTER_BITS_MIN) {
@@ -130,7 +128,9 @@ final class HeaderReader {
         }
         CompressionType known = CompressionType.of(type);
         if (known == null) {
-            throw error(Kind.UNSUPPORTED, "compression_type is %d; known are 0 (zlib) and 1 (zstd)".formatted(type));
+            throw error(
+                    Kind.UNSUPPORTED,
+                    "compression_type is %d; only 0 (zlib) and 1 (zstd) are supported".formatted(type));
         }
         return known;
     }
@@ -142,11 +142,12 @@ final class HeaderReader {
             case 1 ->
                 throw error(
                         Kind.UNSUPPORTED,
-                        "the image is encrypted with qcow2's old AES, which is not supported:"
-                                + " qemu-img convert can decrypt it");
+                        "the image uses qcow2's legacy AES encryption, which is not supported; decrypt it with "
+                                + "qemu-img convert");
             case HeaderFormat.CRYPT_LUKS -> builder.encryption(extensions.encryption());
             default ->
-                throw error(Kind.UNSUPPORTED, "crypt_method is %s; known are 0 to 2".formatted(unsigned(method)));
+                throw error(
+                        Kind.UNSUPPORTED, "crypt_method is %s; only 0 to 2 are defined".formatted(unsigned(method)));
         }
     }
 
@@ -157,14 +158,13 @@ final class HeaderReader {
         long needed = size < 0 ? Long.MAX_VALUE : known.geometry().l1Entries(size);
         limit("l1_size", entries, Header.L1_ENTRIES_MAX);
         if (needed > entries) {
-            throw corrupt("size is %s bytes, for which l1_size, %d, is not enough"
-                    .formatted(Long.toUnsignedString(size), entries));
+            throw corrupt("size is %s bytes, but l1_size is only %d".formatted(Long.toUnsignedString(size), entries));
         }
         long l1Offset = table("l1_table_offset", HeaderFormat.L1_TABLE_OFFSET, entries * 8);
         long clusters = Integer.toUnsignedLong(head.getInt(HeaderFormat.REFCOUNT_TABLE_CLUSTERS));
         limit("refcount_table_clusters", clusters, Header.REFCOUNT_TABLE_BYTES_MAX >> known.clusterBits());
         if (clusters == 0) {
-            throw corrupt("refcount_table_clusters is 0; an image has a refcount table");
+            throw corrupt("refcount_table_clusters is 0, but a refcount table is required");
         }
         long refcountTableOffset =
                 table("refcount_table_offset", HeaderFormat.REFCOUNT_TABLE_OFFSET, clusters << known.clusterBits());
@@ -189,7 +189,7 @@ final class HeaderReader {
 
     private void limit(String field, long value, long limit) throws BlockException {
         if (value > limit) {
-            throw corrupt("%s is %d; at most %d is possible".formatted(field, value, limit));
+            throw corrupt("%s is %d; the maximum is %d".formatted(field, value, limit));
         }
     }
 
@@ -207,7 +207,7 @@ final class HeaderReader {
         }
         int clusterBytes = clusterBytes();
         if (offset % clusterBytes != 0 || offset == 0) {
-            throw corrupt("%s is 0x%x; it is a multiple of the cluster size, %d, and not 0"
+            throw corrupt("%s is 0x%x; it must be a non-zero multiple of the cluster size, %d"
                     .formatted(field, offset, clusterBytes));
         }
         long limit = Math.min(fileBytes, Long.MAX_VALUE - clusterBytes) + clusterBytes - 1;
@@ -230,7 +230,7 @@ final class HeaderReader {
                     .toString();
         } catch (CharacterCodingException e) {
             throw new BlockException(
-                    Kind.UNSUPPORTED, "%s: qcow2 header: the %s is no UTF-8 text".formatted(description, field), e);
+                    Kind.UNSUPPORTED, "%s: qcow2 header: the %s is not valid UTF-8".formatted(description, field), e);
         }
     }
 

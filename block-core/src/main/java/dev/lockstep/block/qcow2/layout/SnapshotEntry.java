@@ -143,13 +143,13 @@ public record SnapshotEntry(
             throw corrupt(
                     description,
                     index,
-                    "its L1 table's offset, 0x%x, is no multiple of the cluster size".formatted(l1Offset));
+                    "its L1 table's offset, 0x%x, is not a multiple of the cluster size".formatted(l1Offset));
         }
         if (extraBytes < 0 || extraBytes > EXTRA_BYTES_MAX) {
             throw corrupt(
                     description,
                     index,
-                    "%s bytes of extra data; at most %d are possible"
+                    "%s bytes of extra data; the maximum is %d"
                             .formatted(Integer.toUnsignedString(extraBytes), EXTRA_BYTES_MAX));
         }
         ByteBuffer extra = in.slice(in.position(), extraBytes);
@@ -162,7 +162,7 @@ public record SnapshotEntry(
             throw corrupt(
                     description,
                     index,
-                    "a saved state of %s bytes and a disk of %s are too large"
+                    "a VM state of %s bytes and a disk of %s are too large"
                             .formatted(Long.toUnsignedString(stateBytes), Long.toUnsignedString(diskBytes.orElse(0))));
         }
         long icount = extraBytes >= EXTRA_KNOWN_BYTES ? extra.getLong(16) : NO_ICOUNT;

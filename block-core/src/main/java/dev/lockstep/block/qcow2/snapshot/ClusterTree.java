@@ -111,7 +111,7 @@ final class ClusterTree {
             long first = geometry.cluster(offset);
             add(first, geometry.cluster(offset + bytes - 1) - first + 1, change);
         } else if (L2Entry.isDamaged(word, geometry)) {
-            throw file.corrupt("there is an L2 entry which is 0x%x".formatted(word));
+            throw file.corrupt("an L2 entry is invalid: 0x%x".formatted(word));
         } else if (offset != 0) {
             add(geometry.cluster(offset), 1, change);
         }

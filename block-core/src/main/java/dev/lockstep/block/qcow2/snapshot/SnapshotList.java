@@ -72,7 +72,7 @@ public record SnapshotList(String image, List<SnapshotEntry> entries, int bytes)
         return entries.stream()
                 .filter(wanted)
                 .findFirst()
-                .orElseThrow(() -> new BlockException(
-                        Kind.INVALID, "%s: there is no snapshot '%s' inside".formatted(image, what)));
+                .orElseThrow(() ->
+                        new BlockException(Kind.INVALID, "%s: the image has no snapshot '%s'".formatted(image, what)));
     }
 }

@@ -121,7 +121,7 @@ final class Commit {
     private void runNext() {
         began++;
         lock.unlock();
-        @Nullable BlockException outcome = new BlockException(Kind.IO, "a commit did not end as it should");
+        @Nullable BlockException outcome = new BlockException(Kind.IO, "a metadata commit ended abnormally");
         try {
             commit();
             outcome = null;

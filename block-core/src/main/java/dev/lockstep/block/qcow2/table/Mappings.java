@@ -364,7 +364,9 @@ public final class Mappings {
                     .formatted(
                             geometry.clusterStart(offset),
                             geometry.clusterStart(host),
-                            places.touches(first, count) ? "where a table is" : "beyond the end of the file"));
+                            places.touches(first, count)
+                                    ? "which overlaps a metadata table"
+                                    : "beyond the end of the file"));
         }
     }
 

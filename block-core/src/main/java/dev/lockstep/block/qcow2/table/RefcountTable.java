@@ -112,7 +112,7 @@ final class RefcountTable {
     void set(long cluster, long count) throws BlockException {
         CachedBlock cached = block(cluster);
         if (cached == null) {
-            throw new IllegalStateException("no block counts cluster %d".formatted(cluster));
+            throw new IllegalStateException("no refcount block covers cluster %d".formatted(cluster));
         }
         RefcountBlock.set(cached.bytes, index(cluster), geometry.refcountOrder(), count);
         markDirty(cached);

@@ -146,7 +146,7 @@ class Qcow2CheckerTest {
             assertTrue(ours == Verdict.CORRUPT || ours == Verdict.UNREADABLE, what);
         } else if (theirs != ours && what.contains("extended_l2=on")) {
             assertTrue(what.matches("(?s).*has reserved bits set: 0x1[\\],].*"), what);
-        } else if (theirs == Verdict.LEAKS && what.contains("refcounts, and in use for something")) {
+        } else if (theirs == Verdict.LEAKS && what.contains("also used for something")) {
             // QEMU sees no more there than that the counts are high enough.
             assertEquals(Verdict.CORRUPT, ours, what);
         } else {
@@ -164,7 +164,7 @@ class Qcow2CheckerTest {
             assertEquals(0, theirs.status(), () -> what + "\nafter the repair: " + theirs);
             byte @Nullable [] before = guest(image);
             // What showed the guest refcounts or a table shows something else after its repair.
-            if (what.contains("in use for something else") || sharesTable(image, what)) {
+            if (what.contains("also used for something else") || sharesTable(image, what)) {
                 before = null;
             }
             if (before != null) {

@@ -143,13 +143,13 @@ class HeaderTest {
         bytes.putLong(72, 1L << 42 | 1L << 63);
         int entry = 112 + 8;
         bytes.put(entry + 1, (byte) 42).put(entry + 2, "time travel\n\0".getBytes(StandardCharsets.US_ASCII));
-        assertKind(Kind.UNSUPPORTED, "not known here: time travel?, incompatible bit 63", () -> parse(bytes));
+        assertKind(Kind.UNSUPPORTED, "unsupported features: time travel?, incompatible bit 63", () -> parse(bytes));
     }
 
     @ParameterizedTest
     @CsvSource({
         "1, UNSUPPORTED, AES",
-        "2, CORRUPT, no extension says where the LUKS header is",
+        "2, CORRUPT, the encryption header extension is missing",
         "3, UNSUPPORTED, crypt_method is 3",
     })
     void encryption_that_cannot_be_is_refused(int method, Kind kind, String words) throws Exception {
