@@ -8,12 +8,12 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// What is read where an image has nothing: another image, whose length may differ, and zeroes
-/// beyond it.
+/// An image's backing image, which supplies the unallocated ranges. It may have a different size, and
+/// reads as zeroes past its end.
 ///
-/// @param gate the way to it, or null if there is none
+/// @param gate the edge to the backing image, or null if there is none
 public record Backing(@Nullable Gate gate) {
-    /// Up to where there is something.
+    /// Returns the size of the backing image, or 0 if there is none.
     public long bytes() {
         return gate == null ? 0 : gate.size();
     }
@@ -45,8 +45,8 @@ public record Backing(@Nullable Gate gate) {
         return gate == null || there <= 0 || gate.readsAsZeroNow(offset, Math.min(length, there));
     }
 
-    /// What a range is made of for the image above, at least the beginning of it. A backing image
-    /// that is too short is as if it had zeroes beyond its end, so that is its depth.
+    /// Returns extents for at least the start of a range, with depths relative to the image above. A
+    /// range past the end of a short backing image is a hole at that image's depth.
     public List<Extent> extents(long offset, long length) throws BlockException {
         if (gate == null || offset >= gate.size()) {
             return List.of(new Extent(offset, length, Extent.Kind.HOLE, gate == null ? 0 : 2));

@@ -1,19 +1,18 @@
 package dev.lockstep.block.format;
 
-/// What a check has found, with the meaning of `qemu-img check --output=json`.
+/// The result of a consistency check, with the fields of `qemu-img check --output=json`.
 ///
-/// @param corruptions contradictions that are there still
-/// @param leaks clusters whose refcount is too high still
+/// @param corruptions inconsistencies that remain
+/// @param leaks leaked clusters that remain
 /// @param checkErrors parts of the image that could not be read
-/// @param corruptionsFixed contradictions that were repaired
+/// @param corruptionsFixed inconsistencies that were repaired
 /// @param leaksFixed leaks that were repaired
-/// @param imageEndOffset where the last cluster in use ends
-/// @param totalClusters clusters of the guest's disk
-/// @param allocatedClusters how many of them have a place in the image
-/// @param fragmentedClusters how many do not follow the one before
-/// @param compressedClusters how many are compressed
-/// @param lost clusters, or tables of them, that the repair gave up, as the file does not have what
-///     they should hold
+/// @param imageEndOffset the end of the last cluster in use
+/// @param totalClusters clusters of the virtual disk
+/// @param allocatedClusters clusters that are allocated in the image
+/// @param fragmentedClusters allocated clusters that do not follow their predecessor in the file
+/// @param compressedClusters clusters that are compressed
+/// @param lost clusters or tables that the repair dropped because their data is not in the file
 public record CheckResult(
         long corruptions,
         long leaks,
@@ -26,23 +25,23 @@ public record CheckResult(
         long fragmentedClusters,
         long compressedClusters,
         long lost) {
-    /// Nothing is wrong, and nothing to be counted.
+    /// A result without findings or statistics.
     public static final CheckResult CLEAN = new CheckResult(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0);
 
-    /// A contradiction was repaired, and nothing else is known.
+    /// A result with one repaired corruption and no statistics.
     public static final CheckResult ONE_FIXED = new CheckResult(0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0);
 
-    /// Whether nothing is wrong, not even a leak.
+    /// Returns whether there are no errors and no leaks.
     public boolean isClean() {
         return corruptions == 0 && leaks == 0 && checkErrors == 0;
     }
 
-    /// Whether the image can be trusted: leaks do no harm.
+    /// Returns whether the image is safe to use. Leaks are harmless.
     public boolean isSound() {
         return corruptions == 0 && checkErrors == 0;
     }
 
-    /// What was found here and elsewhere.
+    /// Returns the sum of two results.
     public CheckResult plus(CheckResult more) {
         return new CheckResult(
                 corruptions + more.corruptions,
@@ -58,7 +57,8 @@ public record CheckResult(
                 lost + more.lost);
     }
 
-    /// The same with what is better than it was, and what was [#lost] on the way.
+    /// Returns this result with the repairs made since `before` and the number of clusters [#lost] by
+    /// them.
     public CheckResult since(CheckResult before, long lostSince) {
         return new CheckResult(
                 corruptions,

@@ -5,26 +5,27 @@ import java.util.NavigableMap;
 import java.util.TreeMap;
 import org.jspecify.annotations.Nullable;
 
-/// A number for each cluster of the file, unsigned. Pages without one that is not 0 take no memory.
+/// An unsigned counter for each cluster of a file. Pages in which all counters are 0 take no memory.
+/// Not thread-safe.
 public final class Counts {
     private static final int PAGE_BITS = 12;
 
-    /// How many clusters a page tells of.
+    /// The number of clusters in a page.
     public static final int PAGE_CLUSTERS = 1 << PAGE_BITS;
 
     private static final int NARROW_MAX = 255;
 
-    /// What a page costs beside its numbers, roughly.
+    /// The approximate memory overhead of a page.
     private static final int OVERHEAD_BYTES = 96;
 
     private final MemoryBudget budget;
     private final NavigableMap<Long, Page> pages = new TreeMap<>();
     private @Nullable Page last;
 
-    /// The page that was looked for last and is not there, or -1.
+    /// The number of the page that the last lookup missed, or -1.
     private long absent = -1;
 
-    /// Bytes suffice almost always; the first number that does not fit makes the page wide.
+    /// Counters are bytes until one overflows; the page then switches to longs.
     private static final class Page {
         final long number;
         byte[] narrow = new byte[PAGE_CLUSTERS];
@@ -39,18 +40,18 @@ public final class Counts {
         }
     }
 
-    /// All are 0.
+    /// Creates counters that are all 0.
     public Counts(MemoryBudget budget) {
         this.budget = budget;
     }
 
-    /// The number of a cluster.
+    /// Returns a cluster's counter.
     public long get(long cluster) {
         Page page = page(cluster >> PAGE_BITS);
         return page == null ? 0 : page.get(index(cluster));
     }
 
-    /// Sets it.
+    /// Sets a cluster's counter.
     public void set(long cluster, long count) throws BlockException {
         Page page = page(cluster >> PAGE_BITS);
         if (page == null) {
@@ -73,7 +74,7 @@ public final class Counts {
         }
     }
 
-    /// Adds to it.
+    /// Adds to a cluster's counter.
     public void add(long cluster, long more) throws BlockException {
         Page page = page(cluster >> PAGE_BITS);
         if (page != null && page.wide == null) {
@@ -87,7 +88,7 @@ public final class Counts {
         set(cluster, get(cluster) + more);
     }
 
-    /// The first cluster of the first page that ends after `cluster` and is there, or -1.
+    /// Returns the first cluster of the first allocated page that ends after `cluster`, or -1.
     public long nextPage(long cluster) {
         Long number = pages.ceilingKey(cluster >> PAGE_BITS);
         return number == null ? -1 : number << PAGE_BITS;

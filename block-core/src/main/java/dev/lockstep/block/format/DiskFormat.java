@@ -8,49 +8,48 @@ import java.util.Map;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
-/// A format of images, for whoever opens, describes, checks or makes one without knowing which it
-/// is.
+/// An image format: opens, describes, checks and creates images.
 public interface DiskFormat {
-    /// What QEMU calls it.
+    /// Returns QEMU's name for the format.
     String name();
 
     /// Opens an image.
     ///
-    /// @throws BlockException with one sentence that names the image and says what is wrong
+    /// @throws BlockException with a message that names the image and the cause
     Image open(Parts parts) throws BlockException;
 
-    /// The names of the options with which an image can be opened.
+    /// Returns the names of the format's options for opening an image.
     default List<String> options() {
         return List.of();
     }
 
-    /// The options of a new image beside its length.
+    /// Returns the creation options other than the size.
     List<Setting> settings();
 
-    /// Makes an image in place of what its file held.
+    /// Creates an image, replacing the contents of its file.
     ///
-    /// @throws BlockException if that is not possible; the file is then no image
+    /// @throws BlockException on failure; the file is then not a valid image
     void create(NewDisk disk) throws BlockException;
 
-    /// What an image is made of.
+    /// The files and options from which an image is opened.
     interface Parts {
-        /// Where it begins.
+        /// Returns the image's main file.
         Gate file();
 
-        /// The file's name, or empty if it has none.
+        /// Returns the file's name, or an empty string.
         String filename();
 
-        /// The value of one of [#options], or empty.
+        /// Returns the value of one of the [DiskFormat#options], or an empty string.
         String option(String name);
 
-        /// Whether nothing is written to it.
+        /// Returns whether the image is opened read-only.
         boolean readOnly();
 
-        /// What is read where the image has nothing, or null if there is none or its user does not
-        /// want it. Asked once at the most.
+        /// Opens the backing image. May be called at most once.
         ///
-        /// @param name as the image says it, or empty
-        /// @param format its format, or empty if it is not known
+        /// @param name the name recorded in the image, or empty
+        /// @param format its format, or empty if unknown
+        /// @return null if there is none or the user has disabled it
         @Nullable
         Gate backing(String name, String format) throws BlockException;
 
@@ -68,30 +67,30 @@ public interface DiskFormat {
             return null;
         }
 
-        /// Another file of the image.
+        /// Opens a further file of the image.
         ///
-        /// @param name relative to the image's folder
+        /// @param name relative to the image's directory
         Gate extent(String name) throws BlockException;
     }
 
     /// An open image.
     ///
-    /// @param device the guest's disk
-    /// @param facts what it says of itself
+    /// @param device the virtual disk
+    /// @param facts the information in its header
     record Image(BlockDevice device, Facts facts, Checker checker) {}
 
-    /// What an image says of itself.
+    /// The information in an image's header.
     ///
-    /// @param clusterBytes the length of its blocks, or 0 if it has none
-    /// @param specific what only this format has, with the names of QEMU's schema: texts, numbers,
-    ///     and lists of such maps
+    /// @param clusterBytes the cluster size, or 0 if the format has no clusters
+    /// @param specific format-specific fields, named as in QEMU's schema: strings, numbers, and lists
+    ///     of such maps
     record Facts(
             int clusterBytes,
             @Nullable String backingFile,
             @Nullable String backingFormat,
             boolean isDirty,
             Map<String, Object> specific) {
-        /// An image that tells no more than the length of its blocks.
+        /// Returns facts that consist only of a cluster size.
         public static Facts ofBlocks(long bytes) {
             return new Facts((int) bytes, null, null, false, Map.of());
         }
@@ -100,18 +99,18 @@ public interface DiskFormat {
     /// Checks an image.
     @FunctionalInterface
     interface Checker {
-        /// Checks it, and repairs it if it was opened to be written to.
+        /// Checks the image, and repairs it if it is writable.
         ///
-        /// @param listener is told a sentence for each thing that is wrong
+        /// @param listener receives one message for each problem
         CheckResult check(Repair repair, Consumer<String> listener) throws BlockException;
     }
 
-    /// An option of a new image.
+    /// A creation option.
     ///
-    /// @param initial its value if nobody says another, or null
-    /// @param help for people
+    /// @param initial the default value, or null
+    /// @param help the description shown by `-o help`
     record Setting(String name, Kind kind, @Nullable String initial, String help) {
-        /// What values it has.
+        /// The type of an option's value.
         public enum Kind {
             TEXT,
             TRUTH,
@@ -119,16 +118,15 @@ public interface DiskFormat {
         }
     }
 
-    /// A disk that an image is made for.
+    /// The parameters for creating an image.
     ///
-    /// @param file where it is to begin
-    /// @param name the file's name without its folder
-    /// @param bytes the length of the guest's disk
-    /// @param settings the values of [#settings] that are known; sizes in bytes, truths `on` or
-    ///     `off`
-    /// @param extents other files
+    /// @param file the image's main file
+    /// @param name the file's name without its directory
+    /// @param bytes the virtual disk size
+    /// @param settings values for the [DiskFormat#settings]; sizes in bytes, booleans as `on` or `off`
+    /// @param extents access to further files
     record NewDisk(Gate file, String name, long bytes, Map<String, String> settings, Files extents) {
-        /// The value of an option.
+        /// Returns the value of an option, or an empty string.
         public String get(String setting) {
             return settings.getOrDefault(setting, "");
         }
@@ -138,26 +136,26 @@ public interface DiskFormat {
             return get(setting).equals("on");
         }
 
-        /// The value of an option that is a size, or 0.
+        /// Returns the value of a size option, or 0.
         public long size(String setting) {
             return get(setting).isEmpty() ? 0 : Long.parseLong(get(setting));
         }
     }
 
-    /// The other files of an image.
+    /// Access to the further files of an image that is being created.
     interface Files {
-        /// Makes one, or empties it, and has it written to.
+        /// Creates or truncates a file and passes it to `writing`.
         ///
-        /// @param name relative to the image's folder
+        /// @param name relative to the image's directory
         void make(String name, Writing writing) throws BlockException;
 
-        /// Looks at one.
+        /// Opens an existing file and passes it to `reading`.
         void look(String name, Writing reading) throws BlockException;
 
-        /// Uses a file.
+        /// An action on an open file.
         @FunctionalInterface
         interface Writing {
-            /// Uses it.
+            /// Runs the action.
             void to(Gate file) throws BlockException;
         }
     }

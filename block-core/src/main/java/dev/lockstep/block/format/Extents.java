@@ -6,10 +6,9 @@ import dev.lockstep.block.ExtentLimit;
 import java.util.ArrayList;
 import java.util.List;
 
-/// The extents of an image while they are put together. Those that are alike and follow each other
-/// become one.
+/// Builds an image's extent list, merging adjacent extents of the same kind and depth.
 public final class Extents {
-    /// After this many the answer stops short.
+    /// The list is cut short after this many extents.
     private static final int MAX = 1024;
 
     private final List<Extent> found = new ArrayList<>();
@@ -17,28 +16,28 @@ public final class Extents {
     private final Backing backing;
     private long end;
 
-    /// Those from `offset` on.
+    /// Starts a list at `offset`.
     public Extents(long offset, Backing backing) {
         this.end = offset;
         this.backing = backing;
     }
 
-    /// Where the next one begins.
+    /// Returns the offset of the next extent.
     public long end() {
         return end;
     }
 
-    /// Whether there are enough of them.
+    /// Returns whether the list has reached its maximum length.
     public boolean isFull() {
         return found.size() >= max;
     }
 
-    /// Adds one that the image itself has.
+    /// Adds an extent of the image itself.
     public void add(long length, Extent.Kind kind) {
         add(Extent.of(end, length, kind));
     }
 
-    /// Adds what has its place in the image's file, where a hole reads as zeroes.
+    /// Adds a range that is allocated in the image's file. Holes in the file are reported as zeroes.
     public void addPlaced(long length, HostFile file, long host) throws BlockException {
         for (Extent extent : file.extents(host, length)) {
             boolean data = extent.kind() == Extent.Kind.DATA;
@@ -46,7 +45,7 @@ public final class Extents {
         }
     }
 
-    /// Adds what the backing image has, at least the beginning of it.
+    /// Adds the backing image's extents for at least the start of a range.
     public void addBelow(long length) throws BlockException {
         backing.extents(end, length).forEach(this::add);
     }
@@ -63,7 +62,7 @@ public final class Extents {
         end = next.end();
     }
 
-    /// All of them.
+    /// Returns the extents added so far.
     public List<Extent> list() {
         return List.copyOf(found);
     }

@@ -6,11 +6,11 @@ import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.util.Arrays;
 
-/// The fields of an image's header, and what is said of one that cannot be.
+/// The bytes of an image header, with helpers to read and validate its fields.
 ///
-/// @param format the name of its format, for people
+/// @param format the format's name in error messages
 public record Fields(HostFile file, String format, ByteBuffer bytes) {
-    /// Reads them.
+    /// Reads `length` bytes at `offset`.
     public static Fields read(HostFile file, String format, long offset, int length, ByteOrder order)
             throws BlockException {
         ByteBuffer bytes = ByteBuffer.allocate(length).order(order);
@@ -18,17 +18,17 @@ public record Fields(HostFile file, String format, ByteBuffer bytes) {
         return new Fields(file, format, bytes.flip());
     }
 
-    /// An unsigned number of 32 bits.
+    /// Returns an unsigned 32-bit field.
     public long u32(int at) {
         return Integer.toUnsignedLong(bytes.getInt(at));
     }
 
-    /// A number of 64 bits.
+    /// Returns a 64-bit field.
     public long u64(int at) {
         return bytes.getLong(at);
     }
 
-    /// Whether a text of bytes is at a place.
+    /// Returns whether the bytes at `at` equal `mark` in ISO 8859-1.
     public boolean has(int at, String mark) {
         for (int index = 0; index < mark.length(); index++) {
             if ((bytes.get(at + index) & 0xff) != mark.charAt(index)) {
@@ -38,9 +38,9 @@ public record Fields(HostFile file, String format, ByteBuffer bytes) {
         return true;
     }
 
-    /// Refuses an image whose header cannot be.
+    /// Fails with `CORRUPT` unless `possible` is true.
     ///
-    /// @param problem with places for `values`
+    /// @param problem a format string for `values`
     public void require(boolean possible, String problem, long... values) throws BlockException {
         if (!possible) {
             Object[] numbers = Arrays.stream(values).boxed().toArray();
@@ -50,7 +50,7 @@ public record Fields(HostFile file, String format, ByteBuffer bytes) {
         }
     }
 
-    /// A failure that says what Lockstep cannot do with an image that may be right.
+    /// Returns an exception for an image that may be valid but uses an unsupported feature.
     public BlockException unsupported(String what) {
         return new BlockException(Kind.UNSUPPORTED, "%s: %s".formatted(file.description(), what));
     }

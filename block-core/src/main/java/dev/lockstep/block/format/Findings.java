@@ -2,55 +2,55 @@ package dev.lockstep.block.format;
 
 import java.util.function.Consumer;
 
-/// Counts what one pass finds, and says it.
+/// Counts and reports the findings of one pass of a check.
 public final class Findings {
     private final Consumer<String> listener;
     private long corruptions;
     private long leaks;
     private long readErrors;
 
-    /// Nothing yet.
+    /// Starts with no findings.
     ///
-    /// @param listener is told a sentence for each thing
+    /// @param listener receives one message for each finding
     public Findings(Consumer<String> listener) {
         this.listener = listener;
     }
 
-    /// Tells of a contradiction.
+    /// Reports an inconsistency.
     public void corruption(String what) {
         corruptions++;
         listener.accept("ERROR: " + what);
     }
 
-    /// Tells of something that takes space and that nobody uses.
+    /// Reports allocated space that nothing references.
     public void leak(String what) {
         leaks++;
         listener.accept("Leak: " + what);
     }
 
-    /// Tells of many such things at once.
+    /// Reports `count` leaks with one message.
     public void leaks(String what, long count) {
         leaks += count;
         listener.accept("Leak: " + what);
     }
 
-    /// Tells of a part that cannot be read.
+    /// Reports a part of the image that cannot be read.
     public void unreadable(String reason) {
         readErrors++;
         listener.accept("ERROR: " + reason);
     }
 
-    /// How many contradictions there are.
+    /// Returns the number of inconsistencies.
     public long corruptions() {
         return corruptions;
     }
 
-    /// How many leaks there are.
+    /// Returns the number of leaks.
     public long leaks() {
         return leaks;
     }
 
-    /// How many parts cannot be read.
+    /// Returns the number of unreadable parts.
     public long readErrors() {
         return readErrors;
     }

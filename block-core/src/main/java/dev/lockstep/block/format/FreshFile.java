@@ -6,15 +6,14 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Resizable;
 
-/// Makes a file ready to take a new image.
+/// Prepares a file for a new image.
 public final class FreshFile {
     private FreshFile() {}
 
-    /// Takes what was there away, durably, so that nobody takes the old header and new tables for
-    /// an image.
+    /// Durably removes the old contents, so that a crash cannot leave the old header with new tables.
     ///
-    /// @param headerBytes where the length is fixed, so much becomes zeroes
-    /// @return false if the length is fixed, so that the rest holds what it held
+    /// @param headerBytes the number of bytes to zero if the file cannot be truncated
+    /// @return false if the file has a fixed size, so that the rest keeps its old contents
     public static boolean empty(Gate file, long headerBytes) throws BlockException {
         if (file.size() == 0) {
             return true;
@@ -27,9 +26,9 @@ public final class FreshFile {
         return emptied;
     }
 
-    /// Makes it at least so long. What is preallocated may be needed to the end of its last block.
+    /// Grows the file to at least `bytes`, rounded up to its preferred block size.
     ///
-    /// @throws BlockException with `NO_SPACE` if its length is fixed and too small
+    /// @throws BlockException with `NO_SPACE` if its size is fixed and too small
     public static void setLength(Gate device, long bytes) throws BlockException {
         int unit = Math.max(1, device.capabilities().preferredBlockSize());
         if (device.size() < bytes) {
@@ -37,9 +36,9 @@ public final class FreshFile {
         }
     }
 
-    /// Makes it exactly so long, or at least so long if its length is fixed.
+    /// Sets the file's size to `bytes`. A file of fixed size may be larger.
     ///
-    /// @throws BlockException with `NO_SPACE` if its length is fixed and too small
+    /// @throws BlockException with `NO_SPACE` if its size is fixed and too small
     public static void setExactLength(Gate device, long bytes) throws BlockException {
         setLength(device, bytes, bytes);
     }
@@ -53,7 +52,7 @@ public final class FreshFile {
         }
     }
 
-    /// @return false if the length is fixed
+    /// @return false if the size is fixed
     private static boolean resized(Gate device, long bytes) throws BlockException {
         if (!(device.device() instanceof Resizable)) {
             return false;

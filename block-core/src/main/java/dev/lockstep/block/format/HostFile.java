@@ -17,13 +17,13 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// The file that an image lies in. Reading past its end gives zeroes, as it does for QEMU, which
-/// leaves the last cluster of a file incomplete; writing there makes it longer.
+/// The file that contains an image. Reads past its end return zeroes, because QEMU leaves the last
+/// cluster incomplete. Writes past its end grow it.
 public final class HostFile {
     private static final Logger LOG = LoggerFactory.getLogger(HostFile.class);
 
-    /// Files grow in steps, the larger the larger they are, so that few requests wait for it; what
-    /// is too much is cut off when the image is closed.
+    /// The largest growth step. Steps increase with the file size, so that few requests wait for
+    /// growth. The excess is truncated when the image is closed.
     private static final long GROWTH_BYTES = 16 << 20;
 
     private static final long FIRST_GROWTH_BYTES = 64 << 10;
@@ -32,7 +32,7 @@ public final class HostFile {
 
     private final Gate file;
 
-    /// What is read and written: the file, or something that changes its contents on the way.
+    /// The target of reads and writes: the file, or a device that encrypts it.
     private final BlockDevice contents;
 
     private final long growthBytes;
@@ -46,45 +46,46 @@ public final class HostFile {
         observer = StepObserver.below(file);
     }
 
-    /// The file of an image.
+    /// Wraps an image file that may grow in large steps.
     public static HostFile ofImage(Gate file) {
         return new HostFile(file, file, Resizable.growsAhead(file) ? SECTOR_BYTES : GROWTH_BYTES);
     }
 
-    /// An external data file, which is not longer than it has to be: it may be a raw image.
+    /// Wraps a file that must not be larger than necessary, such as an external data file that is also
+    /// a raw image.
     public static HostFile ofData(Gate file) {
         return new HostFile(file, file, SECTOR_BYTES);
     }
 
-    /// The same file, read and written through a device that encrypts it.
+    /// Returns a view of this file whose reads and writes go through an encrypting device.
     ///
-    /// @param device has the file's positions
+    /// @param device uses the same offsets as the file
     public HostFile through(BlockDevice device) {
         return new HostFile(file, device, growthBytes);
     }
 
-    /// For people.
+    /// Returns the file's name for messages.
     public String description() {
         return file.description();
     }
 
-    /// Its length in bytes.
+    /// Returns the file size in bytes.
     public long size() {
         return file.size();
     }
 
-    /// What was found to be wrong with the image, or null.
+    /// Returns the corruption that was last detected, or null.
     public @Nullable String damage() {
         return damage;
     }
 
-    /// The gate itself.
+    /// Returns the edge to the file.
     public Gate gate() {
         return file;
     }
 
-    /// Says what is about to be done. It is said of the image's file, also where the data lies in
-    /// another.
+    /// Announces the next step to an observer such as blkdebug. Steps are announced on the image file
+    /// even if the data is in an external file.
     public void before(Step step) {
         observer.before(step);
     }
@@ -110,7 +111,7 @@ public final class HostFile {
         return offset <= file.size() - target.remaining() && contents.readNow(offset, target);
     }
 
-    /// What a range is made of, at least the beginning of it; what lies past the end is a hole.
+    /// Returns extents for at least the start of a range. The part past the end of the file is a hole.
     public List<Extent> extents(long offset, long length) throws BlockException {
         long there = within(offset, length);
         return there == 0 ? List.of(Extent.of(offset, length, Extent.Kind.HOLE)) : file.extents(offset, there);
@@ -129,13 +130,12 @@ public final class HostFile {
         return offset <= file.size() - source.remaining() && contents.writeNow(offset, source);
     }
 
-    /// Makes a range read as zeroes, where it does not lie past the end anyway.
+    /// Zeroes the part of a range that is within the file.
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
         contents.zero(offset, within(offset, length), flags);
     }
 
-    /// Says that a range is not needed any more. Only a hint: if the file refuses, the range keeps
-    /// its space.
+    /// Discards a range. Errors are ignored, and the range then keeps its space.
     public void release(long offset, long length) {
         try {
             file.discard(offset, within(offset, length));
@@ -144,9 +144,9 @@ public final class HostFile {
         }
     }
 
-    /// Makes it no longer than this, where its length can change.
+    /// Truncates the file, if its size can change.
     ///
-    /// @return whether it did
+    /// @return whether it was truncated
     public boolean cut(long bytes) {
         try {
             file.resize(bytes);
@@ -161,7 +161,7 @@ public final class HostFile {
         return Math.clamp(file.size() - offset, 0, length);
     }
 
-    /// Makes it at least so long.
+    /// Grows the file to at least `bytes`.
     public void grow(long bytes) throws BlockException {
         if (bytes <= file.size()) {
             return;
@@ -192,9 +192,9 @@ public final class HostFile {
         file.flush();
     }
 
-    /// Reads a table of 64-bit numbers.
+    /// Reads a table of 64-bit entries.
     ///
-    /// @throws BlockException with `CORRUPT` if it does not lie within the file
+    /// @throws BlockException with `CORRUPT` if it starts outside the file
     public long[] readTable(String name, long offset, int entries) throws BlockException {
         if (offset < 0 || offset > file.size()) {
             throw corrupt("the %s at 0x%x lies outside of the file".formatted(name, offset));
@@ -206,14 +206,14 @@ public final class HostFile {
         return table;
     }
 
-    /// A table of 64-bit numbers as it is written.
+    /// Encodes a table of 64-bit entries.
     public static ByteBuffer bytes(long[] table) {
         ByteBuffer bytes = ByteBuffer.allocate(table.length * Long.BYTES);
         bytes.asLongBuffer().put(table);
         return bytes;
     }
 
-    /// A failure that says what is wrong with the image, which is remembered.
+    /// Records that the image is corrupt, and returns an exception that reports it.
     public BlockException corrupt(String what) {
         damage = what;
         file.reportCorruption(what);
@@ -223,16 +223,16 @@ public final class HostFile {
                         .formatted(description(), what));
     }
 
-    /// A failure that says that the image is opened to be written to, and cannot be.
+    /// Returns an exception for an attempt to open a read-only kind of image for writing.
     ///
-    /// @param kind what it is that is only read
+    /// @param kind describes the image, such as "a differencing VHD"
     public BlockException readOnly(String kind) {
         return new BlockException(
                 Kind.READ_ONLY,
                 "%s: %s cannot be written; open it read-only, or convert it".formatted(description(), kind));
     }
 
-    /// A failure that says that the image's tables cannot count more.
+    /// Returns an exception for an image whose tables cannot address more clusters.
     public BlockException full() {
         return new BlockException(
                 Kind.NO_SPACE,

@@ -3,19 +3,18 @@ package dev.lockstep.block.format;
 import dev.lockstep.block.BlockException;
 import org.jspecify.annotations.Nullable;
 
-/// An image that can lie above another one, as its user wishes. No request is in flight during
-/// these calls.
+/// An image whose backing file can be changed. The caller ensures that no request is in flight.
 public interface Layer {
-    /// Records another backing file, durably. What is open stays as it is.
+    /// Durably records a different backing file. The open backing image does not change.
     ///
-    /// @param name as it is recorded, or null for none
-    /// @param format its format, or null to leave it to a guess
-    /// @throws BlockException if that is not possible
+    /// @param name the name to record, or null for none
+    /// @param format its format, or null to leave it to probing
+    /// @throws BlockException if the name cannot be recorded
     void changeBacking(@Nullable String name, @Nullable String format) throws BlockException;
 
-    /// Forgets all that the image has, so that the image below it is seen everywhere. A crash on
-    /// the way leaves each cluster as it was or as it is to be.
+    /// Deallocates all clusters, so that every read goes to the backing image. After a crash, each
+    /// cluster is either unchanged or deallocated.
     ///
-    /// @throws BlockException if that is not possible
+    /// @throws BlockException if the image cannot be emptied
     void makeEmpty() throws BlockException;
 }

@@ -3,23 +3,23 @@ package dev.lockstep.block.format;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 
-/// What one pass over an image may take of the heap.
+/// Limits the heap memory of one pass over an image. Not thread-safe.
 public final class MemoryBudget {
     private final String description;
     private final long limitBytes;
     private long takenBytes;
 
-    /// For an image.
+    /// Creates an unused budget.
     ///
-    /// @param description of the image
+    /// @param description identifies the image in error messages
     public MemoryBudget(String description, long limitBytes) {
         this.description = description;
         this.limitBytes = limitBytes;
     }
 
-    /// Counts some of it as taken.
+    /// Charges `bytes` to the budget.
     ///
-    /// @throws BlockException with `NO_MEMORY` if that is too much
+    /// @throws BlockException with `NO_MEMORY` if the limit is exceeded
     public void take(long bytes) throws BlockException {
         takenBytes += bytes;
         if (takenBytes > limitBytes) {

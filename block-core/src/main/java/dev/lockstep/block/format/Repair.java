@@ -1,11 +1,11 @@
 package dev.lockstep.block.format;
 
-/// What a check puts right.
+/// What a check repairs.
 public enum Repair {
     /// Nothing; the image is only read.
     NONE,
-    /// Leaks, which cannot do any harm.
+    /// Only leaks.
     LEAKS,
-    /// Everything that can be.
+    /// Leaks and corruptions.
     ALL
 }

@@ -1,7 +1,6 @@
-/// What the formats of images have in common: the file that an image lies in ([HostFile], and
-/// [FreshFile] for a new image), what is read where it has nothing ([Backing]), the answer to what
-/// it is made of ([Extents]), and how its checkers speak ([Findings] of one pass, [CheckResult],
-/// [Repair]) within a [MemoryBudget], which [Counts] keep to.
+/// Code shared by the image formats: the image file ([HostFile], and [FreshFile] for a new image), the
+/// backing image ([Backing], [Parent]), extent lists ([Extents]), and the types of consistency checks
+/// ([Findings], [CheckResult], [Repair], [MemoryBudget], [Counts]).
 @NullMarked
 package dev.lockstep.block.format;
 

@@ -9,7 +9,7 @@ import dev.lockstep.block.table.TableImage;
 import java.util.List;
 import java.util.Map;
 
-/// The format `parallels`.
+/// The Parallels image format.
 public final class ParallelsFormat implements DiskFormat {
     private static final String CLUSTER_SIZE = "cluster_size";
 

@@ -11,11 +11,11 @@ import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.nio.charset.StandardCharsets;
 
-/// What the header of a Parallels image says, found to be possible.
+/// The validated header of a Parallels image.
 ///
-/// @param unit what the table counts, in bytes
-/// @param isInUse it was not closed properly by the program that had it
-/// @param reservedEnd new blocks lie behind it
+/// @param unit the unit of table entries, in bytes
+/// @param isInUse whether the last writer did not close the image cleanly
+/// @param reservedEnd the offset from which new blocks are allocated
 record ParallelsLayout(long size, long blockBytes, long unit, long dataStart, boolean isInUse, long reservedEnd)
         implements TableLayout {
     private static final int SECTOR_BYTES = 512;
@@ -28,7 +28,7 @@ record ParallelsLayout(long size, long blockBytes, long unit, long dataStart, bo
     private static final int EXTENSION = 56;
     private static final int IN_USE = 0x746f6e59;
 
-    /// 4 MiB of entries for each of QEMU's 1024 tables: no larger image is made.
+    /// The largest table whose size in bytes fits an `int`.
     private static final long BLOCKS_MAX = Integer.MAX_VALUE / Integer.BYTES;
 
     static ParallelsLayout read(HostFile file) throws BlockException {
@@ -60,7 +60,7 @@ record ParallelsLayout(long size, long blockBytes, long unit, long dataStart, bo
                 header.u64(EXTENSION) == 0 ? data : file.size());
     }
 
-    /// The layout of a new image, of the newer version.
+    /// Returns the layout of a new image in the newer version of the format.
     static ParallelsLayout of(long bytes, long blockBytes) throws BlockException {
         long blocks = blockBytes == 0 ? 0 : Math.ceilDiv(bytes, blockBytes);
         if (blockBytes <= 0
@@ -78,7 +78,7 @@ record ParallelsLayout(long size, long blockBytes, long unit, long dataStart, bo
         return new ParallelsLayout(size, blockBytes, blockBytes, data, false, data);
     }
 
-    /// Gives up the dirty bitmaps of Parallels, which do not know what is written here.
+    /// Detaches the format extension, whose dirty bitmaps would miss Lockstep's writes.
     void dropExtension(HostFile file) throws BlockException {
         if (reservedEnd != dataStart) {
             file.write(EXTENSION, ByteBuffer.allocate(Long.BYTES));
@@ -86,7 +86,7 @@ record ParallelsLayout(long size, long blockBytes, long unit, long dataStart, bo
         }
     }
 
-    /// The header of a new image.
+    /// Encodes the header of a new image.
     ByteBuffer header() {
         long sectors = size / SECTOR_BYTES;
         ByteBuffer header = ByteBuffer.allocate(HEADER_BYTES).order(ByteOrder.LITTLE_ENDIAN);

@@ -1,5 +1,5 @@
-/// Parallels' images, both versions: a header, one table of 32-bit numbers right behind it, and the
-/// blocks. The older version counts sectors in the table, the newer one blocks.
+/// The Parallels image format, in both versions: a header, a table of 32-bit entries directly after it,
+/// and the blocks. Entries count sectors in the older version and blocks in the newer one.
 @NullMarked
 package dev.lockstep.block.parallels;
 

@@ -10,7 +10,7 @@ import dev.lockstep.block.table.TableImage;
 import java.util.List;
 import java.util.Map;
 
-/// The format `qcow`.
+/// The qcow (version 1) image format.
 public final class QcowFormat implements DiskFormat {
     private static final String BACKING_FILE = "backing_file";
 

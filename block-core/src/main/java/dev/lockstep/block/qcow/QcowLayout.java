@@ -12,11 +12,11 @@ import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.nio.charset.StandardCharsets;
 
-/// What the header of an image says, found to be possible.
+/// The validated header of a qcow image.
 ///
-/// @param clusterBits a cluster has two to the power of this many bytes
-/// @param tableBits a lower table has two to the power of this many entries
-/// @param upperStart where the upper table begins
+/// @param clusterBits log2 of the cluster size
+/// @param tableBits log2 of the number of entries in an L2 table
+/// @param upperStart the file offset of the L1 table
 /// @param backingFile the backing file's name, or empty
 record QcowLayout(long size, int clusterBits, int tableBits, long upperStart, String backingFile)
         implements TableLayout {
@@ -68,7 +68,8 @@ record QcowLayout(long size, int clusterBits, int tableBits, long upperStart, St
         return new String(name, StandardCharsets.UTF_8);
     }
 
-    /// The layout of a new image. Above another one, clusters are small, so that little is copied.
+    /// Returns the layout of a new image. With a backing file, clusters are small to keep copy-on-write
+    /// cheap.
     static QcowLayout of(long bytes, String backingFile) throws BlockException {
         boolean above = !backingFile.isEmpty();
         int name = backingFile.getBytes(StandardCharsets.UTF_8).length;
@@ -85,7 +86,7 @@ record QcowLayout(long size, int clusterBits, int tableBits, long upperStart, St
                 backingFile);
     }
 
-    /// The header of a new image, and the name behind it.
+    /// Encodes the header of a new image, followed by the backing file name.
     ByteBuffer header() {
         byte[] name = backingFile.getBytes(StandardCharsets.UTF_8);
         ByteBuffer header = ByteBuffer.allocate(HEADER_BYTES + name.length);
@@ -123,7 +124,7 @@ record QcowLayout(long size, int clusterBits, int tableBits, long upperStart, St
         return (entry & PACKED) == 0 ? Run.Kind.DATA : Run.Kind.PACKED;
     }
 
-    /// Above the place of a compressed cluster is its length.
+    /// In the entry of a compressed cluster, the bits above the offset hold the compressed size.
     @Override
     public long place(long entry) {
         return (entry & PACKED) == 0 ? entry : entry & ((1L << (63 - clusterBits)) - 1);

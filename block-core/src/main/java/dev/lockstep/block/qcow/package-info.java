@@ -1,5 +1,5 @@
-/// The first version of QEMU's own format, which qcow2 replaced: a header, a table of tables with
-/// 64-bit places, and clusters, some of them compressed.
+/// qcow version 1, the predecessor of qcow2: a header, two levels of tables with 64-bit offsets, and
+/// clusters that may be compressed.
 @NullMarked
 package dev.lockstep.block.qcow;
 

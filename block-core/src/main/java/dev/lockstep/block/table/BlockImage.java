@@ -8,10 +8,10 @@ import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Step;
 import java.nio.ByteBuffer;
 
-/// What the guest sees, and writing where it has no place yet: new blocks are written whole, with
-/// what was seen there before around the request. Writers hold the blocks exclusively.
+/// Reads the virtual disk, and performs allocating writes with copy-on-write for the rest of each new
+/// block. Writers must hold the blocks exclusively.
 ///
-/// @param backing what is read where the image has nothing
+/// @param backing supplies the unallocated ranges
 record BlockImage(BlockMap map, HostFile file, Backing backing) {
     /// Fills the buffer from the guest's bytes at `offset` on.
     void read(long offset, ByteBuffer target) throws BlockException {
@@ -105,7 +105,8 @@ record BlockImage(BlockMap map, HostFile file, Backing backing) {
         }
     }
 
-    /// Gives what reads as zeroes a place, unless something else is among it.
+    /// Allocates the unallocated blocks of a range. Returns false at the first one that does not read
+    /// as zeroes.
     boolean place(long offset, long length) throws BlockException {
         long end = map.blockEnd(offset + length);
         for (long at = map.blockStart(offset); at < end; ) {
@@ -181,7 +182,7 @@ record BlockImage(BlockMap map, HostFile file, Backing backing) {
         }
     }
 
-    /// Copies what the guest sees at a range to the range's new place, which holds zeroes.
+    /// Copies a range of the virtual disk to its newly allocated, zeroed block.
     private void copy(long host, long from, long to) throws BlockException {
         ByteBuffer buffer = CopyBuffers.take();
         try {

@@ -5,21 +5,21 @@ import dev.lockstep.block.BlockException.Kind;
 import java.nio.ByteBuffer;
 import org.jspecify.annotations.Nullable;
 
-/// Where the blocks of a guest's disk lie in an image's file, while the image is open. All methods
-/// may be called by any number of threads; two that change the same block are kept apart.
+/// Maps the blocks of a virtual disk to offsets in an open image file. Thread-safe, but the caller must
+/// serialize changes to the same block.
 public interface BlockMap {
-    /// The length of the guest's disk.
+    /// Returns the virtual disk size in bytes.
     long size();
 
-    /// The length of a block.
+    /// Returns the block size in bytes.
     long blockBytes();
 
-    /// What the guest's bytes from `guest` on are, at most `max` of them.
+    /// Returns the mapping at the guest offset `guest`, for at most `max` bytes.
     ///
-    /// @throws BlockException with `CORRUPT` if the table says what cannot be
+    /// @throws BlockException with `CORRUPT` if a table entry is invalid
     Run lookup(long guest, long max) throws BlockException;
 
-    /// The same if that is possible without blocking, otherwise null.
+    /// Returns the result of [#lookup] if it is available without blocking, otherwise null.
     @Nullable
     Run lookupNow(long guest, long max) throws BlockException;
 
@@ -29,63 +29,62 @@ public interface BlockMap {
         throw new BlockException(Kind.UNSUPPORTED, "no packed blocks");
     }
 
-    /// Whether new blocks are stored [#pack]ed.
+    /// Returns whether new blocks are stored compressed, through [#pack].
     default boolean packs() {
         return false;
     }
 
-    /// Stores a whole block in less space than it has, and has it read from there.
+    /// Compresses and stores a whole block, and maps it.
     default void pack(long guest, ByteBuffer block) throws BlockException {
         throw new BlockException(Kind.UNSUPPORTED, "no packed blocks");
     }
 
-    /// Lets a request change something.
+    /// Prepares for a request that changes the image.
     ///
-    /// @throws BlockException if the image was found to be damaged: it is not written to any more
+    /// @throws BlockException if corruption was detected; the image is then no longer written
     void beforeChange() throws BlockException;
 
-    /// Whether the image says all that it has to once its guest writes, if only where blocks lie
-    /// already. [#beforeChange] has it said.
+    /// Returns whether the header updates that must precede the first write, even an in-place one, are
+    /// done. [#beforeChange] performs them.
     default boolean saysChanged() {
         return true;
     }
 
-    /// Has what the format keeps about a block that has a place say that all of it counts. Called
-    /// before its bytes are written there.
+    /// Marks all sectors of an allocated block as present. Called before data is written to the block.
     default void use(long guest) throws BlockException {}
 
-    /// Whether there is nothing left to say for [#use].
+    /// Returns whether [#use] has nothing left to do for a block.
     default boolean isUsed(long guest) {
         return true;
     }
 
-    /// Takes blocks in a row, which read as zeroes.
+    /// Allocates consecutive blocks that read as zeroes.
     ///
-    /// @param blocks as many as a run without a place has
-    /// @return where they begin
+    /// @param blocks the number of blocks in an unallocated run
+    /// @return the file offset of the first one
     long allocate(long blocks) throws BlockException;
 
-    /// Has the block that a guest's byte lies in read from a place in the file.
+    /// Maps the block that contains `guest` to a file offset.
     void set(long guest, long place) throws BlockException;
 
-    /// Whether the table can say that a block reads as zeroes, whatever is below the image.
+    /// Returns whether a table entry can mark a block as zero regardless of the backing image.
     boolean marksZeroes();
 
-    /// Says it.
+    /// Marks the block that contains `guest` as zero.
     void setZero(long guest) throws BlockException;
 
-    /// Makes all that was written before durable.
+    /// Makes all earlier writes durable.
     void commit() throws BlockException;
 
-    /// Writes everything and leaves the image as its format wants it.
+    /// Writes all metadata and leaves the image in a clean state.
     void close() throws BlockException;
 
-    /// The beginning of the block that a byte lies in.
+    /// Rounds a guest offset down to a block boundary.
     default long blockStart(long guest) {
         return guest - guest % blockBytes();
     }
 
-    /// The first beginning of a block that is not before a byte.
+    /// Rounds a guest offset up to a block boundary.
     default long blockEnd(long guest) {
         return blockStart(guest + blockBytes() - 1);
     }

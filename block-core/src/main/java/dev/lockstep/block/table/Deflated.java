@@ -5,13 +5,13 @@ import dev.lockstep.block.format.HostFile;
 import java.util.zip.DataFormatException;
 import java.util.zip.Inflater;
 
-/// Blocks that are compressed with deflate.
+/// Decompresses deflated blocks.
 public final class Deflated {
     private Deflated() {}
 
-    /// The contents of a block.
+    /// Returns the contents of a block.
     ///
-    /// @param bare whether it lacks the header of zlib
+    /// @param bare whether the stream has no zlib header and checksum
     /// @param bytes the block size; the last block of a VMDK may be shorter, and is padded with zeroes
     /// @throws BlockException with `CORRUPT` if it cannot be decompressed
     public static byte[] read(byte[] packed, boolean bare, int bytes, HostFile file, long block) throws BlockException {

@@ -8,13 +8,14 @@ import java.util.ArrayList;
 import java.util.BitSet;
 import java.util.List;
 
-/// A part of a file in memory that has entries of tables, which are read without a lock. What else
-/// lies there may be a guest's data: it is not kept up to date, and never written.
+/// A cached part of an image file that contains table entries. Entries are read without a lock. The
+/// rest of the page may be guest data; that is not kept current and is never written back.
 public final class Page {
-    /// The smallest cluster of QED, so that no page of it has parts of two tables.
+    /// The smallest QED cluster, so that a page never spans two QED tables.
     public static final int BYTES = 4096;
 
-    /// No sector has both entries and data between two entries.
+    /// Changed entries within one sector are written together, because no sector has guest data between
+    /// two entries.
     private static final int SECTOR_BYTES = 512;
 
     private static final VarHandle WORD = MethodHandles.arrayElementVarHandle(long[].class);
@@ -24,15 +25,15 @@ public final class Page {
     private final Form form;
     private final long[] words = new long[BYTES / Long.BYTES];
 
-    /// The numbers of all entries that changed since the page was read.
+    /// The indexes of the entries that changed since the page was read.
     private final BitSet changed = new BitSet();
 
-    /// Somebody looked at it since the cache last went by. Lost updates do no harm.
+    /// Whether the page was accessed since the last eviction scan. Races are harmless.
     private boolean used = true;
 
-    /// How entries are written.
+    /// The encoding of table entries.
     ///
-    /// @param bytes 4 or 8; an entry's place is a multiple of it
+    /// @param bytes the entry size, 4 or 8; entries are aligned to it
     public record Form(int bytes, ByteOrder order) {
         /// The high half of a word comes first if the order is big-endian.
         boolean isHigh(long place) {
@@ -41,7 +42,7 @@ public final class Page {
         }
     }
 
-    /// @param offset where it lies in the file
+    /// @param offset the page's file offset
     Page(long offset, Form form, ByteBuffer content) {
         this.offset = offset;
         this.form = form;
@@ -52,7 +53,7 @@ public final class Page {
         return offset;
     }
 
-    /// The entry at a place in the file, unsigned.
+    /// Returns the unsigned entry at a file offset.
     public long entry(long place) {
         if (!used) {
             used = true;
@@ -64,7 +65,7 @@ public final class Page {
         return form.isHigh(place) ? word >>> Integer.SIZE : word & LOW;
     }
 
-    /// Changes it. Called with the lock of [Pages].
+    /// Changes the entry at a file offset. The caller holds the lock of [Pages].
     void entry(long place, long value) {
         int index = index(place);
         long word = value;
@@ -80,15 +81,15 @@ public final class Page {
         return (int) (place & (BYTES - 1)) / Long.BYTES;
     }
 
-    /// Whether it has been used since it was last asked this.
+    /// Returns and clears the accessed flag.
     boolean takeUsed() {
         boolean was = used;
         used = false;
         return was;
     }
 
-    /// What changed, as it is written: each buffer from its position on. Called with the lock of
-    /// [Pages].
+    /// Encodes the changed entries. Each buffer's position is its offset in the page. The caller holds
+    /// the lock of [Pages].
     List<ByteBuffer> changed() {
         ByteBuffer bytes = ByteBuffer.allocate(BYTES).order(form.order());
         bytes.asLongBuffer().put(words);

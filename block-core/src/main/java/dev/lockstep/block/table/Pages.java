@@ -14,59 +14,57 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
-/// The parts of the tables that are in memory. Entries change here first; [#commit] writes them.
+/// A write-back cache of an image's tables. [#commit] writes the changed entries. Thread-safe.
 public final class Pages {
     /// 8 MiB; with clusters of 64 KiB they map 64 GiB.
     private static final int PAGES_MAX = 2048;
 
-    /// Changed pages cannot leave, so some of the room is kept from them.
+    /// Dirty pages cannot be evicted, so they may fill only half of the cache.
     private static final int CHANGED_MAX = PAGES_MAX / 2;
 
     /// Guards: which pages are in `pages`, their changes, `l1` and `l2`.
     private final ReentrantLock lock = new ReentrantLock();
 
-    /// Guards: there is one commit at a time.
+    /// Serializes commits.
     private final ReentrantLock committing = new ReentrantLock();
 
     private final HostFile file;
     private final Page.Form form;
     private final Map<Long, Page> pages = new ConcurrentHashMap<>();
 
-    /// What differs from the file, by place: pages of the L1 table, and of L2 tables. Pages stay
-    /// here while they are being written.
+    /// The dirty pages of the L1 table and of the L2 tables, by file offset.
     private final Map<Long, Page> l1 = new HashMap<>();
     private final Map<Long, Page> l2 = new HashMap<>();
 
-    /// Those that a commit is writing.
+    /// The pages that a commit is writing.
     private Set<Page> leaving = Set.of();
 
-    /// Everything is in the file, though perhaps not synced.
+    /// Whether all changes have been written, though not necessarily synced.
     private volatile boolean clean = true;
 
-    /// The tables in a file.
+    /// Creates an empty cache for the tables in `file`.
     public Pages(HostFile file, Page.Form form) {
         this.file = file;
         this.form = form;
     }
 
-    /// The entry at a place in the file.
+    /// Returns the entry at a file offset.
     public long entry(long place) throws BlockException {
         return page(place).entry(place);
     }
 
-    /// The page of a place in the file.
+    /// Returns the page that contains a file offset, loading it if necessary.
     public Page page(long place) throws BlockException {
         Page page = pageNow(place);
         return page == null ? load(place & -Page.BYTES) : page;
     }
 
-    /// The same if it is in memory, otherwise null.
+    /// Returns the page that contains a file offset if it is cached, otherwise null.
     public @Nullable Page pageNow(long place) {
         return pages.get(place & -Page.BYTES);
     }
 
-    /// Reads a page that is not there. Others that miss one wait: nobody may bring in what was read
-    /// before a change.
+    /// Loads a page under the lock, so that contents read before a change cannot enter the cache.
     private Page load(long offset) throws BlockException {
         lock.lock();
         try {
@@ -86,7 +84,7 @@ public final class Pages {
         }
     }
 
-    /// Takes a quarter of the pages out, first those that nobody used lately.
+    /// Evicts pages if the cache is full, starting with those not accessed recently.
     private void makeRoom() {
         if (pages.size() < PAGES_MAX) {
             return;
@@ -122,7 +120,7 @@ public final class Pages {
         }
     }
 
-    /// Whether so much has changed that it is to be written before more does.
+    /// Returns whether so many pages are dirty that the caller should commit before changing more.
     public boolean isFull() {
         lock.lock();
         try {
@@ -132,22 +130,22 @@ public final class Pages {
         }
     }
 
-    /// What is done between the taking and the writing of entries.
+    /// An action that must be durable before table entries or guest data are written.
     @FunctionalInterface
     public interface Preparation {
-        /// Does it.
+        /// Runs the action.
         void run() throws BlockException;
     }
 
-    /// The same as [#commit(Preparation)] with nothing to prepare.
+    /// Calls [#commit(Preparation)] without a preparation.
     public void commit() throws BlockException {
         commit(() -> {});
     }
 
-    /// Makes all that was written and changed before durable. What an entry leads to is so before
-    /// the entry is written.
+    /// Makes all earlier writes and changes durable. Data and L2 tables are synced before the entries
+    /// that point to them are written.
     ///
-    /// @param preparation is to be durable before the entries as well; not done if there are none
+    /// @param preparation is also synced before the entries; skipped if no entry has changed
     public void commit(Preparation preparation) throws BlockException {
         if (clean) {
             file.sync();
@@ -200,7 +198,7 @@ public final class Pages {
         }
     }
 
-    /// What could not be written goes on being changed.
+    /// Ends a commit. The given pages could not be written and become dirty again.
     private void settle(Collection<Page> upper, Collection<Page> lower) {
         lock.lock();
         try {
@@ -213,7 +211,7 @@ public final class Pages {
         }
     }
 
-    /// Forgets everything, which is in the file.
+    /// Drops all pages. None may be dirty.
     public void forget() {
         lock.lock();
         try {

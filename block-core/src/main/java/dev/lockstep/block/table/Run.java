@@ -1,19 +1,19 @@
 package dev.lockstep.block.table;
 
-/// What a stretch of the guest's disk is, as far as it is alike and lies in one piece.
+/// A range of the virtual disk with one kind of mapping, contiguous in the file.
 ///
-/// @param host where it lies in the file, if it is data
-/// @param length at least 1
+/// @param host the file offset, for `DATA`
+/// @param length in bytes, at least 1
 public record Run(Kind kind, long host, long length) {
-    /// What the tables say.
+    /// The kinds of mapping.
     public enum Kind {
-        /// It lies in the file.
+        /// Stored in the file as it is.
         DATA,
-        /// It lies in the file, but not as it is: a part of one block.
+        /// Part of one block that must be decompressed, or merged with the parent.
         PACKED,
-        /// It reads as zeroes.
+        /// Reads as zeroes.
         ZERO,
-        /// What is below the image is read.
+        /// Read from the backing image.
         UNALLOCATED
     }
 }

@@ -6,15 +6,15 @@ import dev.lockstep.block.format.HostFile;
 import java.nio.ByteBuffer;
 import java.util.function.IntPredicate;
 
-/// The sectors of a block that a differencing disk has only in part.
+/// The sector bitmap of a partially present block in a differencing disk.
 ///
-/// @param bytes the length of one
-/// @param own which of them are the disk's own; the others are its parent's
+/// @param bytes the sector size
+/// @param own tests whether a sector is in this image; the others are in the parent
 public record Sectors(int bytes, IntPredicate own) {
-    /// The whole block.
+    /// Returns the block, merged with the parent's data.
     ///
-    /// @param place where the disk has its own sectors, each where it lies in the block
-    /// @param offset where the block lies in the disk
+    /// @param place the block's file offset
+    /// @param offset the block's guest offset
     public byte[] unite(HostFile file, long place, Backing parent, long offset, long length) throws BlockException {
         byte[] contents = new byte[(int) length];
         parent.read(offset, ByteBuffer.wrap(contents));

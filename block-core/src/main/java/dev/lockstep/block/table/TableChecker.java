@@ -9,14 +9,14 @@ import dev.lockstep.block.format.Repair;
 import java.util.Arrays;
 import java.util.function.Consumer;
 
-/// Checks the table of an image: each block lies within the file, and no two lie in one place. An
-/// entry that leads elsewhere can be given up; which of two users of a place is wrong nobody can
-/// tell.
+/// Checks that every block of an image is within the file and that no two overlap. A repair drops
+/// entries that point outside the file. Overlaps are not repaired, because either entry could be the
+/// wrong one.
 public final class TableChecker {
-    /// What the places of blocks may take of the heap.
+    /// The heap memory allowed for block offsets.
     private static final long MEMORY_BYTES = Runtime.getRuntime().maxMemory() / 4;
 
-    /// So many changes wait in memory.
+    /// A repair commits after this many changes.
     private static final int COMMIT_EVERY = 1 << 16;
 
     private final TableMap map;
@@ -36,9 +36,9 @@ public final class TableChecker {
         budget = new MemoryBudget(map.file().description(), MEMORY_BYTES);
     }
 
-    /// Checks an image that nobody uses.
+    /// Checks an image that is not in use.
     ///
-    /// @param listener is told a sentence for each thing that is wrong
+    /// @param listener receives one message for each problem
     public static CheckResult check(TableMap map, Repair repair, Consumer<String> listener) throws BlockException {
         return new TableChecker(map, listener).run(repair);
     }
@@ -82,7 +82,7 @@ public final class TableChecker {
                 lost);
     }
 
-    /// The table of a block is where none can be.
+    /// Reports or drops a lower table with an invalid offset.
     private void tellTable(long block, Repair repair) throws BlockException {
         if (repair == Repair.ALL) {
             map.dropTable(block);

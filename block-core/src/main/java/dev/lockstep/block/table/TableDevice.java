@@ -22,15 +22,14 @@ import java.util.List;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicBoolean;
 
-/// The disk that a [BlockMap] describes. See the package's description for how requests go
-/// together.
+/// The virtual disk that a [BlockMap] describes. The package description explains the locking.
 ///
-/// A flush makes data and metadata durable, and so does closing.
+/// Flushing and closing make data and metadata durable.
 public class TableDevice implements BlockDevice, Located, Placing, CompressedTarget {
-    /// How many blocks one step of a long zero locks and changes, so that others get their turn.
+    /// A long zero request locks this many blocks at a time, so that other requests can proceed.
     private static final long STEP_BLOCKS = 1 << 16;
 
-    /// Requests need not be larger than this to be cheap, however large blocks are.
+    /// Requests of this size are efficient even if blocks are larger.
     private static final int PREFERRED_BYTES_MAX = 64 << 10;
 
     private final String description;
@@ -42,10 +41,10 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
     private final Capabilities capabilities;
     private final AtomicBoolean closed = new AtomicBoolean();
 
-    /// The disk in an image's file.
+    /// Creates the disk of an open image.
     ///
-    /// @param format its name
-    /// @param backing what is read where the image has nothing
+    /// @param format the format's name
+    /// @param backing supplies the unallocated ranges
     public TableDevice(String format, HostFile file, BlockMap map, Backing backing, boolean readOnly) {
         this.file = file;
         this.map = map;
@@ -78,7 +77,7 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
         return capabilities;
     }
 
-    /// What is read where the image has nothing.
+    /// Returns the backing image.
     protected final Backing backing() {
         return backing;
     }
@@ -93,8 +92,8 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
         return image.readNow(offset, target);
     }
 
-    /// What has a place is written there, without a lock; at the first byte that has none, the rest
-    /// is locked.
+    /// Writes allocated blocks in place without a lock. From the first unallocated block on, the rest
+    /// of the range is locked.
     @Override
     public final void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
         checkUndamaged();
@@ -165,7 +164,7 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
         }
     }
 
-    /// Blocks that have no place are said to be zero where the table can, the others are filled.
+    /// Marks unallocated blocks as zero if the format can, and writes zeroes otherwise.
     @Override
     public final void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
         if (flags.contains(WriteFlag.FAST)) {
@@ -183,7 +182,7 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
         }
     }
 
-    /// @param unmap what reads as zeroes anyway stays unallocated
+    /// @param unmap whether ranges that already read as zeroes may stay unallocated
     private void zeroHeld(long offset, long end, boolean unmap) throws BlockException {
         for (long at = offset; at < end; ) {
             Run run = map.lookup(at, end - at);
@@ -216,7 +215,7 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
         Zeroes.write(offset, end - offset, image::write);
     }
 
-    /// Fast is what changes tables alone.
+    /// Fails unless the range can be zeroed by changing tables only.
     private void checkFast(long offset, long length) throws BlockException {
         long end = offset + length;
         for (long at = offset; at < end; ) {
@@ -232,7 +231,7 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
         }
     }
 
-    /// Formats that pack do so with all that is written.
+    /// A format that compresses does so for all writes.
     @Override
     public final int compressedUnit() {
         return map.packs() ? (int) map.blockBytes() : 0;
@@ -257,7 +256,7 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
         };
     }
 
-    /// What was allocated once keeps its place.
+    /// Does nothing: blocks are never deallocated.
     @Override
     public final void discard(long offset, long length) {}
 

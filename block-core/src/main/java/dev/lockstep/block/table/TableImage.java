@@ -7,21 +7,21 @@ import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
 import org.jspecify.annotations.Nullable;
 
-/// Opens images that are one table in one file.
+/// Opens images that consist of one file with an allocation table.
 public final class TableImage {
     private TableImage() {}
 
-    /// An image that does not mind when it is changed.
+    /// Opens an image that needs no header update before its first write.
     public static Image open(
             String format, HostFile file, TableLayout layout, @Nullable Gate below, boolean readOnly, Facts facts) {
         return open(format, file, layout, below, readOnly, facts, () -> {});
     }
 
-    /// An image whose header was read.
+    /// Opens an image whose header has been parsed.
     ///
-    /// @param format its name
-    /// @param firstChange done before something is written for the first time
-    /// @param below what is read where the image has nothing, or null
+    /// @param format the format's name
+    /// @param firstChange runs before the first write
+    /// @param below the backing image, or null
     public static Image open(
             String format,
             HostFile file,

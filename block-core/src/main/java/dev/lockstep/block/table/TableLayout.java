@@ -6,18 +6,18 @@ import dev.lockstep.block.format.Backing;
 import dev.lockstep.block.format.HostFile;
 import java.nio.ByteBuffer;
 
-/// How a format writes its table down.
+/// Describes how a format encodes its allocation table.
 public interface TableLayout {
-    /// The length of the guest's disk.
+    /// Returns the virtual disk size in bytes.
     long size();
 
-    /// The length of a block.
+    /// Returns the block size in bytes.
     long blockBytes();
 
-    /// How an entry is written.
+    /// Returns the encoding of an entry.
     Page.Form form();
 
-    /// Where the tables are.
+    /// Returns the positions of the tables.
     Levels levels();
 
     /// Returns the file offset of the lower table that an entry of the upper table points to: 0 if
@@ -26,75 +26,74 @@ public interface TableLayout {
         return entry * levels().unit();
     }
 
-    /// The first byte of the file that may be a block's.
+    /// Returns the lowest valid file offset of a block.
     long dataStart();
 
-    /// Where what is no block ends: new ones come behind it.
+    /// Returns the end of the metadata. New blocks are allocated after it.
     default long reservedEnd() {
         return dataStart();
     }
 
-    /// What an entry says.
+    /// Returns the kind of mapping that an entry describes.
     Run.Kind kind(long entry);
 
-    /// Where a block lies whose entry is of the kind `DATA`, or where what is packed begins.
+    /// Returns the file offset in an entry of the kind `DATA` or `PACKED`.
     long place(long entry);
 
-    /// The entry of a block that lies at a place.
+    /// Returns the entry for a block at a file offset.
     long entry(long place);
 
-    /// The entry of a block that was never written to.
+    /// Returns the entry for an unallocated block.
     long absent();
 
-    /// The entry of a block that reads as zeroes, or that of an absent one if the format has none.
+    /// Returns the entry for a zero block, or [#absent] if the format has none.
     default long zero() {
         return absent();
     }
 
-    /// Which entry of the table a block has.
+    /// Returns the index of a block's entry in the table.
     default long index(long block) {
         return block;
     }
 
-    /// How many bytes of the file lie before each block and belong to it. They are made ones.
+    /// Returns the size of the sector bitmap that precedes each block. Writes set all of its bits.
     default int prefixBytes() {
         return 0;
     }
 
-    /// The first place that is not before a byte of the file and where a new block, with what lies
-    /// before it, may begin.
+    /// Rounds a file offset up to where a new block, including its prefix, may start.
     default long aligned(long place) {
         return Math.ceilDiv(place, 512) * 512;
     }
 
-    /// Whether what is new is stored packed.
+    /// Returns whether new blocks are stored compressed.
     default boolean packs() {
         return false;
     }
 
-    /// The contents of a block that is packed.
+    /// Returns the contents of a `PACKED` block.
     default byte[] unpack(HostFile file, Backing backing, long entry, long block) throws BlockException {
         throw new BlockException(Kind.UNSUPPORTED, "no packed blocks");
     }
 
-    /// A block as it is stored packed.
+    /// Returns a block in its compressed, stored form.
     default ByteBuffer pack(long block, ByteBuffer contents) throws BlockException {
         throw new BlockException(Kind.UNSUPPORTED, "no packed blocks");
     }
 
-    /// Entries are about to be written.
+    /// Called before changed entries are written.
     ///
-    /// @param end where the last block ends
+    /// @param end the file offset of the end of the last block
     default void beforeCommit(HostFile file, long end) throws BlockException {}
 
-    /// Where the entries are: in one table, or in tables that another one leads to.
+    /// The positions of the entries: in one flat table, or in two levels of tables.
     ///
-    /// @param offset where the one table, or the upper one, begins
-    /// @param copy where a second one begins that says the same in tables of its own, or 0
-    /// @param lowerEntries how many entries a lower table has, or 0 if there is but one table
-    /// @param unit what the entries of the upper table count
+    /// @param offset the file offset of the flat or upper table
+    /// @param copy the file offset of a redundant upper table with its own lower tables, or 0
+    /// @param lowerEntries the number of entries in a lower table, or 0 for a flat table
+    /// @param unit the unit of upper table entries, in bytes
     record Levels(long offset, long copy, long lowerEntries, int unit) {
-        /// One table.
+        /// Returns the position of a flat table.
         public static Levels flat(long offset) {
             return new Levels(offset, 0, 0, 1);
         }

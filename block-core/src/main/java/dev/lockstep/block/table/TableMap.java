@@ -11,10 +11,10 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
-/// A map that is written down as a [TableLayout] says. What an entry says is checked each time that
-/// it is used: it never leads out of the file or into what comes before the blocks.
+/// A [BlockMap] for the tables that a [TableLayout] describes. Each entry is validated when it is used,
+/// so it can never point outside the file or into the header area.
 public final class TableMap implements BlockMap {
-    /// Guards: `end`, `changed`, and the making of lower tables.
+    /// Guards: `end`, `changed`, and the creation of lower tables.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final HostFile file;
@@ -24,26 +24,26 @@ public final class TableMap implements BlockMap {
     private final Pages.Preparation firstChange;
     private final Pages pages;
 
-    /// No block lies beyond it: where the file ended, or what was allocated since.
+    /// The upper bound of valid offsets: the original file size, or the end of later allocations.
     private volatile long limit;
 
-    /// Where the next block comes to lie, or -1 as long as nobody needs to know.
+    /// The file offset of the next allocation, or -1 until it is first needed.
     private long end = -1;
 
     private volatile boolean changed;
 
-    /// What was unpacked last: what is read comes in small pieces.
+    /// The last unpacked block, cached because guests read a block in small pieces.
     private volatile @Nullable Unpacked last;
 
-    /// The blocks whose prefix is known to be ones.
+    /// The blocks whose sector bitmap is known to be all ones.
     private final Set<Long> used = ConcurrentHashMap.newKeySet();
 
     private record Unpacked(long entry, ByteBuffer contents) {}
 
-    /// The map in a file.
+    /// Creates the map of an open image.
     ///
-    /// @param backing what is read where the image has nothing
-    /// @param firstChange done before the guest writes for the first time
+    /// @param backing supplies the unallocated ranges
+    /// @param firstChange runs before the first write
     public TableMap(HostFile file, TableLayout layout, Backing backing, Pages.Preparation firstChange) {
         this.file = file;
         this.layout = layout;
@@ -72,9 +72,9 @@ public final class TableMap implements BlockMap {
         return layout;
     }
 
-    /// Where the entry of a block is, or -1 if there is no table for it.
+    /// Returns the file offset of a block's entry, or -1 if its lower table does not exist.
     ///
-    /// @param upper where the upper table begins, or the only one
+    /// @param upper the file offset of the upper or flat table
     private long entryPlace(long upper, long block) throws BlockException {
         long index = layout.index(block);
         int width = layout.form().bytes();
@@ -93,7 +93,7 @@ public final class TableMap implements BlockMap {
         return table + index % levels.lowerEntries() * width;
     }
 
-    /// The entry of a block.
+    /// Returns the entry of a block.
     long entry(long block) throws BlockException {
         long place = entryPlace(levels.offset(), block);
         return place < 0 ? layout.absent() : pages.entry(place);
@@ -130,7 +130,7 @@ public final class TableMap implements BlockMap {
         return new Run(kind, host + inside, Math.min(length, max));
     }
 
-    /// Tables are small, so that they are in memory but for the first time.
+    /// Tables are small, so they are usually cached after the first access.
     @Override
     public @Nullable Run lookupNow(long guest, long max) throws BlockException {
         for (long block = guest / blockBytes(); block * blockBytes() < guest + max; block++) {
@@ -220,13 +220,13 @@ public final class TableMap implements BlockMap {
         return changed;
     }
 
-    /// More than one block is only asked for where nothing lies between them.
+    /// Formats with a prefix before each block allocate only one block at a time.
     @Override
     public long allocate(long blocks) throws BlockException {
         return take(layout.prefixBytes() + blocks * blockBytes()) + layout.prefixBytes();
     }
 
-    /// Other programs leave the prefix's bits for sectors that were never written at zero.
+    /// Other programs leave the bits of unwritten sectors clear.
     @Override
     public void use(long guest) throws BlockException {
         if (!isUsed(guest)) {
@@ -247,7 +247,7 @@ public final class TableMap implements BlockMap {
         file.write(place - ones.length, ByteBuffer.wrap(ones));
     }
 
-    /// Takes room behind all else, which reads as zeroes.
+    /// Allocates zeroed space after the last block.
     private long take(long bytes) throws BlockException {
         lock.lock();
         try {
@@ -268,8 +268,8 @@ public final class TableMap implements BlockMap {
         }
     }
 
-    /// Where the last block ends. One table is looked through, so that what was not finished is
-    /// used again; with many, the file's length tells.
+    /// Returns the end of the last block. A flat table is scanned, so that space leaked by a crash is
+    /// reused. With two levels, the file size is used.
     private long end() throws BlockException {
         if (end < 0) {
             long last = levels.isFlat() ? layout.reservedEnd() : file.size();
@@ -315,7 +315,7 @@ public final class TableMap implements BlockMap {
         pages.setL2(place, entry);
     }
 
-    /// Forgets the lower table that a block has its entry in.
+    /// Unlinks the lower table that contains a block's entry.
     void dropTable(long block) throws BlockException {
         long index = layout.index(block);
         for (long upper : new long[] {levels.offset(), levels.copy()}) {
@@ -326,7 +326,7 @@ public final class TableMap implements BlockMap {
         }
     }
 
-    /// How many blocks from one on have their entries in the same table.
+    /// Returns how many blocks, starting with `block`, have their entries in the same table.
     long restOfTable(long block) {
         return levels.isFlat() ? 1 : levels.lowerEntries() - block % levels.lowerEntries();
     }
@@ -370,7 +370,7 @@ public final class TableMap implements BlockMap {
         }
     }
 
-    /// A block may have been taken by a write that failed, so that the end is told again.
+    /// Records the end of the data again, because a failed write may have allocated a block.
     @Override
     public void close() throws BlockException {
         if (changed && file.damage() == null) {

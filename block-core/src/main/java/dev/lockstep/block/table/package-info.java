@@ -1,16 +1,13 @@
-/// Images that are a table: it says where each block of the guest's disk lies in the image's file.
-/// Most formats are that, and differ in how they write it down.
+/// Shared code for formats that map guest blocks to file offsets with a table.
 ///
-/// A format gives its [TableLayout], and [TableMap] does the rest: it translates, finds room for
-/// new blocks behind the last one, and checks. [TableDevice] is the disk: what has a place is read
-/// and written there without any lock; whatever needs a new block holds the guest's blocks
-/// exclusively until its data is written and its entry set ([BlockImage]). A format that needs more
-/// writes its own [BlockMap].
+/// A format supplies a [TableLayout]. [TableMap] translates offsets, validates entries, and allocates
+/// new blocks after the last one. [TableDevice] is the virtual disk. It reads and writes allocated
+/// blocks without a lock. An allocating write holds the guest blocks exclusively until its data is
+/// written and its entry is set ([BlockImage]). A format that needs more implements [BlockMap] itself.
 ///
-/// **Crashes.** Entries change in memory, in the [Pages] of tables that are kept there, and reach
-/// the file at the next flush, after the data that they lead to was synced; entries of upper tables
-/// come after the lower tables that they lead to. So all that the file's tables lead to is there at
-/// any moment, and what was not flushed is at worst space that nobody uses.
+/// **Crash consistency.** Entries change in the [Pages] cache and are written at the next flush, after
+/// the data that they point to has been synced. Lower tables are synced before upper ones. The tables
+/// in the file therefore always point to valid data, and a crash at worst leaks space.
 @NullMarked
 package dev.lockstep.block.table;
 

@@ -10,7 +10,7 @@ import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.util.List;
 
-/// The format `vdi`.
+/// The VDI image format.
 public final class VdiFormat implements DiskFormat {
     @Override
     public String name() {

@@ -12,10 +12,10 @@ import java.nio.ByteOrder;
 import java.nio.charset.StandardCharsets;
 import java.util.UUID;
 
-/// What the header of a VDI says, found to be possible.
+/// The validated header of a VDI image.
 ///
-/// @param tableStart where the table begins
-/// @param dataStart where the first block lies
+/// @param tableStart the file offset of the block table
+/// @param dataStart the file offset of the first block
 record VdiLayout(long size, long blockBytes, long tableStart, long dataStart) implements TableLayout {
     static final int HEADER_BYTES = 512;
 
@@ -29,7 +29,7 @@ record VdiLayout(long size, long blockBytes, long tableStart, long dataStart) im
     /// The data offset is a 32-bit field and follows the table. Just under 1 PiB in 1 MiB blocks.
     private static final long BLOCKS_MAX = 0x3fff_ff00;
 
-    /// Blocks from this number on are none: they read as zeroes.
+    /// Entries of this value or higher mean that the block is unallocated and reads as zeroes.
     private static final long NONE = 0xffff_fffeL;
 
     private static final int FLAGS = 0x4c;
@@ -81,7 +81,7 @@ record VdiLayout(long size, long blockBytes, long tableStart, long dataStart) im
         return header.u64(identity) == 0 && header.u64(identity + 8) == 0;
     }
 
-    /// The layout of a new image.
+    /// Returns the layout of a new image.
     static VdiLayout of(long bytes) throws BlockException {
         long blocks = Math.ceilDiv(bytes, (long) BLOCK_BYTES);
         if (blocks > BLOCKS_MAX) {
@@ -97,9 +97,9 @@ record VdiLayout(long size, long blockBytes, long tableStart, long dataStart) im
         return (bytes + unit - 1) & -unit;
     }
 
-    /// The header of a new image.
+    /// Encodes the header of a new image.
     ///
-    /// @param allocated how many blocks have a place
+    /// @param allocated the number of allocated blocks
     ByteBuffer header(int allocated, boolean all) {
         ByteBuffer header = ByteBuffer.allocate(HEADER_BYTES).order(ByteOrder.LITTLE_ENDIAN);
         header.put("<<< Lockstep Virtual Disk Image >>>\n".getBytes(StandardCharsets.US_ASCII));

@@ -1,8 +1,8 @@
-/// VirtualBox's images. ("VDI", `VDICore.h` of VirtualBox names the fields)
+/// VirtualBox's VDI format. Field names follow VirtualBox's `VDICore.h`.
 ///
-/// A header, one table of 32-bit numbers of blocks, and the blocks, which lie one after the other
-/// from `offData` on. Whoever adds a block takes the number that `cBlocksAllocated` says, so that
-/// is written before the table.
+/// An image has a header, a table of 32-bit block numbers, and the blocks, stored consecutively from
+/// `offData`. Other writers take the next block number from `cBlocksAllocated`, so that field is
+/// written before the table.
 @NullMarked
 package dev.lockstep.block.vdi;
 

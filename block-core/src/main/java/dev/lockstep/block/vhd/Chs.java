@@ -3,21 +3,22 @@ package dev.lockstep.block.vhd;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 
-/// A disk's cylinders, heads and sectors, as a footer has them.
+/// The CHS geometry in a VHD footer.
 record Chs(int cylinders, int heads, int sectors) {
-    /// That of all disks that are too long for another.
+    /// The geometry of every disk that is too large for an exact one.
     static final Chs MAX = new Chs(65535, 16, 255);
 
     private static final int SECTOR_BYTES = 512;
 
-    /// 2040 GiB: a table's entries count sectors.
+    /// 2040 GiB: table entries are 32-bit sector numbers.
     private static final long SECTORS_MAX = 0xff00_0000L;
 
     long total() {
         return (long) cylinders * heads * sectors;
     }
 
-    /// The geometry of so many sectors, or of a few less. ("CHS Calculation")
+    /// Returns the geometry for `total` sectors, rounded down, as in the specification's "CHS
+    /// Calculation".
     private static Chs below(long total) {
         if (total > 65535L * 16 * 63) {
             return new Chs((int) (Math.min(total, MAX.total()) / 255 / 16), 16, 255);
@@ -38,9 +39,9 @@ record Chs(int cylinders, int heads, int sectors) {
         return new Chs((int) (tracks / heads), (int) heads, sectors);
     }
 
-    /// The smallest geometry that has room for a disk.
+    /// Returns the smallest geometry that holds `bytes`.
     ///
-    /// @param exact whether its length must not change, so that no geometry tells it
+    /// @param exact whether the size must not be rounded; the result is then [#MAX]
     static Chs above(long bytes, boolean exact) throws BlockException {
         long total = Math.ceilDiv(bytes, SECTOR_BYTES);
         if (total > SECTORS_MAX) {
@@ -58,9 +59,9 @@ record Chs(int cylinders, int heads, int sectors) {
         return found;
     }
 
-    /// The length of a disk that has this geometry.
+    /// Returns the size of a disk with this geometry, in bytes.
     ///
-    /// @param bytes what it is if no geometry tells it
+    /// @param bytes the size to use if the geometry is [#MAX]
     long length(long bytes) {
         return equals(MAX) ? Math.ceilDiv(bytes, SECTOR_BYTES) * SECTOR_BYTES : total() * SECTOR_BYTES;
     }

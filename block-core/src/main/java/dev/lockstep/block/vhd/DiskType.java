@@ -1,12 +1,12 @@
 package dev.lockstep.block.vhd;
 
-/// What an image has beside its footer.
+/// The disk type in a VHD footer.
 enum DiskType {
-    /// The disk's bytes.
+    /// Raw data followed by the footer.
     FIXED(2),
-    /// A table and blocks.
+    /// A block allocation table and blocks.
     DYNAMIC(3),
-    /// The same, above another image.
+    /// A dynamic disk that has a parent.
     DIFFERENCING(4);
 
     private final int code;
@@ -15,7 +15,7 @@ enum DiskType {
         this.code = code;
     }
 
-    /// As it is written.
+    /// Returns the value stored in the footer.
     int code() {
         return code;
     }

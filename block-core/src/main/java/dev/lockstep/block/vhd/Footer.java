@@ -12,11 +12,11 @@ import java.time.Instant;
 import java.util.Set;
 import java.util.UUID;
 
-/// What ends an image.
+/// The footer of a VHD.
 ///
-/// @param size the length of the guest's disk
-/// @param headerOffset where the other header is, if the type has one
-/// @param bytes as it is written
+/// @param size the virtual disk size in bytes
+/// @param headerOffset the file offset of the dynamic header, if the type has one
+/// @param bytes the encoded footer
 record Footer(DiskType type, long size, long headerOffset, ByteBuffer bytes) {
     static final int BYTES = 512;
 
@@ -27,14 +27,14 @@ record Footer(DiskType type, long size, long headerOffset, ByteBuffer bytes) {
     private static final int CHECKSUM = 64;
     private static final int ID = 68;
 
-    /// Who goes by the geometry.
+    /// The creator applications that derive the disk size from the geometry.
     private static final Set<String> BY_GEOMETRY = Set.of("vpc ", "qemu");
 
-    /// The copy at the beginning, or the one at the end. The first sector of a fixed image is its
-    /// guest's, who must not choose what is opened.
+    /// Reads the footer or its copy at the start of the file. In a fixed image the first sector is
+    /// guest data and is never used, so that a guest cannot choose what is opened.
     ///
-    /// @param sizeBy what tells the length: `chs`, `current_size`, or empty for what its maker
-    /// takes
+    /// @param sizeBy the source of the disk size: `chs`, `current_size`, or empty to choose by creator
+    ///     application
     static Footer read(HostFile file, String sizeBy) throws BlockException {
         Fields last = Fields.read(file, "VHD", Math.max(0, file.size() - BYTES), BYTES, ByteOrder.BIG_ENDIAN);
         Fields first = Fields.read(file, "VHD", 0, BYTES, ByteOrder.BIG_ENDIAN);
@@ -82,9 +82,9 @@ record Footer(DiskType type, long size, long headerOffset, ByteBuffer bytes) {
         return new Footer(type, size, fields.u64(16), bytes);
     }
 
-    /// One for a new image.
+    /// Returns the footer of a new image.
     ///
-    /// @param exact whether others are to go by the length alone
+    /// @param exact whether readers should use the size field instead of the geometry
     static Footer of(DiskType type, long size, Chs geometry, boolean exact) {
         long header = type == DiskType.FIXED ? -1 : BYTES;
         ByteBuffer bytes = ByteBuffer.allocate(BYTES);
@@ -101,7 +101,7 @@ record Footer(DiskType type, long size, long headerOffset, ByteBuffer bytes) {
         return new Footer(type, size, header, bytes);
     }
 
-    /// The complement of the sum of all bytes but those of the sum itself.
+    /// Returns the one's complement of the sum of all bytes except the checksum field at `place`.
     static int checksum(ByteBuffer bytes, int place) {
         int sum = 0;
         for (int at = 0; at < bytes.limit(); at++) {

@@ -6,7 +6,7 @@ import java.nio.ByteBuffer;
 import java.nio.charset.Charset;
 import java.nio.charset.StandardCharsets;
 
-/// What a differencing disk calls its parent.
+/// Reads the parent's path from the header of a differencing VHD.
 final class ParentName {
     private static final int LOCATORS = 576;
     private static final int LOCATOR_BYTES = 24;
@@ -14,15 +14,16 @@ final class ParentName {
     private static final int NAME = 64;
     private static final int NAME_BYTES = 512;
 
-    /// A path in UTF-16, relative to the image's folder.
+    /// The locator code `W2ru`: a UTF-16 path relative to the image's directory.
     private static final int RELATIVE = 0x57327275;
 
-    /// No path is longer.
+    /// Longer locators are ignored.
     private static final int PATH_BYTES_MAX = 8192;
 
     private ParentName() {}
 
-    /// The relative path if there is one, or else the name alone, which is then beside the image.
+    /// Returns the relative path if there is one. Otherwise returns the file name, which is looked up
+    /// in the image's directory.
     static String of(Fields header) throws BlockException {
         for (int at = LOCATORS; at < LOCATORS_END; at += LOCATOR_BYTES) {
             long length = header.u32(at + 8);

@@ -18,7 +18,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.UUID;
 
-/// The format `vpc`.
+/// The VHD image format, which QEMU calls `vpc`.
 public final class VhdFormat implements DiskFormat {
     private static final String SUBFORMAT = "subformat";
     private static final String FORCE_SIZE = "force_size";

@@ -12,10 +12,10 @@ import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.nio.charset.StandardCharsets;
 
-/// What the headers of an image say that has a table, found to be possible.
+/// The validated headers of a dynamic or differencing VHD.
 ///
-/// @param tableStart where the table begins
-/// @param entries how many entries it has
+/// @param tableStart the file offset of the block allocation table
+/// @param entries the number of entries in that table
 record VhdLayout(Footer footer, long blockBytes, long tableStart, long entries) implements TableLayout {
     static final int HEADER_BYTES = 1024;
 
@@ -23,7 +23,7 @@ record VhdLayout(Footer footer, long blockBytes, long tableStart, long entries) 
     private static final long NONE = 0xffff_ffffL;
     private static final int BLOCK_BYTES = 2 << 20;
 
-    /// Blocks of this length would have 64 MiB in memory while they are read for their parent.
+    /// A block of a differencing disk is merged with its parent's data in memory.
     private static final int BLOCK_BYTES_MAX = 64 << 20;
 
     private static final String COOKIE = "cxsparse";
@@ -62,13 +62,13 @@ record VhdLayout(Footer footer, long blockBytes, long tableStart, long entries) 
         return new VhdLayout(footer, block, table, entries);
     }
 
-    /// The layout of a new image.
+    /// Returns the layout of a new image.
     static VhdLayout of(Footer footer) {
         return new VhdLayout(
                 footer, BLOCK_BYTES, Footer.BYTES + HEADER_BYTES, Math.ceilDiv(footer.size(), BLOCK_BYTES));
     }
 
-    /// The other header of a new image.
+    /// Encodes the dynamic header of a new image.
     ByteBuffer header() {
         ByteBuffer bytes = ByteBuffer.allocate(HEADER_BYTES);
         bytes.put(COOKIE.getBytes(StandardCharsets.US_ASCII)).putLong(-1).putLong(tableStart);
@@ -96,7 +96,7 @@ record VhdLayout(Footer footer, long blockBytes, long tableStart, long entries) 
         return aligned(tableStart + entries * Integer.BYTES);
     }
 
-    /// The blocks of a differencing disk are put together with the parent's.
+    /// Blocks of a differencing disk are `PACKED`, because they must be merged with the parent's data.
     @Override
     public Run.Kind kind(long entry) {
         boolean above = footer.type() == DiskType.DIFFERENCING;
@@ -135,7 +135,7 @@ record VhdLayout(Footer footer, long blockBytes, long tableStart, long entries) 
         return sectors.unite(file, place(entry), backing, block * blockBytes, blockBytes);
     }
 
-    /// The last sector of the file is a footer again.
+    /// Rewrites the footer after the last block.
     @Override
     public void beforeCommit(HostFile file, long end) throws BlockException {
         file.write(aligned(end), footer.bytes().duplicate().rewind());

@@ -1,13 +1,13 @@
-/// Virtual PC's and Hyper-V's older images, which QEMU calls `vpc`. ("Virtual Hard Disk Image
-/// Format Specification")
+/// The VHD format of Virtual PC and Hyper-V, which QEMU calls `vpc`. See the "Virtual Hard Disk Image
+/// Format Specification".
 ///
-/// A footer of 512 bytes ends every image and says of which type it is. A fixed one is the disk and
-/// that. A dynamic one has a copy of the footer at its beginning, another header, a table of 32-bit
-/// numbers of sectors, and blocks, each with a bitmap of its sectors before it. In a differencing
-/// one, sectors whose bit is not set are read from the parent.
+/// Every image ends with a 512-byte footer that gives its type. A fixed image is raw data followed by
+/// the footer. A dynamic image has a copy of the footer, a dynamic header, a table of 32-bit sector
+/// numbers, and blocks that each start with a sector bitmap. In a differencing image, sectors whose bit
+/// is clear are read from the parent.
 ///
-/// **Length.** Virtual PC, and QEMU after it, take the disk to be as long as its geometry says,
-/// which not every length has; all others go by the footer's length.
+/// **Disk size.** Virtual PC and QEMU derive the size from the CHS geometry, which cannot express every
+/// size. All other programs use the footer's size field.
 @NullMarked
 package dev.lockstep.block.vhd;
 

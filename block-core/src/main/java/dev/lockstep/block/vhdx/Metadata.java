@@ -14,7 +14,8 @@ import java.util.Map;
 import java.util.TreeMap;
 import java.util.UUID;
 
-/// The regions of an image and the items of its metadata, by identities as they are written.
+/// Reads and writes the region table and the metadata table of a VHDX. GUIDs are hexadecimal strings in
+/// on-disk byte order.
 final class Metadata {
     static final String TABLE = "6677c22d23f600429d64115e9bfd4a08";
     static final String ITEMS = "06a27c8b90479a4bb8fe575f050f886e";
@@ -24,7 +25,7 @@ final class Metadata {
     static final String SECTOR_BYTES = "1dbf41816fa90947ba47f233a8faab5f";
     static final String PHYSICAL_BYTES = "c748a3cd5d4471449cc9e9885251c556";
 
-    /// Only a disk that has a parent says where that is.
+    /// The parent locator, present only in a differencing disk.
     static final String PARENT = "2d5fd3a80bb34d45abf7d3d84834ab0c";
 
     private static final List<Long> REGION_LISTS = List.of(192L << 10, 256L << 10);
@@ -35,14 +36,14 @@ final class Metadata {
 
     private Metadata() {}
 
-    /// Where something lies.
+    /// The position of a region or metadata item in the file.
     record Place(long start, long bytes, boolean required) {
         long end() {
             return start + bytes;
         }
     }
 
-    /// The regions of an image.
+    /// Reads the first intact copy of the region table.
     static Map<String, Place> regions(HostFile file) throws BlockException {
         Fields list = null;
         for (long start : REGION_LISTS) {
@@ -71,7 +72,7 @@ final class Metadata {
         return known(list, regions, List.of(TABLE, ITEMS));
     }
 
-    /// The items in their region.
+    /// Reads the metadata table.
     static Map<String, Place> items(HostFile file, Place region) throws BlockException {
         Fields list = Fields.read(file, "VHDX", region.start(), LIST_BYTES, ByteOrder.LITTLE_ENDIAN);
         list.require(list.has(0, "metadata"), "its metadata is missing");
@@ -111,7 +112,7 @@ final class Metadata {
         return found;
     }
 
-    /// Writes both lists of the regions of a new image.
+    /// Writes both copies of a new image's region table.
     static void writeRegions(Gate file, Place table, Place items) throws BlockException {
         ByteBuffer list = ByteBuffer.allocate(LIST_BYTES).order(ByteOrder.LITTLE_ENDIAN);
         list.put("regi".getBytes(StandardCharsets.US_ASCII)).putInt(0).putInt(2).putInt(0);

@@ -11,7 +11,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Locale;
 
-/// Where a differencing disk says that its parent is.
+/// Parses the parent locator of a differencing VHDX.
 final class ParentLocator {
     private static final int COUNT = 18;
     private static final int ENTRIES = 20;

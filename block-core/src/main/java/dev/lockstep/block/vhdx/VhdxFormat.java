@@ -21,7 +21,7 @@ import java.nio.charset.StandardCharsets;
 import java.util.List;
 import java.util.Map;
 
-/// The format `vhdx`.
+/// The VHDX image format.
 public final class VhdxFormat implements DiskFormat {
     private static final long GIBIBYTE = 1L << 30;
     private static final long SIZE_MAX = 64 << 10;
@@ -37,7 +37,7 @@ public final class VhdxFormat implements DiskFormat {
         return "vhdx";
     }
 
-    /// What the log has is carried out in the file, or in memory if that is only read.
+    /// Replays the log first: into the file, or in memory if the image is read-only.
     @Override
     public Image open(Parts parts) throws BlockException {
         HostFile file = HostFile.ofData(parts.file());
@@ -156,7 +156,7 @@ public final class VhdxFormat implements DiskFormat {
         file.flush();
     }
 
-    /// All blocks have their place, one after the other.
+    /// Writes the table: consecutive allocated blocks if `fixed`, otherwise zero blocks.
     private static void writeTable(Gate file, VhdxLayout layout, Place table, boolean fixed) throws BlockException {
         ByteBuffer entries = ByteBuffer.allocate((int) table.bytes()).order(ByteOrder.LITTLE_ENDIAN);
         for (long block = 0; block * layout.blockBytes() < layout.size(); block++) {

@@ -9,14 +9,14 @@ import java.nio.charset.StandardCharsets;
 import java.util.UUID;
 import java.util.zip.CRC32C;
 
-/// The header that counts, and which of its two places it has.
+/// The current one of a VHDX's two headers.
 ///
-/// @param place where it lies
-/// @param bytes as it is written
+/// @param place its file offset
+/// @param bytes the encoded header
 record VhdxHeader(long place, ByteBuffer bytes) {
     static final int BYTES = 4096;
 
-    /// The first mebibyte has the headers and the list of regions.
+    /// The end of the header section, which holds the headers and region tables.
     static final long END = 1 << 20;
 
     private static final long FIRST = 64 << 10;
@@ -40,12 +40,12 @@ record VhdxHeader(long place, ByteBuffer bytes) {
         return new VhdxHeader(later ? SECOND : FIRST, current.bytes());
     }
 
-    /// Whether a structure has its signature and its checksum, which is at its fifth byte.
+    /// Returns whether a structure has the given signature and a valid checksum at offset 4.
     static boolean isWhole(Fields fields, String signature) {
         return fields.has(0, signature) && fields.bytes().getInt(4) == checksum(fields.bytes());
     }
 
-    /// As if the checksum itself were 0.
+    /// Returns the CRC-32C of a structure, with its checksum field taken as 0.
     static int checksum(ByteBuffer bytes) {
         CRC32C sum = new CRC32C();
         sum.update(bytes.slice(0, 4));
@@ -54,7 +54,7 @@ record VhdxHeader(long place, ByteBuffer bytes) {
         return (int) sum.getValue();
     }
 
-    /// That of a new image.
+    /// Returns the header of a new image.
     static VhdxHeader of(long logStart, long logBytes) {
         ByteBuffer bytes = ByteBuffer.allocate(BYTES).order(ByteOrder.LITTLE_ENDIAN);
         bytes.put(SIGNATURE.getBytes(StandardCharsets.US_ASCII)).putShort(66, (short) 1);
@@ -62,7 +62,7 @@ record VhdxHeader(long place, ByteBuffer bytes) {
         return new VhdxHeader(SECOND, bytes.rewind());
     }
 
-    /// Where the log lies.
+    /// Returns the file offset of the log.
     long logStart() {
         return bytes.getLong(LOG_LENGTH + 4);
     }
@@ -71,7 +71,7 @@ record VhdxHeader(long place, ByteBuffer bytes) {
         return Integer.toUnsignedLong(bytes.getInt(LOG_LENGTH));
     }
 
-    /// What the entries of the log have that are to be replayed, or that of none.
+    /// Returns the GUID that valid log entries carry, or zero if there is nothing to replay.
     UUID log() {
         return new UUID(bytes.getLong(LOG), bytes.getLong(LOG + 8));
     }
@@ -88,9 +88,9 @@ record VhdxHeader(long place, ByteBuffer bytes) {
         return !log().equals(new UUID(0, 0));
     }
 
-    /// Writes it anew to both places, one after the other, with an empty log.
+    /// Writes both headers in turn, marking the log as empty.
     ///
-    /// @param changed whether the disk is about to change
+    /// @param changed whether the disk is about to be modified, which requires new write GUIDs
     VhdxHeader renew(HostFile file, boolean changed) throws BlockException {
         VhdxHeader next = this;
         for (int round = 0; round < 2; round++) {

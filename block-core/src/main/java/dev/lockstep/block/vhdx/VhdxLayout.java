@@ -16,12 +16,12 @@ import java.util.BitSet;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/// What the metadata says, found to be possible.
+/// The validated metadata of a VHDX.
 ///
-/// @param tableStart where the table begins
-/// @param group after so many blocks the table has an entry that is no block's
-/// @param reservedEnd where the last region ends
-/// @param parent where the disk is that has what this one lacks, or null
+/// @param tableStart the file offset of the block allocation table
+/// @param group the chunk ratio: the number of blocks between two sector bitmap entries
+/// @param reservedEnd the end of the last region
+/// @param parent the parent of a differencing disk, or null
 record VhdxLayout(
         long size,
         long blockBytes,
@@ -38,10 +38,10 @@ record VhdxLayout(
     private static final int PRESENT = 6;
     private static final int PARTLY_PRESENT = 7;
 
-    /// The bits of a group of blocks, one for each sector, have this place together.
+    /// The size of a sector bitmap block, which has one bit for each sector of a chunk.
     private static final long BITMAP_BYTES = MEBIBYTE;
 
-    /// Blocks of this length would have 64 MiB in memory while they are read for their parent.
+    /// A partially present block is merged with its parent's data in memory.
     private static final long UNITED_BYTES_MAX = 64 * MEBIBYTE;
 
     static VhdxLayout read(HostFile file, VhdxHeader header) throws BlockException {
@@ -114,7 +114,7 @@ record VhdxLayout(
         };
     }
 
-    /// The bits of a block's sectors are in the place to which the entry after its group leads.
+    /// Merges a partially present block. The table entry after its chunk points to the sector bitmap.
     @Override
     public byte[] unpack(HostFile file, Backing backing, long entry, long block) throws BlockException {
         int sectorBytes = (int) (group * blockBytes / (BITMAP_BYTES * Byte.SIZE));

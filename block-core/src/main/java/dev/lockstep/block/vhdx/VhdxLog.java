@@ -15,20 +15,20 @@ import java.util.UUID;
 import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
 
-/// Changes that were written down before they were made. The log is a ring of sectors. Its newest
-/// entry says where the oldest one is that may not have been carried out. ("Log")
+/// The write-ahead log of a VHDX: a ring of 4 KiB sectors. The newest entry points to the oldest one
+/// that may not have been applied. See "Log" in the specification.
 final class VhdxLog {
     private static final int SECTOR = 4096;
     private static final int ENTRY_BYTES = 64;
     private static final int DESCRIPTOR_BYTES = 32;
 
-    /// Logs have 1 MiB; more would take long to search.
+    /// Bounds the time to scan the log. The usual size is 1 MiB.
     static final long BYTES_MAX = 256 << 20;
 
-    /// So many times the length of the log is read at most. A crash leaves one broken entry.
+    /// Checksumming may read the log at most this many times. A crash leaves only one broken entry.
     private static final int READS_MAX = 8;
 
-    /// One entry adds a few blocks, of 256 MiB at most.
+    /// Bounds how much a replay may grow the file. One entry adds a few blocks of at most 256 MiB.
     private static final long GROWTH_MAX = 64L << 30;
 
     private final HostFile file;
@@ -39,8 +39,8 @@ final class VhdxLog {
     private List<Entry> active = List.of();
     private long checkedBytes;
 
-    /// @param at where it begins in the log
-    /// @param tail where the oldest entry begins that is to be carried out
+    /// @param at its offset in the log
+    /// @param tail the log offset of the oldest entry to replay
     private record Entry(
             long at, long bytes, long tail, long sequence, int descriptors, long flushedBytes, long fileBytes) {}
 
@@ -51,7 +51,7 @@ final class VhdxLog {
         id = header.log();
     }
 
-    /// Reads what the log has.
+    /// Scans the log for the entries to replay.
     static VhdxLog open(HostFile file, VhdxHeader header) throws BlockException {
         VhdxLog log = new VhdxLog(file, header);
         if (log.bytes > BYTES_MAX
@@ -74,12 +74,12 @@ final class VhdxLog {
         return log;
     }
 
-    /// How long the file is at least once the log was carried out.
+    /// Returns the minimum file size after the replay.
     long fileBytes() {
         return active.stream().mapToLong(Entry::fileBytes).reduce(file.size(), Math::max);
     }
 
-    /// Carries out what the log has, in the file or in a copy of it. The header goes on naming it.
+    /// Applies the entries to the file or to a copy of it. Does not update the header.
     void replay(HostFile target) throws BlockException {
         for (Entry entry : active) {
             carryOut(entry, target);
@@ -87,7 +87,7 @@ final class VhdxLog {
         target.sync();
     }
 
-    /// Reads sectors from a place of the ring on.
+    /// Reads from a log offset, wrapping at the end of the ring.
     private Fields read(long at, int length) throws BlockException {
         ByteBuffer found = ByteBuffer.allocate(length).order(ByteOrder.LITTLE_ENDIAN);
         for (long from = at; found.hasRemaining(); from += SECTOR) {
@@ -98,7 +98,7 @@ final class VhdxLog {
         return new Fields(file, "VHDX", found.flip());
     }
 
-    /// Finds all entries that are whole. One that was found is not looked into.
+    /// Finds all valid entries. The sectors inside a valid entry are not searched.
     private void find() throws BlockException {
         for (long at = 0; at < bytes; ) {
             Entry entry = entry(at);

@@ -1,9 +1,9 @@
-/// Hyper-V's images. ("[MS-VHDX]: Virtual Hard Disk v2 File Format")
+/// Hyper-V's VHDX format. See "[MS-VHDX]: Virtual Hard Disk v2 File Format".
 ///
-/// Two headers, of which the one with the higher number counts; a list of regions, which are the
-/// table of blocks and a table of [Metadata]; and a [VhdxLog] of changes to all of them, which is
-/// replayed before anything else is read. Lockstep logs nothing itself: an entry of the table
-/// changes at once, and all others are right without it.
+/// An image has two headers, of which the one with the higher sequence number is current. A region
+/// table points to the block allocation table and the [Metadata]. The [VhdxLog] is replayed before any
+/// of these is read. Lockstep writes no log entries itself, because each table entry is updated
+/// atomically and independently of the others.
 @NullMarked
 package dev.lockstep.block.vhdx;
 

@@ -10,14 +10,14 @@ import java.util.concurrent.ThreadLocalRandom;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
-/// Where a descriptor lies: all of a file, or a part of a sparse extent, or nowhere.
+/// The location of a descriptor: a whole file, or a range in a sparse extent.
 ///
-/// @param bytes its length, or 0 if there is none
+/// @param bytes its size, or 0 if the extent has no descriptor
 record DescriptorText(HostFile file, long start, long bytes) {
     private static final Pattern CID =
             Pattern.compile("(?i)(?:^|[\\r\\n])[^\\w#\\r\\n]*CID[^\\w\\r\\n]+(?:0x)?([0-9a-f]{1,8})\\b");
 
-    /// All of a file.
+    /// Returns the location of a descriptor that is a file of its own.
     static DescriptorText whole(HostFile file) {
         return new DescriptorText(file, 0, file.size());
     }

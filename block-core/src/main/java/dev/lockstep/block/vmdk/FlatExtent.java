@@ -8,12 +8,11 @@ import java.nio.ByteBuffer;
 import java.util.Set;
 import java.util.concurrent.locks.ReentrantLock;
 
-/// A flat extent that can be written to. The disk's descriptor says so before its guest does it for
-/// the first time.
+/// A writable flat extent. Changes the descriptor's CID before the first write.
 final class FlatExtent extends FilterDevice {
     private final DescriptorText text;
 
-    /// Guards: the change of the descriptor.
+    /// Guards: the update of the CID.
     private final ReentrantLock lock = new ReentrantLock();
 
     private volatile boolean saysChanged;

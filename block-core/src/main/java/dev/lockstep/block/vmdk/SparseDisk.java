@@ -5,7 +5,7 @@ import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.table.TableDevice;
 import dev.lockstep.block.table.TableMap;
 
-/// A sparse extent, which knows the number that its disk had when it was opened.
+/// An open sparse extent, with the CID that its disk had when it was opened.
 final class SparseDisk extends TableDevice {
     private final long number;
 

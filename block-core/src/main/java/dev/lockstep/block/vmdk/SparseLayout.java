@@ -14,13 +14,13 @@ import java.nio.ByteOrder;
 import java.nio.charset.StandardCharsets;
 import java.util.zip.Deflater;
 
-/// What the header of a sparse extent says, found to be possible.
+/// The validated header of a sparse extent.
 ///
-/// @param levels where its directories are
-/// @param dataStart where the grains begin
-/// @param descriptorStart where the descriptor is, or 0 if it is in another file
+/// @param levels the positions of the grain directories
+/// @param dataStart the file offset of the first grain
+/// @param descriptorStart the file offset of the embedded descriptor, or 0
 /// @param isPacked whether grains are compressed
-/// @param hasZeroes whether entries can say that a grain reads as zeroes
+/// @param hasZeroes whether a table entry can mark a grain as zeroed
 record SparseLayout(
         long size,
         long blockBytes,
@@ -50,13 +50,13 @@ record SparseLayout(
     /// Header offset of the compression algorithm.
     private static final int ALGORITHM = 77;
 
-    /// A grain's number and length, before its bytes.
+    /// The size of the marker before a compressed grain: its sector number and compressed size.
     private static final int MARKER_BYTES = 12;
 
-    /// The directory is at the end, and so is the header that says where.
+    /// A directory offset meaning that the real one is in the footer.
     private static final long AT_END = -1;
 
-    /// A compressed grain is in memory as a whole.
+    /// A compressed grain is held in memory as a whole.
     private static final int PACKED_BYTES_MAX = 2 << 20;
 
     static SparseLayout read(HostFile file) throws BlockException {
@@ -74,7 +74,7 @@ record SparseLayout(
         return of(header);
     }
 
-    /// Whether the directory is behind the grains, so that none can be added.
+    /// Returns whether the directory follows the grains, so that no grain can be added.
     static boolean isSealed(HostFile file) throws BlockException {
         Fields header = Fields.read(file, "VMDK", 0, SECTOR_BYTES, ByteOrder.LITTLE_ENDIAN);
         return header.has(0, MAGIC) && header.u64(56) == AT_END;
@@ -120,7 +120,7 @@ record SparseLayout(
                 (flags & ZEROED_GRAINS) != 0);
     }
 
-    /// The extents of ESX, which call themselves copies on write.
+    /// Reads the `COWD` header of an ESX sparse extent.
     private static SparseLayout readOld(Fields header) throws BlockException {
         long grain = header.u32(16);
         long entries = 4096;
@@ -137,7 +137,7 @@ record SparseLayout(
                 false);
     }
 
-    /// @param coverage how many sectors a table maps
+    /// @param coverage the number of sectors that one grain table maps
     private static void checkDirectory(Fields header, long sector, long capacity, long coverage) throws BlockException {
         long sectors = header.file().size() / SECTOR_BYTES;
         header.require(
@@ -151,9 +151,9 @@ record SparseLayout(
                 capacity);
     }
 
-    /// The layout of a new extent.
+    /// Returns the layout of a new extent.
     ///
-    /// @param descriptor whether it has the descriptor inside
+    /// @param descriptor whether the descriptor is embedded
     static SparseLayout of(long bytes, boolean descriptor, boolean packed, boolean zeroes) throws BlockException {
         long tables = Math.ceilDiv(bytes, (long) GRAIN_BYTES * TABLE_ENTRIES);
         long directory = Math.ceilDiv(tables * Integer.BYTES, SECTOR_BYTES);
@@ -178,7 +178,7 @@ record SparseLayout(
                 zeroes);
     }
 
-    /// The header of a new extent.
+    /// Encodes the header of a new extent.
     ByteBuffer header() {
         ByteBuffer header = ByteBuffer.allocate(SECTOR_BYTES).order(ByteOrder.LITTLE_ENDIAN);
         int flags = NEWLINES | TWO_TABLES;
@@ -194,9 +194,9 @@ record SparseLayout(
         return header.putShort((short) (isPacked ? 1 : 0)).rewind();
     }
 
-    /// A directory of a new extent, whose tables follow it.
+    /// Encodes a grain directory of a new extent. Its tables follow it directly.
     ///
-    /// @param start where it begins
+    /// @param start the file offset of the directory
     ByteBuffer directory(long start) {
         int tables = (int) Math.ceilDiv(size, blockBytes * TABLE_ENTRIES);
         int bytes = Math.ceilDiv(tables * Integer.BYTES, SECTOR_BYTES) * SECTOR_BYTES;

@@ -17,7 +17,7 @@ import java.util.List;
 import java.util.concurrent.ThreadLocalRandom;
 import org.jspecify.annotations.Nullable;
 
-/// Makes an image: the descriptor and the extents.
+/// Creates the descriptor and the extents of a VMDK.
 record VmdkCreator(NewDisk disk) {
     static final List<Setting> SETTINGS = List.of(
             text("adapter_type", "ide (the default), lsilogic, buslogic or legacyESX"),
@@ -92,7 +92,7 @@ record VmdkCreator(NewDisk disk) {
         file.flush();
     }
 
-    /// @param suffix of an extent's name, with a place for its number
+    /// @param suffix the format string for the end of an extent's name, given its number
     private void createSeveral(String type, String suffix, boolean flat, long longest) throws BlockException {
         String name = disk.name();
         int dot = name.lastIndexOf('.');
@@ -199,7 +199,7 @@ record VmdkCreator(NewDisk disk) {
                 .getBytes(StandardCharsets.UTF_8);
     }
 
-    /// The number of the disk below.
+    /// Returns the CID of the parent.
     private static String cid(Gate gate) throws BlockException {
         return VmdkFormat.text(HostFile.ofData(gate)).read().cid();
     }

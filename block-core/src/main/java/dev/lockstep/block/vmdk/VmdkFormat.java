@@ -25,7 +25,7 @@ import java.util.List;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/// The format `vmdk`.
+/// The VMDK image format.
 public final class VmdkFormat implements DiskFormat {
     private static final int MAGIC_BYTES = 4;
 
@@ -84,7 +84,7 @@ public final class VmdkFormat implements DiskFormat {
         return text.equals("KDMV") || text.equals("COWD");
     }
 
-    /// The descriptor of a disk that begins in a file.
+    /// Locates the descriptor, which is either embedded in `file` or all of it.
     static DescriptorText text(HostFile file) throws BlockException {
         return isSparse(file) ? text(file, SparseLayout.read(file)) : DescriptorText.whole(file);
     }

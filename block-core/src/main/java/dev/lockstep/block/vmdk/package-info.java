@@ -1,10 +1,10 @@
-/// VMware's images. ("Virtual Disk Format 5.0")
+/// VMware's VMDK format. See "Virtual Disk Format 5.0".
 ///
-/// A [Descriptor], which is a text, lists the extents that the disk is made of, one after the
-/// other. An extent is flat, or sparse: a header, a directory of tables with 32-bit numbers of
-/// sectors, a second one that says the same, and grains ([SparseLayout]). One sparse extent may
-/// have the descriptor inside. In a stream-optimised one, each grain is compressed, behind its
-/// number and length; the directory may come at the end, with another copy of the header.
+/// A text [Descriptor] lists the extents that make up the disk, in order. An extent is flat or sparse.
+/// A sparse extent ([SparseLayout]) has a header, a grain directory with tables of 32-bit sector
+/// numbers, a redundant copy of both, and the grains. It may embed the descriptor. In a
+/// stream-optimized extent each grain is compressed and preceded by a marker, and the directory may be
+/// at the end, with a copy of the header. ESXi's SESPARSE extents ([SeSparseLayout]) are read-only.
 @NullMarked
 package dev.lockstep.block.vmdk;
 
