@@ -10,15 +10,15 @@ import org.bouncycastle.crypto.engines.SerpentEngine;
 import org.bouncycastle.crypto.engines.TwofishEngine;
 import org.bouncycastle.crypto.params.KeyParameter;
 
-/// Encrypts or decrypts blocks, each by itself. For one thread.
+/// A block cipher without a mode of operation. Not thread-safe.
 interface Blocks {
-    /// The length of a block.
+    /// Returns the block size in bytes.
     int bytes();
 
-    /// Replaces whole blocks.
+    /// Encrypts or decrypts whole blocks in place.
     void apply(byte[] bytes, int offset, int length);
 
-    /// Those of an algorithm with a key.
+    /// Returns the cipher for an algorithm and key.
     static Blocks of(String algorithm, byte[] key, boolean encrypt) {
         return switch (algorithm) {
             case "aes" -> aes(key, encrypt);
@@ -47,8 +47,8 @@ interface Blocks {
         };
     }
 
-    /// That of the JDK, which uses the processor's instructions. The mode is made by whoever calls:
-    /// each block has something of its own mixed in.
+    /// Returns the JDK's AES in ECB mode, which uses the processor's AES instructions. The caller
+    /// applies the mode of operation.
     @SuppressWarnings("InsecureCryptoUsage")
     private static Blocks aes(byte[] key, boolean encrypt) {
         Cipher cipher;

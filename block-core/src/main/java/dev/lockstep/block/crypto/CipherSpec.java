@@ -6,14 +6,14 @@ import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 
-/// How the sectors of a disk are encrypted, with the names that dm-crypt has for it.
+/// A sector encryption scheme, with dm-crypt's names.
 ///
 /// @param algorithm `aes`, `serpent`, `twofish` or `cast5`
 /// @param mode `xts`, `cbc` or `ecb`
-/// @param start what the first block of a sector is mixed with: `plain`, `plain64` or `essiv`
+/// @param start the IV generator: `plain`, `plain64` or `essiv`
 /// @param startHash the hash of `essiv`, or empty
 public record CipherSpec(String algorithm, String mode, String start, String startHash) {
-    /// What is usual today.
+    /// The default of cryptsetup and QEMU.
     public static final CipherSpec AES_XTS = new CipherSpec("aes", "xts", "plain64", "");
 
     private static final Pattern MODE = Pattern.compile("(xts|cbc|ecb)(?:-(plain64|plain|essiv)(?::(\\w+))?)?");
@@ -21,17 +21,17 @@ public record CipherSpec(String algorithm, String mode, String start, String sta
     private static final String ESSIV = "essiv";
     private static final List<Integer> KEY_BYTES = List.of(16, 24, 32);
 
-    /// The lengths of keys.
+    /// The key sizes of each algorithm, in bytes.
     private static final Map<String, List<Integer>> KEYS = Map.of(
             "aes", KEY_BYTES,
             "serpent", KEY_BYTES,
             "twofish", KEY_BYTES,
             "cast5", List.of(16));
 
-    /// Reads what a volume's header says.
+    /// Parses the cipher fields of a LUKS header.
     ///
-    /// @param mode as in `xts-plain64` or `cbc-essiv:sha256`
-    /// @return null if that is not known here
+    /// @param mode for example `xts-plain64` or `cbc-essiv:sha256`
+    /// @return null if the scheme is not supported
     public static @Nullable CipherSpec parse(String algorithm, String mode) {
         Matcher parts = MODE.matcher(mode);
         if (!parts.matches()) {
@@ -43,7 +43,7 @@ public record CipherSpec(String algorithm, String mode, String start, String sta
         return spec.isPossible() ? spec : null;
     }
 
-    /// Whether there is such a combination.
+    /// Returns whether the combination is valid.
     public boolean isPossible() {
         boolean hashed = start.equals(ESSIV);
         return KEYS.containsKey(algorithm)
@@ -54,7 +54,7 @@ public record CipherSpec(String algorithm, String mode, String start, String sta
                                 && KEY_BYTES.contains(Hashes.digest(startHash).getDigestLength())));
     }
 
-    /// Whether its blocks have 8 bytes.
+    /// Returns whether the cipher has 8-byte blocks.
     boolean isNarrow() {
         return algorithm.equals("cast5");
     }
@@ -63,19 +63,19 @@ public record CipherSpec(String algorithm, String mode, String start, String sta
         return mode.equals("xts");
     }
 
-    /// The mode as a header has it.
+    /// Returns the mode as it is written in a header.
     public String modeText() {
         return mode + "-" + start + (startHash.isEmpty() ? "" : ":" + startHash);
     }
 
-    /// The lengths that a key may have. That of XTS is two, one after the other.
+    /// Returns the valid key sizes in bytes. An XTS key is two concatenated keys.
     public List<Integer> keyBytes() {
         return KEYS.getOrDefault(algorithm, List.of()).stream()
                 .map(bytes -> isXts() ? 2 * bytes : bytes)
                 .toList();
     }
 
-    /// What QEMU calls the algorithm with a key: `aes-256`.
+    /// Returns QEMU's name for the algorithm and key size, such as `aes-256`.
     public String label(int keyBytes) {
         return "%s-%d".formatted(algorithm, keyBytes * Byte.SIZE / (isXts() ? 2 : 1));
     }

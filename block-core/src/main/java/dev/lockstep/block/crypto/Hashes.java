@@ -7,12 +7,12 @@ import java.util.Set;
 import org.bouncycastle.jcajce.provider.digest.RIPEMD160;
 import org.bouncycastle.jcajce.provider.digest.Whirlpool;
 
-/// The hashes of encrypted volumes, by the names that Linux has for them. All can be copied.
+/// The hash functions of encrypted volumes, by their Linux names. All digests are cloneable.
 public final class Hashes {
     private static final String RIPEMD160_NAME = "ripemd160";
     private static final String WHIRLPOOL_NAME = "whirlpool";
 
-    /// What the JDK calls those that it has.
+    /// The JDK's names for the hashes that it provides.
     private static final Map<String, String> KNOWN = Map.of(
             "md5",
             "MD5",
@@ -33,12 +33,12 @@ public final class Hashes {
 
     private Hashes() {}
 
-    /// Their names.
+    /// Returns the names of the supported hashes.
     public static Set<String> names() {
         return KNOWN.keySet();
     }
 
-    /// A new one.
+    /// Returns a new digest.
     static MessageDigest digest(String name) {
         return switch (name) {
             case RIPEMD160_NAME -> new RIPEMD160.Digest();
@@ -53,7 +53,7 @@ public final class Hashes {
         };
     }
 
-    /// How many bytes it takes at once.
+    /// Returns a hash's input block size in bytes.
     static int blockBytes(String name) {
         return name.equals("sha384") || name.equals("sha512") ? 128 : 64;
     }

@@ -5,11 +5,10 @@ import java.security.MessageDigest;
 import java.util.Arrays;
 import java.util.stream.IntStream;
 
-/// PBKDF2 (RFC 8018) with HMAC, which makes a key of a password so slowly that guessing does not
-/// pay.
+/// PBKDF2 with HMAC (RFC 8018).
 ///
-/// The JDK's own takes text alone, and hashes the padded password anew in every round, which takes
-/// half of the time. Here the state after it is copied.
+/// The JDK's implementation accepts only text passwords, and hashes the padded password again in every
+/// iteration, which doubles the time. This one clones the digest state instead.
 public final class PasswordKey {
     private static final int INNER_PAD = 0x36;
     private static final int OUTER_PAD = 0x5c;
@@ -34,10 +33,10 @@ public final class PasswordKey {
         return padded;
     }
 
-    /// Derives a key. Pieces as long as a hash are computed at the same time.
+    /// Derives a key. Its hash-sized blocks are computed in parallel.
     ///
     /// @param hash one of [Hashes#names]
-    /// @param bytes how long the key is
+    /// @param bytes the key size
     public static byte[] derive(String hash, byte[] password, ByteBuffer salt, long rounds, int bytes) {
         PasswordKey state = new PasswordKey(hash, password);
         int piece = state.inner.getDigestLength();

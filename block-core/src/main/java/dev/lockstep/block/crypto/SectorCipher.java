@@ -3,18 +3,18 @@ package dev.lockstep.block.crypto;
 import dev.lockstep.block.Pool;
 import java.nio.ByteBuffer;
 
-/// Encrypts sectors, each by its number, as dm-crypt does. Any number of threads may use one.
+/// Encrypts sectors with an IV derived from the sector number, as dm-crypt does. Thread-safe.
 @SuppressWarnings("deprecation")
 public final class SectorCipher extends AesXts {
-    /// The length of a sector.
+    /// The sector size in bytes.
     public static final int SECTOR_BYTES = 512;
 
     private final Pool<SectorEngine> encrypting;
     private final Pool<SectorEngine> decrypting;
 
-    /// A cipher with a key.
+    /// Creates a cipher.
     ///
-    /// @param key of one of the lengths of [CipherSpec#keyBytes]
+    /// @param key has one of the sizes of [CipherSpec#keyBytes]
     public SectorCipher(CipherSpec spec, byte[] key) {
         byte[] copy = key.clone();
         encrypting = engines(spec, copy, true);
@@ -27,18 +27,18 @@ public final class SectorCipher extends AesXts {
 
     /// Encrypts whole sectors.
     ///
-    /// @param offset the first one's number, times its length
-    /// @param source all of its remaining bytes are taken
-    /// @param target has room for as many
+    /// @param offset the byte offset of the first sector
+    /// @param source is consumed entirely
+    /// @param target must have room for as many bytes
     @Override
     public void encrypt(long offset, ByteBuffer source, ByteBuffer target) {
         crypt(encrypting, offset, source, target);
     }
 
-    /// Decrypts whole sectors where they are.
+    /// Decrypts whole sectors in place.
     ///
-    /// @param offset as in [#encrypt]
-    /// @param bytes from its position to its limit, which do not change
+    /// @param offset the byte offset of the first sector
+    /// @param bytes its position and limit do not change
     @Override
     public void decrypt(long offset, ByteBuffer bytes) {
         crypt(decrypting, offset, bytes.duplicate(), bytes.duplicate());

@@ -7,7 +7,7 @@ import java.lang.invoke.VarHandle;
 import java.nio.ByteOrder;
 import java.util.Arrays;
 
-/// What one thread works with: some sectors, which are encrypted or decrypted where they are.
+/// One thread's working state: a buffer of sectors that are encrypted or decrypted in place.
 abstract sealed class SectorEngine {
     /// Small enough to stay in the processor's cache between the steps.
     static final int PIECE_BYTES = 16 << 10;
@@ -18,7 +18,7 @@ abstract sealed class SectorEngine {
 
     final byte[] piece = new byte[PIECE_BYTES];
 
-    /// What is mixed into the piece.
+    /// The tweaks or IVs that are XORed into the buffer.
     final byte[] mixed = new byte[PIECE_BYTES];
 
     final Blocks data;
@@ -44,12 +44,12 @@ abstract sealed class SectorEngine {
         };
     }
 
-    /// Replaces whole sectors of the piece.
+    /// Encrypts or decrypts whole sectors of the buffer.
     ///
-    /// @param sector the first one's number
+    /// @param sector the number of the first one
     abstract void crypt(long sector, int length);
 
-    /// What each of some sectors begins with, one after the other.
+    /// Writes the IVs of consecutive sectors to `target`.
     final void fillStarts(long sector, int sectors, byte[] target) {
         for (int index = 0; index < sectors; index++) {
             starts.put(sector + index, target, index * data.bytes());
@@ -62,7 +62,7 @@ abstract sealed class SectorEngine {
         }
     }
 
-    /// What a sector's first block is mixed with.
+    /// An IV generator.
     private interface Starts {
         void put(long sector, byte[] target, int at);
 
@@ -104,8 +104,8 @@ abstract sealed class SectorEngine {
             mix(length);
         }
 
-        /// A sector's first tweak is its start, encrypted; each of the next is the one before times
-        /// x, in the field of 2^128 elements.
+        /// A sector's first tweak is its encrypted IV. Each further one is the previous one multiplied
+        /// by x in GF(2^128).
         private void fillTweaks(long sector, int length) {
             int sectors = length / SECTOR_BYTES;
             fillStarts(sector, sectors, first);
@@ -125,7 +125,7 @@ abstract sealed class SectorEngine {
         }
     }
 
-    /// CBC: each block is mixed with the one before it, as that is encrypted.
+    /// CBC: each block is XORed with the previous ciphertext block.
     private static final class Chained extends SectorEngine {
         private final byte[] first = new byte[SECTORS * 16];
         private final boolean encrypt;
@@ -165,7 +165,7 @@ abstract sealed class SectorEngine {
         }
     }
 
-    /// ECB: nothing is mixed in, so that equal blocks look equal.
+    /// ECB: equal plaintext blocks give equal ciphertext blocks.
     private static final class Single extends SectorEngine {
         Single(Blocks data, Starts starts) {
             super(data, starts);

@@ -5,12 +5,12 @@ import java.security.MessageDigest;
 import java.security.SecureRandom;
 import java.util.Arrays;
 
-/// LUKS's anti-forensic splitter: a key becomes many stripes as long as it, none of which can be
-/// missing when it is put together again.
+/// The anti-forensic splitter of LUKS. It expands a key into stripes, all of which are needed to
+/// recover it.
 public final class SplitKey {
     private SplitKey() {}
 
-    /// Spreads a key.
+    /// Splits a key into stripes.
     ///
     /// @param hash one of [Hashes#names]
     public static byte[] split(String hash, byte[] key, int stripes, SecureRandom random) {
@@ -24,7 +24,7 @@ public final class SplitKey {
         return spread;
     }
 
-    /// Puts a key together.
+    /// Recovers a key from its stripes.
     public static byte[] merge(String hash, byte[] spread, int stripes) {
         int bytes = spread.length / stripes;
         byte[] key = mixed(hash, spread, bytes, stripes - 1);
@@ -34,7 +34,7 @@ public final class SplitKey {
         return key;
     }
 
-    /// What the first stripes come to.
+    /// Returns the diffused XOR of the first `stripes` stripes.
     private static byte[] mixed(String hash, byte[] spread, int bytes, int stripes) {
         byte[] mixed = new byte[bytes];
         for (int stripe = 0; stripe < stripes; stripe++) {
@@ -46,7 +46,7 @@ public final class SplitKey {
         return mixed;
     }
 
-    /// Replaces each piece as long as a hash by the hash of its number and itself.
+    /// Replaces each hash-sized block by the hash of its index and its contents.
     private static void diffuse(String hash, byte[] bytes) {
         MessageDigest digest = Hashes.digest(hash);
         int unit = digest.getDigestLength();

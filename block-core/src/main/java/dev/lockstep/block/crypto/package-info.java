@@ -1,7 +1,6 @@
-/// The arithmetic of encrypted disks, on top of the JDK's ciphers and BouncyCastle's: sectors
-/// ([dev.lockstep.block.crypto.SectorCipher]), keys from passwords
-/// ([dev.lockstep.block.crypto.PasswordKey]), and keys that are spread so that erasing a part of
-/// them erases all ([dev.lockstep.block.crypto.SplitKey]).
+/// Cryptography for encrypted disks, built on the ciphers of the JDK and Bouncy Castle: sector
+/// encryption ([SectorCipher]), key derivation ([PasswordKey]) and anti-forensic key splitting
+/// ([SplitKey]).
 @NullMarked
 package dev.lockstep.block.crypto;
 

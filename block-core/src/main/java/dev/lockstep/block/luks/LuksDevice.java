@@ -18,10 +18,10 @@ import java.util.List;
 import java.util.Set;
 import java.util.concurrent.locks.ReentrantLock;
 
-/// What is encrypted in a file, from a position of it on: the disk of a LUKS volume, or all of a
-/// qcow2 image's file, whose clusters are encrypted by where they lie.
+/// The decrypted view of a file from some offset on: the payload of a LUKS volume, or the whole file of
+/// a qcow2 image, whose clusters are encrypted by host offset.
 ///
-/// Nothing is known of its contents but that it has some: a hole in the file is no zeroes here.
+/// Every range is reported as data, because a hole in the file does not decrypt to zeroes.
 public final class LuksDevice implements BlockDevice, Resizable {
     private final Gate file;
     private final long start;
@@ -30,8 +30,8 @@ public final class LuksDevice implements BlockDevice, Resizable {
     /// Guards: changes of `size`.
     private final ReentrantLock growing = new ReentrantLock();
 
-    /// Up to where there is something encrypted. The file may be longer: while what is new is being
-    /// zeroed, and after there was no room for that.
+    /// The end of the encrypted data. The file is larger while new space is being zeroed, or after that
+    /// failed for lack of space.
     private volatile long size;
 
     private LuksDevice(Gate file, long start, SectorCipher cipher) {
@@ -41,15 +41,15 @@ public final class LuksDevice implements BlockDevice, Resizable {
         size = there();
     }
 
-    /// The disk of the volume that a file begins with.
+    /// Opens the payload of the LUKS volume at the start of `file`.
     ///
-    /// @throws BlockException if it begins with none, or the password is wrong
+    /// @throws BlockException if there is no valid volume, or the password is wrong
     public static LuksDevice open(Gate file, byte[] password) throws BlockException {
         LuksVolume volume = LuksVolume.unlock(file, 0, password);
         return new LuksDevice(file, volume.header().payloadBytes(), volume.cipher());
     }
 
-    /// A file whose sectors are encrypted by their numbers in it. Its user asks for whole ones.
+    /// Returns a view of a whole file, encrypted by sector number. Requests must be sector-aligned.
     public static LuksDevice whole(Gate file, SectorCipher cipher) {
         return new LuksDevice(file, 0, cipher);
     }
@@ -99,7 +99,7 @@ public final class LuksDevice implements BlockDevice, Resizable {
         return done;
     }
 
-    /// A file may end within a sector, which then is none.
+    /// A partial sector at the end of the file cannot be decrypted.
     private void decrypt(long offset, ByteBuffer read) {
         read.limit(read.limit() - read.remaining() % SectorCipher.SECTOR_BYTES);
         cipher.decrypt(offset, read);
@@ -139,7 +139,7 @@ public final class LuksDevice implements BlockDevice, Resizable {
         }
     }
 
-    /// Writes zeroes, since no other zeroes are any here.
+    /// Writes encrypted zeroes.
     @Override
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
         if (flags.contains(WriteFlag.FAST)) {
@@ -149,7 +149,7 @@ public final class LuksDevice implements BlockDevice, Resizable {
         Zeroes.write(offset, length, (at, zeroes) -> write(at, zeroes, kept));
     }
 
-    /// Does nothing: what would be read there afterwards is neither zeroes nor what was there.
+    /// Does nothing, because a discarded range would decrypt to garbage.
     @Override
     public void discard(long offset, long length) {}
 
@@ -163,7 +163,7 @@ public final class LuksDevice implements BlockDevice, Resizable {
         return List.of(Extent.of(offset, length, Extent.Kind.DATA));
     }
 
-    /// While the length is being changed, the one before counts.
+    /// Returns the old size while a resize is in progress.
     @Override
     public long remeasure() {
         if (growing.tryLock()) {
@@ -207,7 +207,7 @@ public final class LuksDevice implements BlockDevice, Resizable {
         }
     }
 
-    /// What is new in the file are zeroes that nobody has encrypted.
+    /// Fills new space with encrypted zeroes.
     private void zeroUpTo(long end) throws BlockException {
         if (end > size) {
             zero(size, end - size, WriteFlag.NONE);

@@ -10,17 +10,17 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Locale;
 
-/// The header of a LUKS volume, section "PHDR format" of LUKS's specification.
+/// The header of a LUKS volume; see "PHDR format" in the LUKS specification.
 ///
-/// @param cipher what the disk and the keys are encrypted with
-/// @param hash what keys are derived with, one of [Hashes#names]
-/// @param payloadBytes where the disk begins, from the header on
-/// @param keyBytes the length of the volume's key
-/// @param digest what tells the key from others
-/// @param digestSalt what it was derived with
-/// @param digestRounds how often
-/// @param uuid for people
-/// @param slots eight places for the key, each for a password
+/// @param cipher encrypts the payload and the key slots
+/// @param hash the hash for key derivation, one of [Hashes#names]
+/// @param payloadBytes the offset of the payload, relative to the header
+/// @param keyBytes the size of the volume key
+/// @param digest the digest that identifies the volume key
+/// @param digestSalt the digest's salt
+/// @param digestRounds the digest's iteration count
+/// @param uuid the volume's UUID
+/// @param slots the eight key slots
 public record LuksHeader(
         CipherSpec cipher,
         String hash,
@@ -31,7 +31,7 @@ public record LuksHeader(
         long digestRounds,
         String uuid,
         List<Slot> slots) {
-    /// How long it is.
+    /// The size of the encoded header.
     public static final int BYTES = 592;
 
     static final int SLOTS = 8;
@@ -46,30 +46,31 @@ public record LuksHeader(
     private static final int ACTIVE = 0x00ac71f3;
     private static final int FREE = 0x0000dead;
 
-    /// Some minutes' worth. There are eight slots to try, and nobody can break that off.
+    /// Takes a few minutes. Bounded because eight slots may be tried and the derivation cannot be
+    /// interrupted.
     static final long ROUNDS_MAX = 1 << 28;
 
     private static final byte[] MAGIC = {'L', 'U', 'K', 'S', (byte) 0xba, (byte) 0xbe};
 
-    /// A place for the key.
+    /// A key slot.
     ///
-    /// @param active whether there is one
-    /// @param rounds how often its password is hashed
-    /// @param salt with what
-    /// @param offset where the spread key lies, from the header on
-    /// @param stripes over how many stripes it is spread
+    /// @param active whether it holds a key
+    /// @param rounds the PBKDF2 iteration count
+    /// @param salt the PBKDF2 salt
+    /// @param offset the offset of the key material, relative to the header
+    /// @param stripes the number of anti-forensic stripes
     public record Slot(boolean active, long rounds, ByteBuffer salt, long offset, int stripes) {}
 
-    /// Reads a header and believes nothing of it.
+    /// Parses and validates a header.
     ///
-    /// @param volumeBytes the length of what it stands in, from it on
-    /// @param description opens every error
+    /// @param volumeBytes the space available from the start of the header
+    /// @param description prefixes every error message
     static LuksHeader parse(ByteBuffer bytes, long volumeBytes, String description) throws BlockException {
         Reader reader = new Reader(bytes, volumeBytes, description);
         return reader.read();
     }
 
-    /// The same with another slot.
+    /// Returns a copy with one slot replaced.
     LuksHeader with(int number, Slot slot) {
         List<Slot> changed = new ArrayList<>(slots);
         changed.set(number, slot);
@@ -98,7 +99,7 @@ public record LuksHeader(
                 .array();
     }
 
-    /// Takes a header apart.
+    /// Parses the fields of a header.
     private record Reader(ByteBuffer bytes, long volumeBytes, String description) {
         LuksHeader read() throws BlockException {
             if (bytes.remaining() < BYTES || !MAGIC_TEXT.equals(latin(MAGIC.length))) {
@@ -187,7 +188,7 @@ public record LuksHeader(
             return new String(take(count), StandardCharsets.ISO_8859_1);
         }
 
-        /// It goes to a terminal, and anybody may have written it.
+        /// The text is untrusted and may be printed to a terminal.
         private String text(int count) {
             String text = latin(count);
             int end = text.indexOf(0);

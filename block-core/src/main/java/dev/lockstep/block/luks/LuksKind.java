@@ -2,11 +2,11 @@ package dev.lockstep.block.luks;
 
 import dev.lockstep.block.crypto.CipherSpec;
 
-/// What a volume encrypts with.
+/// The cipher settings of a volume.
 ///
-/// @param keyBytes one of the lengths that the cipher has
-/// @param hash what keys are derived with
+/// @param keyBytes one of the cipher's key sizes
+/// @param hash the hash for key derivation
 public record LuksKind(CipherSpec cipher, int keyBytes, String hash) {
-    /// That of cryptsetup and QEMU.
+    /// The default of cryptsetup and QEMU.
     public static final LuksKind USUAL = new LuksKind(CipherSpec.AES_XTS, 64, "sha256");
 }

@@ -3,16 +3,16 @@ package dev.lockstep.block.luks;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 
-/// What a new volume is locked with.
+/// The password and parameters of a new key slot.
 ///
 /// @param password its bytes, from position to limit
-/// @param effort how long it shall take to check a password, on a machine like this one
-/// @param kind what a new volume encrypts with
+/// @param effort how long checking the password should take on this host
+/// @param kind the cipher settings, used for a new volume
 public record LuksLock(ByteBuffer password, Duration effort, LuksKind kind) {
-    /// What QEMU and cryptsetup take if nobody says otherwise.
+    /// The default of QEMU and cryptsetup.
     public static final Duration EFFORT_DEFAULT = Duration.ofSeconds(2);
 
-    /// With what is usual.
+    /// Uses the default cipher settings.
     public LuksLock(ByteBuffer password, Duration effort) {
         this(password, effort, LuksKind.USUAL);
     }

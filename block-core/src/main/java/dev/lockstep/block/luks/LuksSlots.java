@@ -15,8 +15,8 @@ import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// The passwords of a volume, each of which locks the same key in a slot of its own. A change is
-/// durable when it returns; a crash on the way leaves the other slots as they were.
+/// Edits the key slots of a volume. Each holds the volume key, encrypted with a password. A change is
+/// durable when it returns, and a crash leaves the other slots intact.
 public final class LuksSlots {
     private static final long ROUNDS_MIN = 1000;
 
@@ -24,16 +24,16 @@ public final class LuksSlots {
 
     private final LuksVolume volume;
 
-    /// Those of a volume.
+    /// Edits the slots of `volume`.
     public LuksSlots(LuksVolume volume) {
         this.volume = volume;
     }
 
-    /// Gives the volume one more password.
+    /// Adds a password.
     ///
-    /// @param wanted the slot, or null for the first that is free
-    /// @param force whether the password may take the place of another
-    /// @return the volume with it
+    /// @param wanted the slot, or null for the first free one
+    /// @param force whether an active slot may be overwritten
+    /// @return the updated volume
     public LuksVolume activate(LuksLock lock, @Nullable Integer wanted, boolean force) throws BlockException {
         int number = wanted == null ? firstFree() : wanted;
         if (number < 0 || number >= LuksHeader.SLOTS) {
@@ -45,12 +45,12 @@ public final class LuksSlots {
         return add(lock, number);
     }
 
-    /// Takes passwords from the volume.
+    /// Removes passwords.
     ///
     /// @param password the one to remove, or null for any
-    /// @param wanted the only slot to look at, or null for all
-    /// @param force whether the last password may go, and all that is encrypted with it
-    /// @return the volume without them
+    /// @param wanted the only slot to consider, or null for all
+    /// @param force whether the last password may be removed, which makes the data unreadable
+    /// @return the updated volume
     public LuksVolume deactivate(byte @Nullable [] password, @Nullable Integer wanted, boolean force)
             throws BlockException {
         List<Integer> gone = new ArrayList<>();
@@ -91,9 +91,9 @@ public final class LuksSlots {
         return new BlockException(Kind.INVALID, "%s: %s".formatted(volume.file().description(), reason));
     }
 
-    /// Locks the key with a password.
+    /// Stores the volume key in a slot, encrypted with a password.
     ///
-    /// @return the volume with it
+    /// @return the updated volume
     public LuksVolume add(LuksLock lock, int number) throws BlockException {
         if (!lock.password().hasRemaining()) {
             throw invalid("the new password is empty, which would protect nothing; check the secret's file");
@@ -112,9 +112,9 @@ public final class LuksSlots {
         return replace(number, slot, locked.flip());
     }
 
-    /// Makes a slot useless, and what lies there unreadable.
+    /// Deactivates a slot and overwrites its key material.
     ///
-    /// @return the volume without it
+    /// @return the updated volume
     public LuksVolume remove(int number) throws BlockException {
         LuksHeader header = volume.header();
         byte[] noise = new byte[header.keyBytes() * LuksHeader.STRIPES];
@@ -139,7 +139,7 @@ public final class LuksSlots {
         return open(volume.file(), volume.offset(), header, slot, password).length > 0;
     }
 
-    /// The volume's key, or nothing if the slot is free or has another password.
+    /// Returns the volume key, or an empty array if the slot is inactive or has another password.
     static byte[] open(Gate file, long offset, LuksHeader header, Slot slot, byte[] password) throws BlockException {
         if (!slot.active()) {
             return new byte[0];
@@ -155,7 +155,8 @@ public final class LuksSlots {
         return header.digest().equals(digest) ? key : new byte[0];
     }
 
-    /// Room for so many bytes, in whole sectors: a key of 192 bits does not fill the last one.
+    /// Allocates a buffer rounded up to whole sectors. The stripes of a 192-bit key do not fill the
+    /// last one.
     private static ByteBuffer sectors(int bytes) {
         int sector = SectorCipher.SECTOR_BYTES;
         return ByteBuffer.allocate(Math.ceilDiv(bytes, sector) * sector);
@@ -177,8 +178,8 @@ public final class LuksSlots {
         return ByteBuffer.wrap(salt);
     }
 
-    /// How many rounds take so long on this machine. That is tried for as long, since the code
-    /// becomes faster meanwhile, and the best counts, since others may be using the machine.
+    /// Returns the iteration count that takes `effort` on this host. Measures for about that long and
+    /// uses the fastest run, to discount JIT warm-up and other load.
     private static long rounds(String hash, Duration effort) {
         ByteBuffer salt = salt();
         double best = 0;

@@ -11,27 +11,27 @@ import java.security.SecureRandom;
 import java.util.Collections;
 import java.util.UUID;
 
-/// A volume that is unlocked.
+/// An unlocked LUKS volume.
 ///
-/// @param file what it lies in
-/// @param offset where it begins there
-/// @param key what it encrypts with
+/// @param file the file that contains it
+/// @param offset the file offset of its header
+/// @param key the volume key
 public record LuksVolume(Gate file, long offset, LuksHeader header, ByteBuffer key) implements CipherBridge {
     private static final int KEY_BYTES_MAX = 64;
     private static final int ALIGNMENT = 4096;
 
-    /// A key that nobody can guess needs no effort of anybody.
+    /// The volume key is random, so its digest need not be slow.
     private static final long DIGEST_ROUNDS = 100_000;
 
     private static final long SLOT_BYTES =
             Math.ceilDiv((long) KEY_BYTES_MAX * LuksHeader.STRIPES, (long) ALIGNMENT) * ALIGNMENT;
 
-    /// What a new volume has before its disk, in bytes.
+    /// The space that a new volume needs before its payload, in bytes.
     public static final long OVERHEAD_BYTES = ALIGNMENT + LuksHeader.SLOTS * SLOT_BYTES;
 
     /// Reads a volume's header.
     ///
-    /// @throws BlockException if it is none, or of a kind that is not known here
+    /// @throws BlockException if it is invalid or not supported
     public static LuksHeader header(Gate file, long offset) throws BlockException {
         long there = Math.max(file.size() - offset, 0);
         ByteBuffer bytes = ByteBuffer.allocate((int) Math.min(LuksHeader.BYTES, there));
@@ -39,9 +39,9 @@ public record LuksVolume(Gate file, long offset, LuksHeader header, ByteBuffer k
         return LuksHeader.parse(bytes.flip(), there, file.description());
     }
 
-    /// Unlocks a volume, which takes as long as who made it wished: mostly a second or two.
+    /// Unlocks a volume. Takes as long as its creator chose, typically 1 or 2 seconds for each slot.
     ///
-    /// @throws BlockException with `DENIED` if no slot is for this password
+    /// @throws BlockException with `DENIED` if no slot matches the password
     public static LuksVolume unlock(Gate file, long offset, byte[] password) throws BlockException {
         LuksHeader header = header(file, offset);
         for (Slot slot : header.slots()) {
@@ -55,8 +55,8 @@ public record LuksVolume(Gate file, long offset, LuksHeader header, ByteBuffer k
         throw new BlockException(Kind.DENIED, "%s: the password is wrong%s".formatted(file.description(), hint));
     }
 
-    /// Writes the header of a new volume, with one password. The file is at least [#OVERHEAD_BYTES]
-    /// longer than `offset`.
+    /// Writes the header of a new volume with one password. The file must extend at least
+    /// [#OVERHEAD_BYTES] past `offset`.
     public static LuksVolume create(Gate file, long offset, LuksLock lock) throws BlockException {
         LuksKind kind = lock.kind();
         byte[] key = new byte[kind.keyBytes()];
@@ -79,7 +79,7 @@ public record LuksVolume(Gate file, long offset, LuksHeader header, ByteBuffer k
         return new LuksSlots(volume).add(lock, 0);
     }
 
-    /// For what it encrypts.
+    /// Returns the cipher for the payload.
     @Override
     public SectorCipher cipher() {
         return new SectorCipher(header.cipher(), keyBytes());
@@ -91,7 +91,7 @@ public record LuksVolume(Gate file, long offset, LuksHeader header, ByteBuffer k
         return bytes;
     }
 
-    /// What tells the right key from others.
+    /// Returns the digest by which a volume key is verified.
     static ByteBuffer digest(String hash, byte[] key, ByteBuffer salt, long rounds) {
         return ByteBuffer.wrap(PasswordKey.derive(hash, key, salt, rounds, LuksHeader.DIGEST_BYTES));
     }

@@ -5,14 +5,13 @@ import dev.lockstep.block.BlockException.Kind;
 import java.nio.charset.StandardCharsets;
 import org.jspecify.annotations.Nullable;
 
-/// What a new image is to be, in the words of `qemu-img create -o`.
+/// The parameters of a new QED image, named as in `qemu-img create -o`.
 ///
-/// @param size the length of the guest's disk; it is rounded up to whole sectors of 512 bytes
-/// @param clusterSize bytes, a power of two from 4 KiB to 64 MiB
-/// @param tableSize clusters a table, a power of two from 2 to 16: QEMU takes an image whose tables
-///     have one cluster for damaged
+/// @param size the virtual disk size, rounded up to a multiple of 512 bytes
+/// @param clusterSize in bytes, a power of two from 4 KiB to 64 MiB
+/// @param tableSize clusters per table, a power of two from 2 to 16; QEMU rejects 1 as corrupt
 /// @param backingFile the name to record, or null
-/// @param backingFormat its format, or null; only that it is raw can be recorded
+/// @param backingFormat its format, or null; only `raw` can be recorded
 public record CreateOptions(
         long size,
         int clusterSize,
@@ -25,19 +24,19 @@ public record CreateOptions(
     /// With clusters of 64 KiB an L2 table maps 2 GiB.
     public static final int TABLE_SIZE_DEFAULT = 4;
 
-    /// Rounds the size; whether the whole is possible is seen when an image is made.
+    /// Rounds the size. The options are validated when the image is created.
     public CreateOptions {
         size = size < 0 ? size : (size + Header.SECTOR_BYTES - 1) & -Header.SECTOR_BYTES;
     }
 
-    /// The same for a disk of another length.
+    /// Returns a copy with another disk size.
     public CreateOptions withSize(long bytes) {
         return new CreateOptions(bytes, clusterSize, tableSize, backingFile, backingFormat);
     }
 
-    /// The header of such an image.
+    /// Returns the header of the new image.
     ///
-    /// @throws BlockException with one sentence that says what is not possible
+    /// @throws BlockException if the options are invalid
     Header header() throws BlockException {
         require(
                 Integer.bitCount(clusterSize) == 1

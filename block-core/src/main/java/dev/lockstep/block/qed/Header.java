@@ -9,17 +9,17 @@ import java.nio.charset.CharacterCodingException;
 import java.nio.charset.StandardCharsets;
 import org.jspecify.annotations.Nullable;
 
-/// What an image says of itself, found to be possible. (qed_spec.txt, "Header")
+/// The validated header of a QED image; see "Header" in qed_spec.txt.
 ///
-/// @param clusterBits a cluster has two to the power of this many bytes
-/// @param tableClusters how many clusters a table has
-/// @param headerClusters how many clusters come before the first that can be used otherwise
-/// @param features what whoever opens the image must know
-/// @param autoclear what whoever writes to it must know, or clear
-/// @param l1Offset where the L1 table begins
-/// @param size the length of the guest's disk
-/// @param nameOffset where the backing file's name begins
-/// @param backingFile the backing file's name, or null
+/// @param clusterBits log2 of the cluster size
+/// @param tableClusters the size of a table in clusters
+/// @param headerClusters the size of the header in clusters
+/// @param features feature bits that every reader must support
+/// @param autoclear feature bits that a writer must support or clear
+/// @param l1Offset the file offset of the L1 table
+/// @param size the virtual disk size in bytes
+/// @param nameOffset the file offset of the backing file name
+/// @param backingFile the backing file name, or null
 public record Header(
         int clusterBits,
         int tableClusters,
@@ -38,17 +38,17 @@ public record Header(
     /// The image may be inconsistent.
     public static final long NEED_CHECK = 2;
 
-    /// The backing file is raw, whatever it looks like.
+    /// The backing file is raw and must not be probed.
     public static final long BACKING_RAW = 4;
 
-    /// The fields, in the file's first sector: a change of them is never torn.
+    /// The size of the fields. They fit in the first sector, so an update is atomic.
     static final int BYTES = 64;
 
     static final int CLUSTER_BITS_MIN = 12;
     static final int CLUSTER_BITS_MAX = 26;
     static final int TABLE_CLUSTERS_MAX = 16;
 
-    /// QEMU takes no longer ones, and no path is longer.
+    /// The same limit as in QEMU.
     static final int NAME_BYTES_MAX = 1023;
 
     static final int SECTOR_BYTES = 512;
@@ -56,9 +56,9 @@ public record Header(
     private static final int MAGIC = 0x00444551;
     private static final long KNOWN = BACKING_FILE | NEED_CHECK | BACKING_RAW;
 
-    /// Reads and checks the header of an image.
+    /// Reads and validates the header.
     ///
-    /// @throws BlockException with one sentence that names the field that is wrong
+    /// @throws BlockException with a message that names the invalid field
     public static Header read(HostFile file) throws BlockException {
         ByteBuffer bytes = ByteBuffer.allocate(BYTES).order(ByteOrder.LITTLE_ENDIAN);
         file.read(0, bytes);
@@ -162,7 +162,7 @@ public record Header(
         return new BlockException(Kind.CORRUPT, "%s: invalid QED header: %s".formatted(file.description(), problem));
     }
 
-    /// The longest disk of an image, in whole sectors.
+    /// Returns the maximum disk size in bytes, a multiple of the sector size.
     static long sizeMax(int clusterBits, int tableClusters) {
         int bits = 2 * tableBits(clusterBits, tableClusters) + clusterBits;
         return bits >= Long.SIZE - 1 ? Long.MAX_VALUE & -SECTOR_BYTES : 1L << bits;
@@ -172,7 +172,7 @@ public record Header(
         return clusterBits + Integer.numberOfTrailingZeros(tableClusters) - 3;
     }
 
-    /// The fields as they are written.
+    /// Encodes the fields.
     ByteBuffer encode() {
         ByteBuffer bytes = ByteBuffer.allocate(BYTES).order(ByteOrder.LITTLE_ENDIAN);
         bytes.putInt(MAGIC).putInt(1 << clusterBits).putInt(tableClusters).putInt(headerClusters);
@@ -181,7 +181,7 @@ public record Header(
         return bytes.putInt(nameOffset).putInt(nameBytes().length).flip();
     }
 
-    /// The backing file's name as it is written; empty if there is none.
+    /// Returns the encoded backing file name, or an empty array.
     byte[] nameBytes() {
         String name = backingFile;
         return name == null ? new byte[0] : name.getBytes(StandardCharsets.UTF_8);
@@ -192,27 +192,27 @@ public record Header(
         return (features & feature) != 0;
     }
 
-    /// The same with a feature bit set or not.
+    /// Returns a copy with a feature bit set or cleared.
     Header with(long feature, boolean set) {
         long others = features & ~feature;
         return with(set ? others | feature : others, autoclear, size, nameOffset, backingFile);
     }
 
-    /// The same for a disk of another length, and without what only its maker knows.
+    /// Returns a copy with another disk size and without the autoclear bits.
     Header withSize(long bytes) {
         return with(features, 0, bytes, nameOffset, backingFile);
     }
 
-    /// The same with another backing file, whose name follows the fields.
+    /// Returns a copy with another backing file, whose name follows the fields.
     ///
-    /// @param raw whether it is raw, whatever it looks like
+    /// @param raw whether the backing file is raw
     Header withBacking(@Nullable String name, boolean raw) {
         return with(features, autoclear, size, name == null ? 0 : BYTES, name)
                 .with(BACKING_FILE, name != null)
                 .with(BACKING_RAW, name != null && raw);
     }
 
-    /// The same with the backing file's name in another place.
+    /// Returns a copy with another offset for the backing file name.
     Header withNameAt(int offset) {
         return with(features, autoclear, size, offset, backingFile);
     }
@@ -231,22 +231,22 @@ public record Header(
                 name);
     }
 
-    /// The length of a cluster.
+    /// Returns the cluster size in bytes.
     public int clusterBytes() {
         return 1 << clusterBits;
     }
 
-    /// Where the clusters begin that are no header.
+    /// Returns the size of the header clusters in bytes.
     long headerBytes() {
         return Integer.toUnsignedLong(headerClusters) << clusterBits;
     }
 
-    /// The length of a table.
+    /// Returns the size of a table in bytes.
     long tableBytes() {
         return (long) tableClusters << clusterBits;
     }
 
-    /// How many bytes of the guest's disk an L2 table maps.
+    /// Returns the number of guest bytes that one L2 table maps.
     long tableCoverage() {
         return 1L << Math.min(Long.SIZE - 2, coverageBits());
     }
@@ -255,29 +255,29 @@ public record Header(
         return tableBits(clusterBits, tableClusters) + clusterBits;
     }
 
-    /// Where the L1 entry of a guest's byte lies in the file.
+    /// Returns the file offset of the L1 entry for a guest offset.
     long l1Entry(long guest) {
         return l1Offset + (guest >>> coverageBits()) * Long.BYTES;
     }
 
-    /// Where the L2 entry of a guest's byte lies within its table.
+    /// Returns the offset of the L2 entry for a guest offset, relative to its table.
     long l2Entry(long guest) {
         long index = guest >>> clusterBits & (1L << tableBits(clusterBits, tableClusters)) - 1;
         return index * Long.BYTES;
     }
 
-    /// The beginning of the cluster that a byte lies in.
+    /// Rounds an offset down to a cluster boundary.
     long clusterStart(long offset) {
         return offset & -clusterBytes();
     }
 
-    /// The first beginning of a cluster that is not before a byte.
+    /// Rounds an offset up to a cluster boundary.
     long clusterEnd(long offset) {
         return clusterStart(offset + clusterBytes() - 1);
     }
 
-    /// Whether `length` bytes at a place of a file may be a table or a cluster: aligned, behind the
-    /// header, not in the L1 table, and before `end`.
+    /// Returns whether a file range can be a table or cluster: aligned, after the header, outside the
+    /// L1 table, and before `end`.
     boolean isPlace(long offset, long length, long end) {
         return clusterStart(offset) == offset
                 && offset >= headerBytes()

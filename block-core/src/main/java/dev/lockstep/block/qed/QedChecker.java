@@ -15,14 +15,14 @@ import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.util.function.Consumer;
 
-/// Checks an image, and repairs it. (qed_spec.txt, "Consistency checking")
+/// Checks and repairs a QED image; see "Consistency checking" in qed_spec.txt.
 ///
-/// Every cluster may be used once. An entry that leads where nothing can be is made 0, as QEMU
-/// does, so that what is below the image is seen there. Which of two users of a cluster is wrong
-/// nobody can tell: that stays. Clusters that nobody uses are given back where they are the last of
-/// the file. It takes a byte a cluster in use, and no time for holes in tables.
+/// Each cluster may be referenced once. As in QEMU, a repair clears entries with invalid offsets, so
+/// that those ranges are read from the backing image. A cluster with two references is not repaired,
+/// because either could be the wrong one. Leaked clusters at the end of the file are truncated. The
+/// check needs one byte per cluster in use, and skips holes in tables.
 public final class QedChecker {
-    /// What a pass over the image may take of the heap.
+    /// The heap memory allowed for one pass.
     private static final long MEMORY_BYTES = Runtime.getRuntime().maxMemory() / 2;
 
     private static final int PIECE_BYTES = 1 << 20;
@@ -33,7 +33,7 @@ public final class QedChecker {
     private final Counts used;
     private final boolean mend;
 
-    /// As QEMU has it, an incomplete cluster at the end is none.
+    /// As in QEMU, an incomplete cluster at the end of the file does not count.
     private final long end;
 
     private long usedClusters;
@@ -52,13 +52,13 @@ public final class QedChecker {
         end = header.clusterStart(file.size());
     }
 
-    /// Checks the image in a file which nobody else uses, and repairs what is asked for.
+    /// Checks an image that is not in use, and makes the requested repairs.
     ///
     /// @param gate the image's file
-    /// @param findings is told a sentence for each thing that is wrong
-    /// @return what is wrong still, and what was repaired
-    /// @throws BlockException if the header is such that the image cannot even be opened, if it
-    ///     takes too much memory, or a repair could not be written
+    /// @param findings receives one message for each problem
+    /// @return the remaining and the repaired problems
+    /// @throws BlockException if the header is invalid, the check needs too much memory, or a repair
+    ///     cannot be written
     public static CheckResult check(Gate gate, Repair repair, Consumer<String> findings) throws BlockException {
         HostFile file = HostFile.ofImage(gate);
         Header header = Header.read(file);
@@ -128,9 +128,9 @@ public final class QedChecker {
         }
     }
 
-    /// Looks at an entry that is not 0.
+    /// Visits a non-zero table entry.
     private interface Entry {
-        /// @return false if nothing can be where it leads to
+        /// @return false if the entry is invalid
         boolean look(long place, long value) throws BlockException;
     }
 
@@ -162,9 +162,9 @@ public final class QedChecker {
         return true;
     }
 
-    /// Counts clusters as used.
+    /// Marks clusters as referenced.
     ///
-    /// @return false if one of them was already, which is a contradiction
+    /// @return false if one already was, which is a corruption
     private boolean use(long offset, long length) throws BlockException {
         boolean free = true;
         for (long at = offset; at < offset + length; at += header.clusterBytes()) {
@@ -181,7 +181,7 @@ public final class QedChecker {
         return free;
     }
 
-    /// Looks at all entries of a table. Holes of the file have none.
+    /// Visits all entries of a table, skipping holes in the file.
     private void scanTable(long offset, Entry entry) throws BlockException {
         long tableEnd = offset + header.tableBytes();
         for (long at = offset; at < tableEnd; ) {

@@ -7,14 +7,14 @@ import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
 
-/// Writes a new image.
+/// Creates QED images.
 public final class QedCreator {
     private QedCreator() {}
 
-    /// Makes an image. What the file held before is lost.
+    /// Creates an image, replacing the contents of the file.
     ///
-    /// @throws BlockException if the options are not possible, the file's length is fixed, or a
-    ///     write failed; the file is then no image
+    /// @throws BlockException if the options are invalid, the file cannot grow, or a write fails; the
+    ///     file is then not a valid image
     public static void create(Gate file, CreateOptions options) throws BlockException {
         Header header = options.header();
         if (!FreshFile.empty(file, Header.BYTES)) {

@@ -26,11 +26,11 @@ public final class QedDevice extends TableDevice implements Resizable, Layer {
         this.tables = tables;
     }
 
-    /// Opens an image. One that needs a check is checked and repaired, unless it is only read.
+    /// Opens an image. If it is writable and needs a check, it is checked and repaired first.
     ///
-    /// @param file what the image lies in; it grows as the image does
-    /// @param backing what is read where the image has nothing, or null
-    /// @throws BlockException with one sentence that names the image and says what is wrong
+    /// @param file the image's file, which grows with the image
+    /// @param backing the backing image, or null
+    /// @throws BlockException with a message that names the image and the cause
     public static QedDevice open(Gate file, @Nullable Gate backing, boolean readOnly) throws BlockException {
         HostFile host = HostFile.ofImage(file);
         Header header = Header.read(host);
@@ -45,9 +45,9 @@ public final class QedDevice extends TableDevice implements Resizable, Layer {
         return new QedDevice(host, new QedTables(host, header), new Backing(backing), readOnly);
     }
 
-    /// Reads and checks the header of an image.
+    /// Reads and validates the header of an image.
     ///
-    /// @throws BlockException with one sentence that names the field that is wrong
+    /// @throws BlockException with a message that names the invalid field
     public static Header header(Gate file) throws BlockException {
         return Header.read(HostFile.ofImage(file));
     }
@@ -62,7 +62,7 @@ public final class QedDevice extends TableDevice implements Resizable, Layer {
         return size();
     }
 
-    /// What becomes part of the disk reads as zeroes, whatever the backing file has there.
+    /// The new part of the disk reads as zeroes, even if the backing file has data there.
     @Override
     public void resize(long bytes) throws BlockException {
         Header header = tables.header();

@@ -14,30 +14,29 @@ import java.nio.ByteOrder;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
-/// The metadata of an open image: where guest clusters lie, and where the file ends. (qed_spec.txt,
-/// "Tables")
+/// The tables and allocator of an open QED image; see "Tables" in qed_spec.txt.
 ///
-/// What an entry says is checked each time that it is used: it never leads out of the file, into
-/// the header or into the L1 table.
+/// Each entry is validated when it is used, so it can never point outside the file, into the header or
+/// into the L1 table.
 final class QedTables implements BlockMap {
     /// An L2 entry of a cluster that reads as zeroes.
     static final long ZERO = 1;
 
-    /// The backing file's name is at one of these places of the header's first cluster. A new one
-    /// is written to the place that the old one is not at.
+    /// The backing file name alternates between the end of the fields and this offset, so that a new
+    /// name never overwrites the current one.
     private static final int OTHER_NAME_OFFSET = 2048;
 
-    /// Guards: `header`, `end`, and the making of L2 tables.
+    /// Guards: `header`, `end`, and the creation of L2 tables.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final HostFile file;
     private final Pages pages;
     private volatile Header header;
 
-    /// Where the next cluster comes to lie: the file holds nothing from here on.
+    /// The file offset of the next allocation. Nothing after it is in use.
     private volatile long end;
 
-    /// The length of the guest's disk. Of one that grows, the header knows it later.
+    /// The virtual disk size. During growth it is updated before the header.
     private volatile long size;
 
     QedTables(HostFile file, Header header) {
@@ -160,7 +159,7 @@ final class QedTables implements BlockMap {
         pages.setL2(table + header.l2Entry(guest), entry);
     }
 
-    /// They are never given back.
+    /// Clusters are never freed.
     @Override
     public long allocate(long clusters) throws BlockException {
         lock.lock();
@@ -178,8 +177,7 @@ final class QedTables implements BlockMap {
         }
     }
 
-    /// Marks the image as one that is to be checked, and has changes written if there are more than
-    /// should wait.
+    /// Sets the need-check flag, and commits if too many table pages are dirty.
     @Override
     public void beforeChange() throws BlockException {
         String damage = file.damage();
@@ -206,7 +204,7 @@ final class QedTables implements BlockMap {
         }
     }
 
-    /// Writes the header's fields, durably. They are in one sector.
+    /// Durably writes the header fields, which are in one sector.
     private void put(Header changed) throws BlockException {
         file.write(0, changed.encode());
         file.sync();
@@ -218,13 +216,13 @@ final class QedTables implements BlockMap {
         pages.commit();
     }
 
-    /// Records another length of the disk, durably. No request is in flight.
+    /// Durably records a new disk size. No request may be in flight.
     void resize(long bytes) throws BlockException {
         pages.commit();
         put(header.withSize(bytes));
     }
 
-    /// Records another backing file, durably. No request is in flight.
+    /// Durably records a new backing file. No request may be in flight.
     void changeBacking(@Nullable String name, boolean raw) throws BlockException {
         Header changed = header.withBacking(name, raw);
         byte[] bytes = changed.nameBytes();
@@ -243,8 +241,7 @@ final class QedTables implements BlockMap {
         put(changed);
     }
 
-    /// Forgets all that the image has. No request is in flight. A crash leaves what was there, or
-    /// nothing.
+    /// Deallocates all clusters. No request may be in flight. A crash leaves the old contents or none.
     void makeEmpty() throws BlockException {
         beforeChange();
         pages.commit();
@@ -257,7 +254,7 @@ final class QedTables implements BlockMap {
         }
     }
 
-    /// Says that the image needs no check.
+    /// Clears the need-check flag.
     @Override
     public void close() throws BlockException {
         if (!header.has(Header.NEED_CHECK) || file.damage() != null) {

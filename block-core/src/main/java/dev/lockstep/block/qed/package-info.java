@@ -1,23 +1,21 @@
-/// QED images, as block devices. (qed_spec.txt)
+/// The QED image format (qed_spec.txt).
 ///
-/// An image is a header, one L1 table, L2 tables and clusters; there are no refcounts, and what was
-/// allocated once keeps its place. So [QedDevice] reads and writes in place without any lock, and
-/// whatever needs a new cluster takes it at the end of the file, where everything reads as zeroes.
-/// Whoever does that holds the guest's clusters exclusively in a [dev.lockstep.block.RangeLock]
-/// until the data is written and the table's entry set.
+/// An image has a header, one L1 table, L2 tables and data clusters. There are no refcounts, and
+/// clusters never move. [QedDevice] therefore reads and writes in place without a lock. New clusters
+/// are allocated at the end of the file, which reads as zeroes. An allocating write holds the guest
+/// clusters exclusively in a [dev.lockstep.block.RangeLock] until its data is written and its entry is
+/// set.
 ///
-/// **Tables.** [QedTables] translates. Entries change in memory, in pages of tables that
-/// [dev.lockstep.block.table.Pages] keeps, and reach the file together at the next flush, or when
-/// too many wait.
+/// **Tables.** [QedTables] translates offsets. Entries change in the [dev.lockstep.block.table.Pages]
+/// cache and are written at the next flush, or when too many pages are dirty.
 ///
-/// **Crashes.** The header's need-check bit is on stable storage before the first entry changes.
-/// Data is synced before the L2 entries that lead to it are written, and those before L1 entries
-/// that lead to new L2 tables. So at any moment all that the file's tables lead to is there, and a
-/// check after a crash finds nothing worse than clusters that nobody uses. Closing writes and syncs
-/// all, clears the bit, and gives back the space that the file grew by too far.
+/// **Crash consistency.** The need-check flag is durable before the first entry changes. Data is synced
+/// before the L2 entries that point to it are written, and new L2 tables before their L1 entries. A
+/// check after a crash therefore finds at worst leaked clusters. Closing syncs everything, clears the
+/// flag and truncates unused space.
 ///
-/// [QedChecker] examines and repairs, and shares nothing with the engine but [Header]; [QedCreator]
-/// makes images.
+/// [QedChecker] checks and repairs images, and shares only [Header] with the engine. [QedCreator]
+/// creates them.
 @NullMarked
 package dev.lockstep.block.qed;
 

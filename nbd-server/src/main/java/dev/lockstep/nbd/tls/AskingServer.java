@@ -38,13 +38,13 @@ import org.bouncycastle.tls.crypto.impl.jcajce.JcaTlsEd25519Signer;
 import org.bouncycastle.tls.crypto.impl.jcajce.JcaTlsEd448Signer;
 import org.jspecify.annotations.Nullable;
 
-/// The server's end of TLS in which the client shows a certificate too.
+/// A TLS server that requests a client certificate.
 ///
-/// In TLS 1.3 the JDK's server asks for one without naming the signatures of PKCS #1, which are not
-/// used there. GnuTLS, and so QEMU and libnbd, takes that for a refusal of every RSA certificate.
-/// Here they are named, as OpenSSL's and GnuTLS's own servers do.
+/// In TLS 1.3 the JDK's server omits the PKCS #1 signature schemes from its certificate request.
+/// GnuTLS, and therefore QEMU and libnbd, concludes that no RSA certificate is acceptable. This server
+/// lists them, as the servers of OpenSSL and GnuTLS do.
 final class AskingServer extends DefaultTlsServer {
-    /// What a server signs with, and its clients, the best first.
+    /// The signature schemes for the server and its clients, in order of preference.
     private static final int[] SIGNATURES = {
         SignatureScheme.ed25519,
         SignatureScheme.ed448,
@@ -86,7 +86,7 @@ final class AskingServer extends DefaultTlsServer {
         this.trust = trust;
     }
 
-    /// @param trust judges the clients' certificates
+    /// @param trust verifies client certificates
     static SSLEngine engine(OwnKey own, X509TrustManager trust) {
         BouncySession session = new BouncySession();
         return new BouncyEngine(false, session, () -> {
@@ -101,7 +101,7 @@ final class AskingServer extends DefaultTlsServer {
         return BouncyEngine.VERSIONS;
     }
 
-    /// Those of TLS 1.2 name the kind of the server's key.
+    /// TLS 1.2 suites depend on the type of the server's key.
     @Override
     protected int[] getSupportedCipherSuites() {
         int unfit = own.key().getAlgorithm().startsWith("RSA")
@@ -134,7 +134,7 @@ final class AskingServer extends DefaultTlsServer {
                 : new DefaultTlsCredentialedSigner(parameters, edwards, certificate, signature);
     }
 
-    /// The best signature that the server's key makes and the client understands.
+    /// Returns the best signature scheme that both the server's key and the client support.
     private SignatureAndHashAlgorithm signature(boolean latest) throws IOException {
         List<?> understood = context.getSecurityParametersHandshake().getClientSigAlgs();
         for (int scheme : SIGNATURES) {
@@ -202,7 +202,7 @@ final class AskingServer extends DefaultTlsServer {
         shown = chain[0].getSubjectX500Principal();
     }
 
-    /// Only now the client has proved that the certificate is its own.
+    /// Only at this point has the client proved that it holds the certificate's key.
     @Override
     public void notifyHandshakeComplete() throws IOException {
         super.notifyHandshakeComplete();

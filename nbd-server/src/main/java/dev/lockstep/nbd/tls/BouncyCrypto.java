@@ -12,16 +12,16 @@ import org.bouncycastle.tls.crypto.TlsStreamVerifier;
 import org.bouncycastle.tls.crypto.impl.jcajce.JcaTlsCrypto;
 import org.jspecify.annotations.Nullable;
 
-/// The JDK's ciphers and signatures for Bouncy Castle's protocol.
+/// Provides the JDK's ciphers and signatures to Bouncy Castle's TLS implementation.
 final class BouncyCrypto extends JcaTlsCrypto {
-    /// Keeps nothing of any connection.
+    /// Holds no per-connection state.
     static final BouncyCrypto SHARED = new BouncyCrypto();
 
     private BouncyCrypto() {
         super(new DefaultJcaJceHelper(), new SecureRandom(), new SecureRandom());
     }
 
-    /// The JDK has one name for all signatures of RSASSA-PSS, whose digests are parameters.
+    /// The JDK has a single name for all RSASSA-PSS signatures; the digest is a parameter.
     private static String jdkName(String algorithm) {
         return algorithm.endsWith("WITHRSAANDMGF1") ? "RSASSA-PSS" : algorithm;
     }

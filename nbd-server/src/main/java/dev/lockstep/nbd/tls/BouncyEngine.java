@@ -13,17 +13,17 @@ import org.bouncycastle.tls.ProtocolVersion;
 import org.bouncycastle.tls.TlsProtocol;
 import org.jspecify.annotations.Nullable;
 
-/// Bouncy Castle's protocol in its non-blocking form as an engine of the JDK's kind, for what the
-/// JDK's own cannot do. It takes and gives one record a call.
+/// Adapts Bouncy Castle's non-blocking TLS to [SSLEngine], for features that the JDK lacks. Each call
+/// consumes or produces one record.
 ///
-/// What a record of the handshake asks for takes about a millisecond of arithmetic, so it is left
-/// to a delegated task, as the JDK's engine does it, and an event loop need not do it itself.
+/// Processing a handshake record takes about 1 ms. As in the JDK, it is a delegated task, so that it
+/// need not run on an event loop.
 ///
-/// Nothing about it can be configured: what the setters of [SSLEngine] would change is fixed.
+/// The settings are fixed; the setters of [SSLEngine] cannot change them.
 final class BouncyEngine extends SSLEngine {
     static final ProtocolVersion[] VERSIONS = ProtocolVersion.TLSv13.downTo(ProtocolVersion.TLSv12);
 
-    /// Begins the handshake of one end.
+    /// Starts the client's or the server's handshake.
     interface Beginning {
         TlsProtocol begin() throws IOException;
     }
@@ -32,14 +32,14 @@ final class BouncyEngine extends SSLEngine {
     private final Beginning beginning;
     private final BouncySession session;
 
-    /// Guards: everything that follows. A reader and a writer come at the same time.
+    /// Guards: all following fields. A reader and a writer may call concurrently.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final byte[] scratch = new byte[TlsRecord.BYTES_MAX];
     private @Nullable TlsProtocol protocol;
     private @Nullable SSLException failure;
 
-    /// What is to be done with the last record of the handshake, until it is done.
+    /// The pending work for the last handshake record, or null.
     private @Nullable Runnable task;
 
     private boolean taskWasTaken;

@@ -7,11 +7,11 @@ import javax.net.ssl.SSLSession;
 import javax.net.ssl.SSLSessionContext;
 import org.jspecify.annotations.Nullable;
 
-/// What is to be known of one [BouncyEngine]'s session. It is never resumed, and keeps no values.
+/// The session of a [BouncyEngine]. It cannot be resumed and stores no values.
 final class BouncySession implements SSLSession {
     private volatile @Nullable Principal peer;
 
-    /// Notes who the peer has proved to be.
+    /// Records the peer's authenticated identity.
     void proved(Principal who) {
         peer = who;
     }
@@ -25,7 +25,7 @@ final class BouncySession implements SSLSession {
         return known;
     }
 
-    /// The user of a key.
+    /// The user name of a pre-shared key.
     record User(String name) implements Principal {
         @Override
         public String getName() {

@@ -8,13 +8,13 @@ import java.nio.file.Path;
 import javax.net.ssl.SSLEngine;
 import org.jspecify.annotations.Nullable;
 
-/// What a client does about TLS. A client without one of these speaks none.
+/// A client's TLS settings. A client without them does not use TLS.
 ///
-/// @param credentials those of a client
-/// @param required whether to give up if the server does not offer TLS; otherwise the connection
-///     then goes on in the clear, which whoever sits on the network can bring about
-/// @param hostname what the server's certificate must be made out to; null is the host connected
-///     to, and on a Unix socket anything
+/// @param credentials client credentials
+/// @param required whether to fail if the server does not offer TLS. Otherwise the connection continues
+///     unencrypted, which an attacker on the network can force
+/// @param hostname the name that the server's certificate must match; null means the host connected to,
+///     or any name on a Unix socket
 public record ClientTls(
         TlsCredentials credentials,
         boolean required,
@@ -27,12 +27,12 @@ public record ClientTls(
         }
     }
 
-    /// TLS or nothing.
+    /// Returns settings that require TLS.
     public static ClientTls required(TlsCredentials credentials) {
         return new ClientTls(credentials, true, null);
     }
 
-    /// What a URI asks for.
+    /// Returns the settings that a URI specifies.
     public static ClientTls of(UriTls uri) {
         Path pskFile = uri.pskFile();
         Path certificates = uri.certificates();
@@ -45,16 +45,16 @@ public record ClientTls(
         return new ClientTls(credentials, true, uri.hostname());
     }
 
-    /// An engine for one connection.
+    /// Creates an engine for one connection.
     ///
-    /// @param address where the server is
-    /// @throws IOException if the credentials cannot be read, and never could
+    /// @param address the server's address
+    /// @throws IOException if the credentials have never been read successfully
     public SSLEngine newEngine(Address address) throws IOException {
         String host = address instanceof Address.Tcp(String name, var _) ? name : null;
         return credentials.newEngine(hostname == null ? host : hostname);
     }
 
-    /// The same for a server whose certificate is made out to another name.
+    /// Returns a copy that expects another name in the server's certificate.
     public ClientTls withHostname(@Nullable String name) {
         return new ClientTls(credentials, required, name);
     }

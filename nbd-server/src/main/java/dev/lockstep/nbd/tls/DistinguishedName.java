@@ -9,10 +9,10 @@ import org.bouncycastle.asn1.x500.RDN;
 import org.bouncycastle.asn1.x500.X500Name;
 import org.bouncycastle.asn1.x500.style.IETFUtils;
 
-/// Writes a distinguished name as GnuTLS does, and so as QEMU's rules of authorization expect it:
-/// the notation of RFC 4514, but in the order in which the certificate has the parts.
+/// Formats a distinguished name as GnuTLS does, which QEMU's authorization rules expect: RFC 4514
+/// notation, but with the parts in certificate order.
 final class DistinguishedName {
-    /// The names that GnuTLS has for types of attributes; others are written as numbers.
+    /// GnuTLS's names for attribute types. Other types are written as OIDs.
     private static final Map<String, String> NAMES = Map.ofEntries(
             Map.entry("2.5.4.3", "CN"),
             Map.entry("2.5.4.4", "surName"),

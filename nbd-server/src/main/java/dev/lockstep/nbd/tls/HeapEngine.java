@@ -10,12 +10,12 @@ import javax.net.ssl.SSLParameters;
 import javax.net.ssl.SSLSession;
 import org.jspecify.annotations.Nullable;
 
-/// The JDK's engine, given what was received in an array. It usually arrives in direct memory,
-/// where the JDK's AES-GCM is slower than in arrays by more than copying it costs. For the same
-/// reason who sends gives it an array to encrypt to.
+/// Wraps the JDK's engine and copies received data to a heap array first. The JDK's AES-GCM is so much
+/// slower on direct memory that the copy pays off. For the same reason, senders pass an array as the
+/// target.
 ///
-/// It does one handshake: the JDK would do as many as the peer begins in TLS 1.2, and each costs
-/// more than asking for it. A change of keys in TLS 1.3 is none.
+/// Allows only one handshake. In TLS 1.2 the JDK would accept any number of renegotiations, which cost
+/// the server more than the client. TLS 1.3 key updates are allowed.
 final class HeapEngine extends SSLEngine {
     private final SSLEngine engine;
     private final ByteBuffer encrypted;

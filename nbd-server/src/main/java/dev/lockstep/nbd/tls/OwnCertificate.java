@@ -19,7 +19,7 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
 
-/// Whether a certificate that we show is of use.
+/// Sanity checks for the local certificate.
 final class OwnCertificate {
     private static final byte[] SAMPLE = {1, 2, 3};
 
@@ -37,7 +37,7 @@ final class OwnCertificate {
         throw new IOException("the key in %s does not match the certificate in %s".formatted(keyFile, certificateFile));
     }
 
-    /// Makes sure that others will accept it today, if they know the same authorities.
+    /// Checks that a peer with the same certificate authorities would accept the certificate now.
     static void requireValid(Path certificateFile, Path authorities) throws IOException {
         List<X509Certificate> chain = Pem.certificates(certificateFile);
         try {

@@ -4,7 +4,7 @@ import java.security.PrivateKey;
 import java.security.cert.X509Certificate;
 import java.util.List;
 
-/// What one end shows of itself.
+/// The local private key and certificate chain.
 ///
-/// @param chain the certificate of the key, and those that lead to an authority
+/// @param chain the key's certificate, followed by any intermediate certificates
 record OwnKey(PrivateKey key, List<X509Certificate> chain) {}

@@ -23,11 +23,11 @@ import org.bouncycastle.tls.TlsServerProtocol;
 import org.bouncycastle.tls.TlsUtils;
 import org.jspecify.annotations.Nullable;
 
-/// The two ends of TLS with pre-shared keys: which versions and ciphers are spoken, and which key
-/// is used.
+/// The client and server for TLS with pre-shared keys: protocol versions, cipher suites and key
+/// selection.
 final class PskPeers {
-    /// Authenticated encryption alone; with forward secrecy first. In TLS 1.3 a key that is given
-    /// from outside goes with SHA-256, and so with the suites that use it (RFC 8446, 4.2.11).
+    /// AEAD suites only, those with forward secrecy first. In TLS 1.3 an external key uses SHA-256,
+    /// which restricts the suites (RFC 8446, 4.2.11).
     private static final int[] CIPHER_SUITES = {
         CipherSuite.TLS_AES_128_GCM_SHA256,
         CipherSuite.TLS_CHACHA20_POLY1305_SHA256,
@@ -71,7 +71,7 @@ final class PskPeers {
         return TlsUtils.getSupportedCipherSuites(BouncyCrypto.SHARED, CIPHER_SUITES);
     }
 
-    /// Who connects.
+    /// The client side.
     private static final class Client extends PSKTlsClient {
         private final BouncySession session;
         private final String username;
@@ -105,7 +105,7 @@ final class PskPeers {
         }
     }
 
-    /// Who is connected to.
+    /// The server side.
     private static final class Server extends PSKTlsServer {
         private final BouncySession session;
         private final Keys keys;
@@ -161,7 +161,7 @@ final class PskPeers {
         }
     }
 
-    /// A server's keys, and which of them a handshake came to.
+    /// A server's keys, and the identity that the handshake selected.
     private static final class Keys implements TlsPSKIdentityManager {
         private final Map<String, byte[]> keys;
         private @Nullable String used;

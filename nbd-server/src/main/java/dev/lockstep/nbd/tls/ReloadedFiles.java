@@ -11,20 +11,20 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// What is made of some files, made again when one of them has changed, appeared or gone. The old
-/// stays when the new cannot be made.
+/// A value loaded from files, and reloaded when one of them changes, appears or disappears. If a reload
+/// fails, the previous value stays in use. Thread-safe.
 public final class ReloadedFiles<T> {
     private static final Logger LOG = LoggerFactory.getLogger(ReloadedFiles.class);
 
-    /// Makes the value from the files as they are now.
+    /// Loads the value from the current files.
     public interface Loader<T> {
-        /// Reads them.
+        /// Reads the files.
         ///
-        /// @throws IOException with one sentence that names the file
+        /// @throws IOException with a message that names the file
         T load() throws IOException;
     }
 
-    /// What tells a file from its successor.
+    /// The attributes by which a changed file is detected.
     private record Stamp(
             FileTime modified, long size, @Nullable Object inode) {}
 
@@ -37,15 +37,15 @@ public final class ReloadedFiles<T> {
     private List<@Nullable Stamp> stamps = List.of();
     private @Nullable T value;
 
-    /// Nothing is read yet.
+    /// Does not read the files yet.
     public ReloadedFiles(List<Path> files, Loader<T> loader) {
         this.files = files;
         this.loader = loader;
     }
 
-    /// Returns the value, of the files as they are now if they can be read.
+    /// Returns the value, reloading it first if the files have changed.
     ///
-    /// @throws IOException if the first loading fails
+    /// @throws IOException if no load has succeeded yet
     public T current() throws IOException {
         lock.lock();
         try {

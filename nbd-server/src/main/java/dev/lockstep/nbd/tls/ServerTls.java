@@ -1,11 +1,11 @@
 package dev.lockstep.nbd.tls;
 
-/// What a server does about TLS. A server without one of these speaks none.
+/// A server's TLS settings. A server without them does not offer TLS.
 ///
-/// @param credentials those of a server
-/// @param required whether nothing is said in the clear but the beginning of TLS (the
-///     specification's FORCEDTLS); otherwise each export says whether it needs TLS (SELECTIVETLS)
-/// @param authorization which clients are let in
+/// @param credentials server credentials
+/// @param required whether only STARTTLS is allowed unencrypted (FORCEDTLS in the NBD specification);
+///     otherwise each export decides (SELECTIVETLS)
+/// @param authorization selects the clients that are admitted
 public record ServerTls(TlsCredentials credentials, boolean required, TlsAuthorization authorization) {
     /// Checks that the credentials are a server's.
     public ServerTls {
@@ -15,17 +15,17 @@ public record ServerTls(TlsCredentials credentials, boolean required, TlsAuthori
         }
     }
 
-    /// TLS that every client must use.
+    /// Returns settings that require TLS of every client.
     public static ServerTls required(TlsCredentials credentials) {
         return new ServerTls(credentials, true, TlsAuthorization.ANYONE);
     }
 
-    /// TLS for clients that ask for it, and for exports that need it.
+    /// Returns settings that offer TLS, and require it only for exports that demand it.
     public static ServerTls allowed(TlsCredentials credentials) {
         return new ServerTls(credentials, false, TlsAuthorization.ANYONE);
     }
 
-    /// The same with another authorization.
+    /// Returns a copy with another authorization.
     public ServerTls withAuthorization(TlsAuthorization other) {
         return new ServerTls(credentials, required, other);
     }

@@ -3,20 +3,20 @@ package dev.lockstep.nbd.tls;
 import java.util.List;
 import java.util.regex.Pattern;
 
-/// Which clients a server lets in, by the identity that TLS has proved: the distinguished name of a
-/// certificate as GnuTLS writes it, or the name of a pre-shared key's user.
+/// Decides which clients a server admits, by their authenticated identity: a certificate's
+/// distinguished name in GnuTLS's notation, or the user name of a pre-shared key.
 public interface TlsAuthorization {
-    /// Whoever the credentials admit.
+    /// Admits every authenticated client.
     TlsAuthorization ANYONE = _ -> true;
 
-    /// Answers at once: from memory, or after a look at a local file.
+    /// Returns whether a client is admitted. May read a local file, but must not block otherwise.
     boolean allows(String identity);
 
     /// One rule of a list.
     ///
-    /// @param match the identity, or with `glob` a pattern in which `*` stands for any characters
-    ///     and `?` for one
-    /// @param allow what becomes of those that match
+    /// @param match the identity, or with `glob` a pattern in which `*` matches any characters and `?`
+    ///     matches one
+    /// @param allow whether matching clients are admitted
     record Rule(String match, boolean allow, boolean glob) {
         boolean matches(String identity) {
             return glob ? pattern().matcher(identity).matches() : match.equals(identity);
@@ -31,9 +31,9 @@ public interface TlsAuthorization {
         }
     }
 
-    /// The first rule that matches decides, as in QEMU's `authz-list`.
+    /// Returns a list in which the first matching rule decides, as in QEMU's `authz-list`.
     ///
-    /// @param allowOthers what becomes of those that no rule matches: QEMU's `policy`
+    /// @param allowOthers whether to admit clients that match no rule; QEMU's `policy`
     static TlsAuthorization list(List<Rule> rules, boolean allowOthers) {
         List<Rule> all = List.copyOf(rules);
         return identity -> all.stream()

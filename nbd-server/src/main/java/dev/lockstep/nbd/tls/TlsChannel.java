@@ -13,15 +13,14 @@ import javax.net.ssl.SSLEngine;
 import javax.net.ssl.SSLEngineResult;
 import javax.net.ssl.SSLException;
 
-/// A blocking channel through which everything passes encrypted. One thread reads while another
-/// writes; closing, from any thread, ends both.
+/// A blocking channel that encrypts a socket with TLS. One thread may read while another writes.
+/// Closing it from any thread unblocks both.
 ///
-/// Neither NBD nor the monitor needs the end of the stream to be authentic, since both say goodbye
-/// in their own protocol. Therefore the end of the socket is the end of the stream, and closing
-/// sends nothing: it never waits for a peer that does not read. Who has said goodbye calls
-/// [#sayClosed] first.
+/// NBD and QMP do not need an authenticated end of stream, because each has its own way to end a
+/// session. The end of the socket therefore counts as the end of the stream. Closing sends nothing, so
+/// it never waits for a peer that does not read. For an orderly shutdown, call [#sayClosed] first.
 public final class TlsChannel implements ByteChannel, GatheringByteChannel {
-    /// 15 records: what a system call takes or gives of a long stream.
+    /// 15 records, which is about what one system call transfers on a busy stream.
     private static final int BUFFER_BYTES = 256 << 10;
 
     private static final ByteBuffer[] NOTHING = {};
@@ -30,19 +29,20 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
     private final SSLEngine engine;
     private final TlsAuthorization authorization;
 
-    /// The least room in which a record fits, whatever it holds.
+    /// The smallest buffer size that fits any record.
     private final int recordBytes;
 
-    /// From the socket, not decrypted yet; between position and limit. The reader's.
+    /// Received bytes that are not yet decrypted, between position and limit. Used only by the reader.
     private final ByteBuffer received = ByteBuffer.allocateDirect(BUFFER_BYTES).limit(0);
 
-    /// What was decrypted beyond the room of its reader; between position and limit. The reader's.
+    /// Decrypted bytes that did not fit the caller's buffer, between position and limit. Used only by
+    /// the reader.
     private final ByteBuffer decrypted;
 
-    /// Guards: sending, and who writes to the socket.
+    /// Guards: `sending`, and writes to the socket.
     private final ReentrantLock writing = new ReentrantLock();
 
-    /// An array, since the JDK encrypts in one fastest.
+    /// A heap buffer, because the JDK encrypts fastest into an array.
     private final ByteBuffer sending = ByteBuffer.allocate(BUFFER_BYTES);
 
     /// Guards: begun. Held during the handshake.
@@ -50,7 +50,7 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
 
     private volatile boolean begun;
 
-    /// Opens when the handshake is done, or nobody waits for it any more.
+    /// Released when the handshake has ended or has been abandoned.
     private final CountDownLatch settled = new CountDownLatch(1);
 
     private TlsChannel(ByteChannel socket, SSLEngine engine, TlsAuthorization authorization) {
@@ -61,25 +61,25 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
         this.decrypted = ByteBuffer.allocateDirect(recordBytes).limit(0);
     }
 
-    /// A channel that does the handshake as soon as somebody reads or writes, which fails if the
-    /// handshake does.
+    /// Returns a channel that performs the handshake at the first read or write. That call fails if the
+    /// handshake fails.
     public static TlsChannel of(ByteChannel socket, SSLEngine engine) {
         return new TlsChannel(socket, engine, TlsAuthorization.ANYONE);
     }
 
-    /// The same for a server. The socket is closed if there is no handshake in time.
+    /// Returns a server channel that performs the handshake at the first read or write, and closes the
+    /// socket if it does not complete in time.
     ///
-    /// @throws IOException if the credentials cannot be read, and never could
+    /// @throws IOException if the credentials have never been read successfully
     public static TlsChannel of(ByteChannel socket, ServerTls tls, Duration patience) throws IOException {
         TlsChannel channel = new TlsChannel(socket, tls.credentials().newEngine(null), tls.authorization());
         Thread.startVirtualThread(() -> channel.closeUnlessBegun(patience));
         return channel;
     }
 
-    /// Does the handshake on a connected blocking socket. An engine of a client verifies the server
-    /// in it.
+    /// Performs the handshake on a connected blocking socket. A client engine verifies the server.
     ///
-    /// @throws IOException if it fails, with one sentence that says why
+    /// @throws IOException with the reason if the handshake fails
     public static TlsChannel handshake(ByteChannel socket, SSLEngine engine) throws IOException {
         TlsChannel channel = of(socket, engine);
         channel.begin();
@@ -127,7 +127,7 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
         }
     }
 
-    /// Who is at the other end, as [TlsIdentity] has it.
+    /// Returns the peer's identity; see [TlsIdentity].
     public String identity() {
         return TlsIdentity.of(engine);
     }
@@ -174,7 +174,7 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
         return target.position() - before;
     }
 
-    /// Decrypts what has been received, as far as there is room, or waits for more.
+    /// Decrypts received data into `target`, or waits for more.
     ///
     /// @return false at the end of the stream
     private boolean fill(ByteBuffer target) throws IOException {
@@ -199,13 +199,13 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
     }
 
     private enum Progress {
-        /// A record was taken.
+        /// A record was consumed.
         DONE,
-        /// There will be no more.
+        /// The stream has ended.
         ENDED
     }
 
-    /// Takes one record, waiting for it, and does what it asks for.
+    /// Waits for one record and processes it.
     private Progress unwrap(ByteBuffer target) throws IOException {
         while (true) {
             SSLEngineResult result = engine.unwrap(received, target);
@@ -256,7 +256,7 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
         return write(sources, 0, sources.length);
     }
 
-    /// Takes all of it.
+    /// Writes all remaining bytes.
     @Override
     public long write(ByteBuffer[] sources, int offset, int length) throws IOException {
         begin();
@@ -277,8 +277,8 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
         return bytes;
     }
 
-    /// Sends what the engine itself has to say. If somebody else is writing it is left to them, who
-    /// come here afterwards: the reader must not wait for a writer.
+    /// Sends the engine's own pending records. If another thread is writing, that thread sends them
+    /// afterwards, because the reader must not wait for a writer.
     private void sendOwn() throws IOException {
         while (engine.getHandshakeStatus() == SSLEngineResult.HandshakeStatus.NEED_WRAP && writing.tryLock()) {
             try {
@@ -292,7 +292,7 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
 
     /// Encrypts the next record.
     ///
-    /// @return how much it took of the sources
+    /// @return the number of bytes consumed from `sources`
     private int wrap(ByteBuffer[] sources, int offset, int length) throws IOException {
         if (sending.remaining() < recordBytes) {
             flush();
@@ -321,8 +321,8 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
         sending.clear();
     }
 
-    /// Tells the other side that nothing follows (close_notify), unless somebody is still writing.
-    /// Whether that arrives does not matter. It may wait for a peer that does not read.
+    /// Sends `close_notify` unless another thread is writing. Errors are ignored. May block if the peer
+    /// does not read.
     public void sayClosed() {
         if (!begun || !writing.tryLock()) {
             return;

@@ -6,81 +6,81 @@ import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLEngine;
 import org.jspecify.annotations.Nullable;
 
-/// What one end of a connection shows, and what it demands of the other. The files are read at
-/// first use, or by [#check]; when they change, the next handshake reads them again. If they cannot
-/// be read any more, those read before stay in use and the log says so.
+/// The certificates or keys with which one end of a connection authenticates itself and verifies its
+/// peer. The files are read at first use or by [#check], and again at the next handshake after they
+/// change. If that fails, an error is logged and the previous contents stay in use.
 ///
-/// All methods may be called from any thread; those that throw may wait for the disk.
+/// Thread-safe. Methods that throw `IOException` may block on file I/O.
 public sealed interface TlsCredentials permits X509Credentials, PskCredentials {
-    /// The user's name of a client that gives none.
+    /// The user name of a client that specifies none.
     String PSK_USERNAME_DEFAULT = "qemu";
 
-    /// Which end of a connection they are for.
+    /// The end of the connection that credentials are for.
     enum Endpoint {
-        /// Who is connected to.
+        /// The end that accepts connections.
         SERVER,
-        /// Who connects.
+        /// The end that connects.
         CLIENT
     }
 
-    /// Certificates, in a folder as `tls-creds-x509` of QEMU and nbdkit have it: `ca-cert.pem`,
-    /// `ca-crl.pem` if there are revoked ones, and `server-cert.pem` with `server-key.pem`, or
-    /// `client-cert.pem` with `client-key.pem` if the client has one.
+    /// Returns X.509 credentials from a directory in the layout of QEMU's `tls-creds-x509` and nbdkit:
+    /// `ca-cert.pem`, optionally `ca-crl.pem`, and `server-cert.pem` with `server-key.pem`, or
+    /// optionally `client-cert.pem` with `client-key.pem`.
     ///
-    /// @param verifyPeer whether the other end must show a certificate that the CA has signed
+    /// @param verifyPeer whether the peer must present a certificate signed by the CA
     static TlsCredentials x509(Path dir, Endpoint endpoint, boolean verifyPeer) {
         return x509(dir, endpoint, verifyPeer, null, true);
     }
 
-    /// The same with a private key that may be encrypted, as PKCS#8 has it.
+    /// Returns X.509 credentials whose private key may be encrypted with PKCS#8.
     ///
     /// @param password of the key, or null if it is not encrypted
-    /// @param sanityCheck whether [#check] refuses a certificate of our own that has expired, or
-    ///     that no authority in `ca-cert.pem` has signed
+    /// @param sanityCheck whether [#check] rejects a local certificate that has expired or is not
+    ///     signed by an authority in `ca-cert.pem`
     static TlsCredentials x509(
             Path dir, Endpoint endpoint, boolean verifyPeer, char @Nullable [] password, boolean sanityCheck) {
         return new X509Credentials(dir, endpoint, verifyPeer, password, sanityCheck);
     }
 
-    /// What a client of another protocol speaks TLS with: the certificates of a folder, as [#x509]
-    /// has them, as they are now.
+    /// Returns a client context for other protocols, from the current contents of a directory in the
+    /// layout of [#x509].
     static SSLContext context(Path dir) throws IOException {
         return new X509Credentials(dir, Endpoint.CLIENT, true, null, false).context(dir);
     }
 
-    /// A client without a certificate of its own, which believes the JVM's certificate authorities.
+    /// Returns client credentials without a certificate, which trust the JVM's certificate authorities.
     ///
-    /// @param verifyPeer whether the server must show a certificate of one of them
+    /// @param verifyPeer whether the server's certificate must be signed by one of them
     static TlsCredentials anonymous(boolean verifyPeer) {
         return new X509Credentials(null, Endpoint.CLIENT, verifyPeer, null, false);
     }
 
-    /// Pre-shared keys, in the file `keys.psk` of a folder, as `tls-creds-psk` of QEMU has it.
+    /// Returns pre-shared keys from the file `keys.psk` in a directory, as in QEMU's `tls-creds-psk`.
     ///
-    /// @param username which of the keys a client uses; a server takes any of them
+    /// @param username selects a client's key; a server accepts all keys
     static TlsCredentials psk(Path dir, Endpoint endpoint, String username) {
         return pskFile(dir.resolve("keys.psk"), endpoint, username);
     }
 
-    /// Pre-shared keys in a file of lines `USERNAME:HEXKEY`.
+    /// Returns pre-shared keys from a file with lines of the form `USERNAME:HEXKEY`.
     ///
-    /// @param username which of the keys a client uses; a server takes any of them
+    /// @param username selects a client's key; a server accepts all keys
     static TlsCredentials pskFile(Path file, Endpoint endpoint, String username) {
         return new PskCredentials(file, endpoint, username);
     }
 
-    /// Which end they are for.
+    /// Returns the end that these credentials are for.
     Endpoint endpoint();
 
-    /// Reads the files, so that a mistake is found before the first handshake.
+    /// Reads the files, so that errors are found before the first handshake.
     ///
-    /// @throws IOException with one sentence that names the file
+    /// @throws IOException with a message that names the file
     void check() throws IOException;
 
-    /// An engine for one connection, in the mode of [#endpoint].
+    /// Creates an engine for one connection, in the mode of [#endpoint].
     ///
-    /// @param host what the server's certificate must be made out to; null if any name will do.
-    ///     Only a client with certificates that verifies its peer looks at it.
-    /// @throws IOException if the files cannot be read, and never could
+    /// @param host the name that the server's certificate must match, or null for any. Used only by an
+    ///     X.509 client that verifies its peer
+    /// @throws IOException if the files have never been read successfully
     SSLEngine newEngine(@Nullable String host) throws IOException;
 }

@@ -11,7 +11,7 @@ import java.security.cert.PKIXReason;
 import javax.net.ssl.SSLException;
 import org.jspecify.annotations.Nullable;
 
-/// Why a handshake failed, in words for people.
+/// Turns TLS failures into messages for users.
 public final class TlsFailure {
     private static final String STRANGER = "the certificate is not signed by a trusted authority";
 
@@ -21,7 +21,7 @@ public final class TlsFailure {
 
     private TlsFailure() {}
 
-    /// The innermost reason that people understand.
+    /// Returns the innermost cause that is meaningful to a user.
     public static String words(@Nullable Throwable failure) {
         String words = failure == null ? "" : String.valueOf(failure.getMessage());
         for (Throwable cause = failure; cause != null; cause = cause.getCause()) {

@@ -5,12 +5,12 @@ import javax.net.ssl.SSLEngine;
 import javax.net.ssl.SSLPeerUnverifiedException;
 import javax.security.auth.x500.X500Principal;
 
-/// Who is at the other end.
+/// Determines the identity of a TLS peer.
 public final class TlsIdentity {
     private TlsIdentity() {}
 
-    /// What a handshake that has ended proved of the peer: the distinguished name of its
-    /// certificate or the name of its key's user. Empty if it did not have to prove anything.
+    /// Returns the identity that a completed handshake authenticated: the certificate's distinguished
+    /// name or the key's user name. Empty if the peer was not authenticated.
     public static String of(SSLEngine engine) {
         try {
             Principal peer = engine.getSession().getPeerPrincipal();

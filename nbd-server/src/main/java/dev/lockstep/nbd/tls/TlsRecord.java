@@ -2,33 +2,33 @@ package dev.lockstep.nbd.tls;
 
 import java.nio.ByteBuffer;
 
-/// The outside of a record of TLS (RFC 8446, 5.1 and 5.2), and what the two engines that take one
-/// record a call have in common.
+/// TLS record framing (RFC 8446, 5.1 and 5.2), shared by the two engines that process one record per
+/// call.
 final class TlsRecord {
     /// The type, the version and the length.
     static final int HEADER_BYTES = 5;
 
-    /// What a record holds.
+    /// The maximum plaintext size of a record.
     static final int PLAINTEXT_BYTES_MAX = 1 << 14;
 
-    /// More than this, with the nonce that TLS 1.2 adds, is no record.
+    /// The maximum size of a record, including the explicit nonce of TLS 1.2.
     static final int BYTES_MAX = HEADER_BYTES + PLAINTEXT_BYTES_MAX + 256;
 
     private static final int TYPE_MIN = 20;
     private static final int TYPE_MAX = 24;
 
-    /// Of a message of the handshake, unless that is encrypted as TLS 1.3 has it.
+    /// The content type of handshake records, except encrypted ones in TLS 1.3.
     private static final int TYPE_HANDSHAKE = 22;
 
     private TlsRecord() {}
 
-    /// Whether the record at hand belongs to a handshake.
+    /// Returns whether the next record is a handshake record.
     static boolean isHandshake(ByteBuffer src) {
         return src.hasRemaining() && src.get(src.position()) == TYPE_HANDSHAKE;
     }
 
-    /// The length of the record at hand; [#HEADER_BYTES] as long as it cannot be told, and 0 if
-    /// that is no record.
+    /// Returns the size of the next record: [#HEADER_BYTES] if its header is incomplete, or 0 if the
+    /// data is not a TLS record.
     static int bytes(ByteBuffer src) {
         if (src.remaining() < HEADER_BYTES) {
             return HEADER_BYTES;
@@ -40,7 +40,7 @@ final class TlsRecord {
         return valid ? bytes : 0;
     }
 
-    /// What fits into some buffers, or what there is in them.
+    /// Returns the total remaining bytes of the buffers.
     static long remaining(ByteBuffer[] buffers, int offset, int length) {
         long remaining = 0;
         for (int i = offset; i < offset + length; i++) {

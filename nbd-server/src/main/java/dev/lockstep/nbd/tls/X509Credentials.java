@@ -27,11 +27,11 @@ import javax.net.ssl.TrustManagerFactory;
 import javax.net.ssl.X509TrustManager;
 import org.jspecify.annotations.Nullable;
 
-/// Certificates in a folder. See [TlsCredentials#x509].
+/// X.509 credentials in a directory. See [TlsCredentials#x509].
 final class X509Credentials implements TlsCredentials {
     private static final String[] PROTOCOLS = {"TLSv1.3", "TLSv1.2"};
 
-    /// Key stores want passwords; these never leave memory.
+    /// Key stores require a password. These stores are never written to disk.
     private static final char[] NO_PASSWORD = {};
 
     private final @Nullable Path dir;
@@ -41,7 +41,7 @@ final class X509Credentials implements TlsCredentials {
     private final boolean sanityCheck;
     private final ReloadedFiles<Engines> engines;
 
-    /// Makes engines for connections to a host, which a server does not name.
+    /// Creates engines. `host` is null for a server.
     private interface Engines {
         SSLEngine make(@Nullable String host);
     }
@@ -127,7 +127,7 @@ final class X509Credentials implements TlsCredentials {
         return jdk(keys(own, own(folder, "cert")), trust);
     }
 
-    /// Of a client that demands certificates.
+    /// Returns a client context that verifies the server.
     SSLContext context(Path folder) throws IOException {
         Path certificate = own(folder, "cert");
         return context(
@@ -175,8 +175,7 @@ final class X509Credentials implements TlsCredentials {
         }
     }
 
-    /// Certificates are compared with revocation lists only where there is a list, and then every
-    /// one must be covered by it.
+    /// Revocation is checked only if a CRL file exists. It must then cover every certificate.
     private static TrustManager[] trust(Path authorities, Path revoked) throws IOException {
         try {
             KeyStore store = emptyStore();
