@@ -18,6 +18,7 @@ import java.time.Duration;
 import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.locks.LockSupport;
@@ -114,23 +115,20 @@ final class AgentDoor implements AutoCloseable {
                 KeepAlive.enable(socket);
             }
             MessageChannel channel = new MessageChannel(tls == null ? socket : TlsChannel.of(socket, tls, PATIENCE));
+            String failure;
             try {
                 Message.Hello hello = hello(socket, channel);
                 who = "the agent of " + hello.machine();
-
-                String failure = hub.machine(hello.machine()).follow(hello, channel);
+                failure = hub.machine(hello.machine()).follow(hello, channel);
                 told.remove(who);
-                if (failure != null) {
-                    refuse(socket, channel, failure);
-                }
             } catch (IOException e) {
-                String reason = String.valueOf(e.getMessage());
-                if (reason.equals(told.put(who, reason))) {
-                    LOG.debug("{}: {}", who, reason);
-                } else {
-                    LOG.warn("{}: {}", who, reason);
+                failure = Objects.requireNonNullElse(e.getMessage(), "the connection was closed");
+                if (listener.isOpen() && !failure.equals(told.put(who, failure))) {
+                    LOG.warn("{}: {}", who, failure);
                 }
-                refuse(socket, channel, String.valueOf(e.getMessage()));
+            }
+            if (failure != null) {
+                refuse(socket, channel, failure);
             }
         } catch (IOException e) {
             LOG.debug("{} cannot be told: {}", who, e.getMessage());
