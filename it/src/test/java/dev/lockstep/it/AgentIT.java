@@ -25,14 +25,14 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// A guest that writes all the time, its agent and a hub, each of which is killed.
+/// Kills the agent and the hub while a guest is writing.
 @NeedsRoot
 class AgentIT {
     private static final int DISK_BYTES = 32 << 20;
     private static final String VERIFIED =
             "fio --rw=randwrite --size=2m --end_fsync=1 --verify=crc32c --verify_state_save=0 ";
 
-    /// Makes, syncs and deletes files without end.
+    /// Creates, syncs and deletes files continuously.
     private static final String LOAD = "fio --name=load --thread --rw=randwrite --size=2m --nrfiles=32 --fsync=8"
             + " --create_on_open=1 --unlink_each_loop=1 --loops=100000 --directory=";
 
@@ -40,7 +40,7 @@ class AgentIT {
     private Path folder;
 
     @Test
-    void the_hub_has_every_moment_whoever_is_killed() throws Exception {
+    void recovery_points_survive_kills_of_hub_and_agent() throws Exception {
         long seed = Seeds.get();
         System.out.println("AgentIT: seed " + seed);
         try (RandomAccessFile disk =
@@ -85,7 +85,7 @@ class AgentIT {
     }
 
     @Test
-    void past_the_page_cache_writes_of_any_length_are_protected() throws Exception {
+    void unaligned_writes_are_replicated_with_direct_io() throws Exception {
         shell("dd if=/dev/urandom of=a.raw bs=%d count=1 iflag=fullblock oflag=direct".formatted(DISK_BYTES));
         try (Lockstep _ = startHub();
                 Lockstep agent = startAgent("--nocache")) {
@@ -100,7 +100,7 @@ class AgentIT {
     }
 
     @Test
-    void a_full_hub_says_so_whoever_is_restarted_and_goes_on_when_there_is_room() throws Exception {
+    void a_full_hub_reports_it_across_restarts_and_resumes_when_space_is_freed() throws Exception {
         shell("head -c %d /dev/urandom >a.raw; mkdir replicas; mount -t tmpfs -o size=48m full replicas"
                 .formatted(DISK_BYTES));
         try (Lockstep hub = startHub()) {
@@ -116,7 +116,7 @@ class AgentIT {
                 awaitStatus("paused");
                 hub.kill9();
                 try (Lockstep second = startHub()) {
-                    awaitStatus("make room");
+                    awaitStatus("no free space");
                     assertFalse(second.errors().contains("damaged"), second::errors);
                     Files.delete(folder.resolve("replicas/filler"));
                     Cut _ = mark("second");
@@ -135,9 +135,9 @@ class AgentIT {
         }
     }
 
-    /// The host's ext4 lies on the agent's export, through nbdfuse and a loop device.
+    /// Mounts ext4 on the agent's export, through nbdfuse and a loop device.
     @Test
-    void every_moment_of_a_busy_ext4_is_sound_whoever_is_killed() throws Exception {
+    void every_recovery_point_of_a_busy_ext4_is_consistent_despite_kills() throws Exception {
         shell("mkdir fuse guest then; truncate -s %d a.raw; mkfs.ext4 -q -b 4096 a.raw".formatted(DISK_BYTES));
         try (Lockstep hub = startHub();
                 Lockstep agent = startAgent()) {
@@ -176,7 +176,7 @@ class AgentIT {
         }
     }
 
-    /// Each moment needs only its journal replayed; a named one has the file of its name.
+    /// Each recovery point must need only a journal replay. A named one must contain the file of that name.
     private void checkFileSystems() throws IOException {
         try (Monitor hub = new Monitor("unix:" + folder.resolve("hub.mon"))) {
             for (JsonNode point : hub.execute("hub-points", "{\"machine\": \"vm1\"}")) {
@@ -198,7 +198,7 @@ class AgentIT {
                 .expectSuccess();
     }
 
-    /// What the guest writes last is in the last moment.
+    /// Checks that the guest's last write is in the last recovery point.
     private void endsWithEqualDisks() throws IOException {
         try (Lockstep agent = startAgent();
                 RemoteDevice guest = RemoteDevice.open(RemoteOptions.of(NbdUri.parse(agent.uri())))) {
@@ -239,7 +239,7 @@ class AgentIT {
         return Lockstep.start(Stream.concat(usual, Stream.of(more)).toArray(String[]::new));
     }
 
-    /// Gives the present moment a name, once the hub gets every write.
+    /// Creates a named recovery point once the machine is protected.
     private Cut mark(String name) {
         awaitProtected();
         try (Monitor hub = new Monitor("unix:" + folder.resolve("hub.mon"))) {

@@ -5,18 +5,18 @@ import java.util.Deque;
 import java.util.concurrent.ConcurrentLinkedDeque;
 import org.jspecify.annotations.NullMarked;
 
-/// What a side has opened, to be closed in the opposite order, each thing once.
+/// A stack of resources that are closed in reverse order, each once.
 @NullMarked
 public final class Closing implements AutoCloseable {
     private final Deque<AutoCloseable> opened = new ConcurrentLinkedDeque<>();
 
-    /// To be closed before everything that was added until now.
+    /// Adds a resource, which will be closed before all those added earlier.
     public <T extends AutoCloseable> T add(T resource) {
         opened.push(resource);
         return resource;
     }
 
-    /// Closes everything, whatever fails on the way.
+    /// Closes all resources, even if some fail.
     ///
     /// @throws IOException the first failure
     @Override

@@ -12,13 +12,13 @@ import java.nio.file.Path;
 import org.jspecify.annotations.NullMarked;
 import org.jspecify.annotations.Nullable;
 
-/// How the sides of a pair, and those who ask them, speak TLS: everything on TCP does, nothing on a
-/// Unix socket, which the file system protects. Both ends prove who they are, with certificates of
-/// the same authority or with the same key.
+/// The TLS configuration of a pair's node, a hub, an agent or a control command. TLS applies to every TCP
+/// connection. It does not apply to Unix sockets, which file permissions protect. Both ends authenticate, with
+/// certificates from the same authority or with a pre-shared key.
 ///
-/// @param server what a side shows to those who connect to it; null is no TLS
-/// @param client what a side shows to its peer; null exactly if `server` is
-/// @param hostname what the peer's certificate is made out to; null is the host connected to
+/// @param server the credentials for incoming connections; null for no TLS
+/// @param client the credentials for outgoing connections; null exactly if `server` is null
+/// @param hostname the name expected in the peer's certificate; null for the host connected to
 @NullMarked
 public record PairTls(
         @Nullable TlsCredentials server,
@@ -27,8 +27,8 @@ public record PairTls(
     /// No TLS.
     public static final PairTls NONE = new PairTls(null, null, null);
 
-    /// With the certificates of a folder: `ca-cert.pem`, `server-cert.pem`, `server-key.pem`,
-    /// `client-cert.pem` and `client-key.pem`.
+    /// Uses the certificates in a directory: `ca-cert.pem`, `server-cert.pem`, `server-key.pem`, `client-cert.pem`
+    /// and `client-key.pem`.
     public static PairTls certificates(Path dir, @Nullable String hostname) {
         return new PairTls(
                 TlsCredentials.x509(dir, Endpoint.SERVER, true),
@@ -36,9 +36,9 @@ public record PairTls(
                 hostname);
     }
 
-    /// With the keys of a file of lines `USERNAME:HEXKEY`.
+    /// Uses a file of pre-shared keys, with lines of the form `USERNAME:HEXKEY`.
     ///
-    /// @param username which of them to use towards the peer
+    /// @param username the key to use for outgoing connections
     public static PairTls preSharedKeys(Path file, String username) {
         return new PairTls(
                 TlsCredentials.pskFile(file, Endpoint.SERVER, username),
@@ -49,21 +49,21 @@ public record PairTls(
     /// Rejects an unprotected address that other hosts can reach, unless `insecure` is set.
     public static void checkPrivate(String option, Address address, boolean insecure) {
         if (!insecure && !address.isLoopback()) {
-            throw new IllegalArgumentException(("%s %s can be reached from other hosts, and neither encryption nor"
-                            + " authentication protects it: give a loopback address or"
-                            + " credentials for TLS, or say --insecure")
-                    .formatted(option, address));
+            throw new IllegalArgumentException(
+                    ("%s %s can be reached from other hosts, and neither encryption nor authentication protects "
+                                    + "it. Use a loopback address, configure TLS, or pass --insecure")
+                            .formatted(option, address));
         }
     }
 
-    /// Whether there is TLS at all.
+    /// Whether TLS is configured.
     public boolean isOn() {
         return server != null;
     }
 
-    /// Reads the files of a side.
+    /// Checks that the credential files can be loaded.
     ///
-    /// @throws IOException with one sentence that names the file that is wrong
+    /// @throws IOException with a message that names the faulty file
     public void check() throws IOException {
         if (server != null && client != null) {
             server.check();
@@ -71,24 +71,24 @@ public record PairTls(
         }
     }
 
-    /// For who listens on an address.
+    /// Returns the TLS settings for a listener, or null for no TLS.
     public @Nullable ServerTls server(Address address) {
         return server != null && address instanceof Address.Tcp ? ServerTls.required(server) : null;
     }
 
-    /// For an NBD server on an address.
+    /// Returns the options for an NBD server on an address.
     public ServerOptions serverOptions(Address address) {
         return ServerOptions.DEFAULT.withTls(server(address));
     }
 
-    /// For who connects to an address.
+    /// Returns the TLS settings for a connection to an address, or null for no TLS.
     public @Nullable ClientTls client(Address address) {
         return client != null && address instanceof Address.Tcp
                 ? ClientTls.required(client).withHostname(hostname)
                 : null;
     }
 
-    /// What a URI of this side's export says of TLS.
+    /// Returns the TLS part of the URI of an export on an address, or null for no TLS.
     public @Nullable UriTls uri(Address address) {
         return server(address) == null ? null : UriTls.DEFAULT;
     }

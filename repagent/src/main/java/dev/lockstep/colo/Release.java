@@ -5,17 +5,17 @@ import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import org.jspecify.annotations.NullMarked;
 
-/// Which release of Lockstep this is, from the jar's manifest.
+/// The version of Lockstep, read from the jar's manifest.
 @NullMarked
 public final class Release {
     private static final Pattern NUMBERS = Pattern.compile("(\\d+)\\.(\\d+)\\.(\\d+).*");
 
-    /// As people write it. Classes that run outside the jar have no release.
+    /// The version string; `0.0.0-unpackaged` for classes that are not in a jar.
     public static final String VERSION = read();
 
     private Release() {}
 
-    /// As the monitor tells it.
+    /// Returns the version as the QMP monitor reports it.
     public static QmpServer.Version qmpVersion() {
         Matcher matcher = NUMBERS.matcher(VERSION);
         return matcher.matches()

@@ -10,14 +10,14 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.UUID;
 
-/// A message as bytes: numbers in the command, everything of variable length in the data.
+/// The encoded form of a [Message]: fixed-size fields in the command, and everything of variable length in the data.
 ///
-/// @param command between position and limit, little-endian
+/// @param command little-endian, between position and limit
 /// @param data between position and limit
 record Frame(int number, ByteBuffer command, ByteBuffer data) {
     private static final int RANGE_BYTES = 4 * Long.BYTES;
 
-    /// More than any command of ours has.
+    /// The buffer size for a command. Every command of this version is shorter.
     private static final int COMMAND_BYTES = 64;
 
     static Frame of(Message message) {
@@ -26,7 +26,7 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
         return new Frame(number(message), command.flip(), data(message).duplicate());
     }
 
-    /// Appends what comes before the data to a little-endian buffer, which it returns.
+    /// Appends the header and the command to a little-endian buffer, and returns that buffer.
     ByteBuffer putHead(ByteBuffer to) {
         to.putInt(Protocol.MAGIC).putInt(number);
         return to.putInt(command.remaining()).putInt(data.remaining()).put(command);
@@ -116,8 +116,10 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
         }
     }
 
-    /// @throws IllegalArgumentException if the message says what cannot be
-    /// @throws java.nio.BufferUnderflowException if it is too short
+    /// Decodes the message.
+    ///
+    /// @throws IllegalArgumentException if a field is invalid
+    /// @throws java.nio.BufferUnderflowException if the message is too short
     Message message() {
         ByteBuffer from = command;
         return switch (number) {
@@ -159,7 +161,7 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
             case Protocol.MARK -> new Message.Mark(from.getInt() != 0, text(data));
             case Protocol.HANDOVER -> new Message.Handover(uuid(from));
             case Protocol.AGENT_SHUTDOWN -> new Message.AgentShutdown();
-            default -> throw new IllegalArgumentException("there is no such message");
+            default -> throw new IllegalArgumentException("unknown message type");
         };
     }
 
@@ -232,7 +234,7 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
         return value ? 1 : 0;
     }
 
-    /// The sixteen bytes in the order in which people write them.
+    /// Appends the 16 bytes of a UUID in the order of its text form.
     private static ByteBuffer put(ByteBuffer to, UUID id) {
         return to.putLong(Long.reverseBytes(id.getMostSignificantBits()))
                 .putLong(Long.reverseBytes(id.getLeastSignificantBits()));

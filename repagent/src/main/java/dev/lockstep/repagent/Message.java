@@ -4,39 +4,37 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.UUID;
 
-/// What an agent and a hub say to each other. Buffers hold their bytes between position and limit.
+/// A message between an agent and a hub. Buffers hold their bytes between position and limit.
 ///
-/// A **sequence number** counts what changes the hub's disks, over all volumes of a machine:
-/// [ProtectedWrite] and [RemoteIoRes]. Numbers grow and are never used again; gaps are fine.
+/// A **sequence number** orders the messages that change the replicas, [ProtectedWrite] and [RemoteIoRes], across
+/// all volumes of a machine. Sequence numbers increase and are never reused. Gaps are allowed.
 public sealed interface Message {
-    /// No data.
+    /// An empty buffer.
     ByteBuffer NOTHING = ByteBuffer.allocate(0).asReadOnlyBuffer();
 
-    /// An agent's first message.
+    /// The agent's first message.
     ///
-    /// @param generation what the hub last gave it; zero if it never had one
-    /// @param sequence the highest number that it used
-    /// @param machine whose disks these are
+    /// @param generation the generation last assigned by the hub; zero if there was none
+    /// @param sequence the highest sequence number that the agent has used
+    /// @param machine the name of the machine
     record Hello(int version, UUID generation, long sequence, String machine) implements Message {}
 
-    /// The hub's answer to an agent that it takes.
+    /// The hub's reply to an agent that it accepts.
     ///
-    /// @param generation which life of the machine this is; if the agent said another, all of its
-    ///     volumes are stale
-    /// @param sequence everything up to it is durable here; what was sent beyond it is stale
-    /// @param returning the hub's disks are the newest: the agent lets nobody write to its own, and
-    ///     the hub brings them up to date
+    /// @param generation the generation of the replicas; if it differs from the agent's, all volumes are stale
+    /// @param sequence the highest sequence number that is durable on the hub; anything sent after it is stale
+    /// @param returning whether this is a failback, in which the hub updates the agent's disks
     record Welcome(int version, UUID generation, long sequence, boolean returning) implements Message {}
 
-    /// The last message to a side that is not taken, with one sentence for its operator.
+    /// The last message to a rejected peer, with the reason for its operator.
     record Refused(String reason) implements Message {}
 
-    /// The agent's volumes, after [Welcome].
+    /// The list of the agent's volumes, sent after [Welcome].
     record ReportVmVolumes(List<Volume> volumes) implements Message {}
 
-    /// One of them.
+    /// The name and size of a volume.
     record Volume(String name, long sizeSectors) {
-        /// Checks the length.
+        /// Checks the size.
         public Volume {
             checkRange(0, Math.max(1, sizeSectors));
             if (sizeSectors < 0) {
@@ -45,13 +43,13 @@ public sealed interface Message {
         }
     }
 
-    /// The hub gives a volume its number. After one for each volume the agent reports writes.
+    /// Assigns a volume its ID. The agent starts to send writes after it has received one for each volume.
     record StartProtect(long volumeId, String name) implements Message {}
 
-    /// A guest's write, in the order in which the disks took them.
+    /// A guest's write. Writes are sent in the order in which the disks completed them.
     ///
-    /// @param status 0, or the write failed: its range is stale, and there is no data
-    /// @param data `sizeSectors` long, or empty: the range reads as zeroes
+    /// @param status 0 on success; otherwise the write failed, its range is stale and there is no data
+    /// @param data `sizeSectors` of data, or empty for zeroes
     record ProtectedWrite(
             long volumeId, long offsetSectors, int sizeSectors, int status, long sequence, ByteBuffer data)
             implements Message {
@@ -61,9 +59,9 @@ public sealed interface Message {
         }
     }
 
-    /// The hub reads a volume, or writes to it while a machine returns.
+    /// A request from the hub to read a volume, or to write it during a failback.
     ///
-    /// @param data what is written; empty: zeroes, or this is a read
+    /// @param data the data to write; empty for zeroes and for a read
     record RemoteIoReq(int reqId, int sizeSectors, long volumeId, long offsetSectors, boolean isRead, ByteBuffer data)
             implements Message {
         /// Checks the range and the data's length.
@@ -72,24 +70,24 @@ public sealed interface Message {
         }
     }
 
-    /// The answer, in the same queue as the writes and numbered like them.
+    /// The reply to a [RemoteIoReq]. It is queued and numbered like a write.
     ///
-    /// @param ioStatus 0, or it failed
-    /// @param data what was read; empty: zeroes, or this answers a write
+    /// @param ioStatus 0 on success
+    /// @param data the data read; empty for zeroes and for a write
     record RemoteIoRes(int reqId, int ioStatus, long volumeId, long sequence, ByteBuffer data) implements Message {}
 
-    /// A boundary between two numbers, in the same queue as the writes; each second, and as the
-    /// answer to a [Mark].
+    /// A boundary between two sequence numbers, queued like a write. The agent sends one each second and in reply to
+    /// a [Mark].
     ///
-    /// @param sequence the last number before it
-    /// @param timeMillis when it was, since 1970
-    /// @param exact nothing is stale: the hub's disks at this boundary are the agent's at that time
-    ///     but for what is unreadable
-    /// @param quiesced the guest had written everything it knew
-    /// @param staleBytes what the hub has yet to read
-    /// @param waitingBytes what waited in the agent's queue
-    /// @param unreadableBytes what the agent cannot read, and the hub keeps as it last was
-    /// @param name that of the [Mark], or empty
+    /// @param sequence the last sequence number before the boundary
+    /// @param timeMillis the agent's time, in milliseconds since 1970
+    /// @param exact whether this is a recovery point: nothing is stale, so the replicas equal the agent's disks at
+    ///     that time, except for unreadable ranges
+    /// @param quiesced whether the guest's file systems were frozen
+    /// @param staleBytes the amount that the hub still has to read
+    /// @param waitingBytes the size of the agent's send queue
+    /// @param unreadableBytes the amount that the agent cannot read; the hub keeps its last data for it
+    /// @param name the name from the [Mark], or empty
     record Point(
             long sequence,
             long timeMillis,
@@ -106,18 +104,18 @@ public sealed interface Message {
         }
     }
 
-    /// Everything up to this number is durable at the hub.
+    /// Acknowledges that everything up to a sequence number is durable on the hub.
     record Ack(long sequence) implements Message {}
 
-    /// The hub asks what is stale.
+    /// Requests the list of stale ranges.
     record StaleReq() implements Message {}
 
-    /// At most [Protocol#RANGES_MAX] ranges; what is left over comes with the next answer.
+    /// Lists up to [Protocol#RANGES_MAX] stale ranges. Further ones follow in the next reply.
     record StaleRes(List<Range> ranges) implements Message {}
 
     /// A stale range.
     ///
-    /// @param suspect it may be equal nevertheless: hashes first
+    /// @param suspect whether the range may be in sync after all, so that the hub compares hashes first
     record Range(long volumeId, long offsetSectors, long sizeSectors, boolean suspect) {
         /// Checks the range.
         public Range {
@@ -125,10 +123,10 @@ public sealed interface Message {
         }
     }
 
-    /// Compares clusters of a volume that lie one after another.
+    /// A request to compare consecutive clusters of a volume.
     ///
-    /// @param hashes the first [Protocol#HASH_BYTES] of SHA-256 of each cluster; the last cluster
-    ///     may reach beyond the volume's end and is hashed up to there
+    /// @param hashes the first [Protocol#HASH_BYTES] of each cluster's SHA-256; the last cluster is hashed only up
+    ///     to the end of the volume
     record HashReq(int reqId, long volumeId, long offsetSectors, int clusterSectors, ByteBuffer hashes)
             implements Message {
         /// Checks the range and the hashes' length.
@@ -141,19 +139,20 @@ public sealed interface Message {
         }
     }
 
-    /// The answer: one bit for each cluster, the lowest first, set where the cluster differs or
-    /// writes into it are not acknowledged. The others are no longer stale.
+    /// The reply to a [HashReq]: one bit for each cluster, lowest first. A bit is set if the cluster differs or has
+    /// unacknowledged writes. The other clusters are no longer stale. During a failback the bits may be followed by
+    /// a 64-bit count of the bytes after the range that are known to be zeroes.
     record HashRes(int reqId, long volumeId, ByteBuffer differs) implements Message {}
 
-    /// Wants a [Point] now.
+    /// Requests a named [Point] now.
     ///
-    /// @param quiesce the guest is to write everything it knows first, if it can be told
+    /// @param quiesce whether the agent is to run its freeze hook, if it has one
     record Mark(boolean quiesce, String name) implements Message {}
 
-    /// Ends a return: the agent's disks are the newest again, and nothing is stale.
+    /// Ends a failback: the agent's disks are current again, and nothing is stale.
     record Handover(UUID generation) implements Message {}
 
-    /// An agent's last message, when all it sent is acknowledged and it stops.
+    /// The last message of an agent that is stopping, sent once all its writes are acknowledged.
     record AgentShutdown() implements Message {}
 
     private static void checkRange(long offsetSectors, long sizeSectors) {

@@ -9,37 +9,37 @@ import java.nio.ByteOrder;
 import java.nio.channels.ByteChannel;
 import java.util.concurrent.locks.ReentrantLock;
 
-/// Messages over a blocking channel, plain or TLS. One thread reads; any number write, one message
-/// at a time. Closing it, from any thread, ends both. It holds at most one message that it reads,
-/// so hardly more than [Protocol#DATA_BYTES_MAX].
+/// Sends and receives messages over a blocking channel, with or without TLS. One thread reads, and any thread may
+/// write. Closing it from any thread ends both. It buffers at most one incoming message, which is little more than
+/// [Protocol#DATA_BYTES_MAX].
 public final class MessageChannel implements Closeable {
-    /// Small messages leave together, and arrive so.
+    /// The size of the buffers that batch small messages.
     private static final int BUFFER_BYTES = 256 << 10;
-    /// What is longer is sent from where it lies.
+    /// Longer data is written directly instead of being copied to the buffer.
     private static final int COPIED_BYTES_MAX = 64 << 10;
 
     private final ByteChannel channel;
 
-    /// Guards: outgoing, and writing to the channel.
+    /// Guards `outgoing` and writes to the channel.
     private final ReentrantLock writing = new ReentrantLock();
 
-    /// What was not sent yet, between 0 and its position.
+    /// The unsent bytes, from 0 to the position.
     private final ByteBuffer outgoing = ByteBuffer.allocateDirect(BUFFER_BYTES).order(ByteOrder.LITTLE_ENDIAN);
 
-    /// What was received and not read yet, between its position and limit.
+    /// The received bytes that have not been consumed, from the position to the limit.
     private final ByteBuffer incoming = ByteBuffer.allocateDirect(BUFFER_BYTES).limit(0);
 
     private final ByteBuffer header = littleEndian(Protocol.HEADER_BYTES);
 
-    /// Speaks over a connected channel, which belongs to it from now on.
+    /// Takes ownership of a connected channel.
     public MessageChannel(ByteChannel channel) {
         this.channel = channel;
     }
 
     /// Waits for the next message.
     ///
-    /// @throws EOFException if the other side hung up
-    /// @throws IOException if what came is no message, with one sentence that says why
+    /// @throws EOFException if the peer has closed the connection
+    /// @throws IOException if the message is invalid
     public Message read() throws IOException {
         fill(header.clear());
         header.flip();
@@ -48,15 +48,15 @@ public final class MessageChannel implements Closeable {
         int commandBytes = header.getInt();
         int dataBytes = header.getInt();
         if (magic != Protocol.MAGIC) {
-            throw new IOException("the other side does not speak the protocol of agents and hubs; if it wants"
-                    + " TLS, give both sides credentials");
+            throw new IOException(
+                    "the peer does not use the agent protocol. If one end uses TLS, configure it on both");
         }
         if (commandBytes < 0
                 || commandBytes > Protocol.COMMAND_BYTES_MAX
                 || dataBytes < 0
                 || dataBytes > Protocol.DATA_BYTES_MAX) {
-            throw new IOException(
-                    "message %d has an impossible length: %d and %d bytes".formatted(number, commandBytes, dataBytes));
+            throw new IOException("message %d has an invalid length: %d command bytes and %d data bytes"
+                    .formatted(number, commandBytes, dataBytes));
         }
         ByteBuffer command = fill(littleEndian(commandBytes)).flip();
         ByteBuffer data = fill(littleEndian(dataBytes)).flip();
@@ -64,11 +64,11 @@ public final class MessageChannel implements Closeable {
             return new Frame(number, command, data).message();
         } catch (BufferUnderflowException | IllegalArgumentException e) {
             String why = e.getMessage() == null ? "it is too short" : e.getMessage();
-            throw new IOException("message %d is wrong: %s".formatted(number, why), e);
+            throw new IOException("message %d is invalid: %s".formatted(number, why), e);
         }
     }
 
-    /// Sends a message, at the latest with the next [#flush].
+    /// Sends a message, no later than the next [#flush].
     public void write(Message message) throws IOException {
         Frame frame = Frame.of(message);
         writing.lock();
@@ -83,13 +83,13 @@ public final class MessageChannel implements Closeable {
         }
     }
 
-    /// Appends a message, as it is sent, to a little-endian buffer that has room for it.
+    /// Appends an encoded message to a little-endian buffer that has enough space.
     public static void encode(Message message, ByteBuffer to) {
         Frame frame = Frame.of(message);
         frame.putHead(to).put(frame.data());
     }
 
-    /// Sends messages that were [#encode]d, at the latest with the next [#flush].
+    /// Sends the output of [#encode], no later than the next [#flush].
     public void writeEncoded(ByteBuffer bytes) throws IOException {
         writing.lock();
         try {
@@ -104,7 +104,7 @@ public final class MessageChannel implements Closeable {
         }
     }
 
-    /// Sends what was written until now.
+    /// Sends all buffered messages.
     public void flush() throws IOException {
         writing.lock();
         try {
@@ -152,7 +152,7 @@ public final class MessageChannel implements Closeable {
 
     private void receive(ByteBuffer target) throws IOException {
         if (channel.read(target) < 0) {
-            throw new EOFException("the other side hung up");
+            throw new EOFException("the peer closed the connection");
         }
     }
 

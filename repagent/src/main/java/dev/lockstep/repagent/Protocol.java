@@ -6,51 +6,51 @@ import java.time.Duration;
 import java.util.UUID;
 import java.util.regex.Pattern;
 
-/// Every number of the protocol. All integers on the wire are little-endian.
+/// The constants of the protocol between agent and hub. All integers on the wire are little-endian.
 public final class Protocol {
-    /// What both sides must speak.
+    /// The protocol version, which must be the same on both ends.
     public static final int VERSION = 1;
 
-    /// Where a hub listens.
+    /// The hub's default TCP port for agents.
     public static final int PORT = 10810;
 
     /// The unit of offsets and lengths.
     public static final int SECTOR_BYTES = 512;
 
-    /// The most bytes that follow a command, and the most that a hub asks to read before answers.
+    /// The maximum data length of a message, and the maximum amount of unanswered read requests.
     public static final int DATA_BYTES_MAX = 32 << 20;
 
-    /// The most ranges in one [Message.StaleRes].
+    /// The maximum number of ranges in one [Message.StaleRes].
     public static final int RANGES_MAX = 65536;
 
-    /// The most clusters that one [Message.HashReq] compares.
+    /// The maximum number of clusters in one [Message.HashReq].
     public static final int HASHES_MAX = 65536;
 
-    /// How exactly it is known what is stale.
+    /// The granularity of stale ranges and of hashes.
     public static final int CLUSTER_BYTES = 64 << 10;
 
-    /// The first bytes of a cluster's SHA-256 that are compared.
+    /// How many leading bytes of a cluster's SHA-256 are compared.
     public static final int HASH_BYTES = 16;
 
-    /// How often an agent sends a [Message.Point] and a hub a [Message.Ack] at least.
+    /// The maximum interval between an agent's [Message.Point]s, and between a hub's [Message.Ack]s.
     public static final Duration HEARTBEAT = Duration.ofSeconds(1);
 
-    /// After this long without any message a side closes the connection.
+    /// The time without any message after which either end closes the connection.
     public static final Duration SILENCE_MAX = Duration.ofSeconds(30);
 
-    /// The generation that an agent says whose disks are being brought up to date by a hub.
+    /// The generation that an agent reports while its disks are the target of an unfinished failback.
     public static final UUID RETURNING = new UUID(0, 1);
 
-    /// What a machine and a volume may be called.
+    /// The valid names of machines, volumes and recovery points.
     public static final Pattern NAME = Pattern.compile("[A-Za-z0-9][A-Za-z0-9._-]{0,63}");
 
     /// `REPA`.
     static final int MAGIC = 0x41504552;
 
-    /// Magic, command, size of the command, size of the data.
+    /// The header: magic, message number, command length and data length.
     static final int HEADER_BYTES = 4 * Integer.BYTES;
 
-    /// The most bytes of a command; those that a later version appends to it are skipped.
+    /// The maximum length of a command. Fields that a later version appends are skipped.
     static final int COMMAND_BYTES_MAX = 4096;
 
     static final int PROTECTED_WRITE = 2;
@@ -73,7 +73,7 @@ public final class Protocol {
 
     private Protocol() {}
 
-    /// What clusters are hashed with.
+    /// Returns a new digest for hashing clusters.
     public static MessageDigest sha256() {
         try {
             return MessageDigest.getInstance("SHA-256");

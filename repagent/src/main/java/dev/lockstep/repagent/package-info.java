@@ -1,6 +1,6 @@
-/// The wire between an agent, which reports the writes to a machine's disks, and the hub that keeps
-/// them: constants, messages and framing. `docs/repagent-protocol.md` specifies it; nothing here
-/// knows what either side does with a message.
+/// The wire protocol between an agent, which replicates a machine's disks asynchronously, and the hub that stores
+/// them: constants, messages and framing. `docs/repagent-protocol.md` specifies it. This package does not depend on
+/// the agent or the hub.
 @NullMarked
 package dev.lockstep.repagent;
 

@@ -23,7 +23,7 @@ class MessageChannelTest {
     private static final List<Message> ALL = List.of(
             new Message.Hello(1, GENERATION, 17, "vm1"),
             new Message.Welcome(1, GENERATION, 16, true),
-            new Message.Refused("vm1 was recovered; nothing is taken from its old side"),
+            new Message.Refused("vm1 was recovered at the hub"),
             new Message.ReportVmVolumes(List.of(new Volume("V1", 2048), new Volume("größer", 1L << 40))),
             new Message.StartProtect(3, "V1"),
             new Message.ProtectedWrite(3, 8, 1, 0, 18, SECTOR),
@@ -54,7 +54,7 @@ class MessageChannelTest {
             }
             sender.flush();
         }
-        try (MessageChannel receiver = new MessageChannel(wire.heard())) {
+        try (MessageChannel receiver = new MessageChannel(wire.readBack())) {
             for (Message message : ALL) {
                 assertEquals(message, receiver.read());
             }
@@ -78,11 +78,11 @@ class MessageChannelTest {
     }
 
     @Test
-    void what_is_no_message_gets_one_sentence() {
+    void invalid_input_is_rejected_with_a_reason() {
         assertRefused("16030102000100010000000000000000", "TLS");
-        assertRefused("52455041020000002000000001000002", "impossible length");
-        assertRefused("5245504102000000ffffffff00000000", "impossible length");
-        assertRefused("52455041630000000000000000000000", "no such message");
+        assertRefused("52455041020000002000000001000002", "invalid length");
+        assertRefused("5245504102000000ffffffff00000000", "invalid length");
+        assertRefused("52455041630000000000000000000000", "unknown message type");
         assertRefused("5245504144000000040000000000000001000000", "too short");
         assertRefused(
                 "52455041020000002800000001000000030000000000000008000000000000000100000000000000"

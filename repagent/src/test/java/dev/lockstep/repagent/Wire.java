@@ -4,18 +4,18 @@ import java.io.ByteArrayOutputStream;
 import java.nio.ByteBuffer;
 import java.nio.channels.ByteChannel;
 
-/// Keeps what is written, and gives what it was made with one byte at a time.
+/// A channel that records what is written, and returns prepared input one byte at a time.
 public final class Wire implements ByteChannel {
     private final ByteArrayOutputStream written = new ByteArrayOutputStream();
     private final ByteBuffer incoming;
 
-    /// @param incoming what the other side sent before it hung up
+    /// @param incoming what the peer sent before it closed the connection
     public Wire(byte... incoming) {
         this.incoming = ByteBuffer.wrap(incoming);
     }
 
-    /// What the other side hears.
-    public Wire heard() {
+    /// Returns a channel from which the written bytes can be read.
+    public Wire readBack() {
         return new Wire(written.toByteArray());
     }
 

@@ -49,14 +49,14 @@ import picocli.CommandLine.Spec;
 @Command(
         name = "agent",
         description = {
-            "Serve the disks of a machine, and have a hub keep every moment of them.",
+            "Serve a machine's disks over NBD and replicate them asynchronously to a hub.",
             "",
-            "The guest waits for its own disks alone. While the hub is away, or slower than the"
-                    + " guest, what it lacks is remembered, and sent later.",
+            "The guest waits only for its local disks. If the hub is unreachable or slow, the agent "
+                    + "tracks the changed blocks and sends them later.",
             "",
-            "Once it listens it prints one line on standard output, 'ready: URI', with one URI for"
-                    + " each disk. SIGTERM and SIGINT answer what is in flight, give the hub 5"
-                    + " seconds to get the rest, and end it with status 0."
+            "When it is listening, the agent prints 'ready: URI' on standard output, with one URI for "
+                    + "each disk. On SIGTERM or SIGINT it completes the requests in flight, gives the hub 5 seconds"
+                    + " to acknowledge the last writes, and exits with status 0."
         },
         footer = {
             "",
@@ -65,14 +65,18 @@ import picocli.CommandLine.Spec;
             "      --disk V1:raw=a.raw --disk V2:qcow2=b.qcow2 --export unix:/run/vm1.sock"
         })
 public final class AgentCommand implements Callable<Integer> {
-    @Option(names = "--name", required = true, paramLabel = "MACHINE", description = "What the hub calls the machine.")
+    @Option(
+            names = "--name",
+            required = true,
+            paramLabel = "MACHINE",
+            description = "The name of the machine on the hub.")
     private String name = "";
 
     @Option(
             names = "--hub",
             required = true,
             paramLabel = "ADDRESS",
-            description = "Where the hub listens: HOST:PORT, mostly port 10810, or unix:PATH.")
+            description = "The hub's address for agents: HOST:PORT (usually port 10810) or unix:PATH.")
     @SuppressWarnings("NullAway.Init")
     private Address hub;
 
@@ -97,40 +101,40 @@ public final class AgentCommand implements Callable<Integer> {
             names = "--export",
             required = true,
             paramLabel = "ADDRESS",
-            description = "Where the guest attaches: unix:PATH or HOST:PORT; port 0 takes a free one.")
+            description = "The NBD address for the guest: unix:PATH or HOST:PORT. Port 0 selects a free port.")
     @SuppressWarnings("NullAway.Init")
     private Address export;
 
     @Option(
             names = {"-n", "--nocache"},
-            description = "Read and write the disks past the page cache.")
+            description = "Use direct I/O (O_DIRECT) for the disks.")
     private boolean noCache;
 
     @Option(
             names = "--state",
             paramLabel = "DIR",
-            description = "Where the agent remembers what the hub may lack, a small file for each disk."
-                    + " Default: beside the disk, with .repagent appended.")
+            description = "The directory for the write-intent bitmaps, one small file for each disk. Required for block"
+                    + " devices and remote disks. Default: beside the disk, with .repagent appended to its name.")
     private @Nullable Path state;
 
     @Option(
             names = "--freeze-hook",
             paramLabel = "FILE",
-            description = "A program for 'lockstep hub mark --quiesce': run as 'FILE freeze' it has the guest"
-                    + " write everything it knows, and then nothing until 'FILE thaw'.")
+            description = "The program for 'lockstep hub mark --quiesce'. 'FILE freeze' must flush and suspend the "
+                    + "guest's writes, and 'FILE thaw' must resume them. Each call is killed after 30 seconds.")
     private @Nullable Path freezeHook;
 
     @Option(
             names = "--monitor",
             paramLabel = "ADDRESS",
-            description = "Listen for commands there: 'lockstep ctl --monitor ADDRESS query-agent' tells"
-                    + " how far the hub is.")
+            description = "The address of the QMP monitor. 'lockstep ctl --monitor ADDRESS query-agent' shows the "
+                    + "replication state.")
     private @Nullable Address monitor;
 
     @Option(
             names = "--insecure",
-            description = "Allow other hosts without TLS, at --hub and --export. Nothing encrypts or"
-                    + " authenticates what goes over the network then.")
+            description = "Allow --hub, --export and --monitor addresses that are not local without TLS. The traffic is"
+                    + " then neither encrypted nor authenticated.")
     private boolean insecure;
 
     @Mixin
@@ -150,9 +154,9 @@ public final class AgentCommand implements Callable<Integer> {
         PairTls tls = tlsOptions.tls();
         for (Address address : monitor == null ? List.of(export) : List.of(export, monitor)) {
             if (!insecure && !tls.isOn() && !address.isLoopback()) {
-                throw new UsageError("%s can be reached from other hosts, and nothing protects it: give a loopback"
-                                .formatted(address)
-                        + " address or credentials for TLS, or say --insecure");
+                throw new UsageError(
+                        "%s can be reached from other hosts without encryption or authentication.".formatted(address)
+                                + " Use a loopback address, configure TLS, or pass --insecure");
             }
         }
         try {
@@ -225,9 +229,8 @@ public final class AgentCommand implements Callable<Integer> {
             return state.resolve("%s-%s.repagent".formatted(name, volume));
         }
         if (!Files.isRegularFile(Path.of(file))) {
-            throw new UsageError(
-                    "the disk '%s' is no file of this host, so --state has to say where the agent".formatted(volume)
-                            + " remembers what the hub may lack");
+            throw new UsageError("the disk '%s' is not a local regular file.".formatted(volume)
+                    + " Pass --state with a directory for its write-intent bitmap");
         }
         return Path.of(file + ".repagent");
     }

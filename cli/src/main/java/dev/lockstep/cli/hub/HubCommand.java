@@ -4,34 +4,34 @@ import dev.lockstep.cli.common.UsageError;
 import java.util.concurrent.Callable;
 import picocli.CommandLine.Command;
 
-/// Everything about a hub.
+/// `lockstep hub`, the parent of the hub's commands.
 @Command(
         name = "hub",
-        description = "Keep the disks of other hosts' machines, and go back to any moment of them.",
+        description = "Store replicas of other hosts' disks, and restore them to any recovery point.",
         subcommands = {
             HubServeCommand.class,
-            HubQuestions.Status.class,
-            HubQuestions.Points.class,
-            HubQuestions.Mark.class,
-            HubQuestions.Test.class,
-            HubQuestions.Recover.class,
-            HubQuestions.Return.class,
+            HubControlCommands.Status.class,
+            HubControlCommands.Points.class,
+            HubControlCommands.Mark.class,
+            HubControlCommands.Test.class,
+            HubControlCommands.Recover.class,
+            HubControlCommands.Return.class,
             HubVerifyCommand.class
         },
         footer = {
             "",
-            "Examples, on the host that keeps replicas and on the one that runs the machine:",
+            "Examples. Start the hub, then an agent on each source host:",
             "  lockstep hub serve --dir /replicas --tls-certificates /etc/lockstep",
             "  lockstep agent --help",
-            "then, on the first:",
-            "  lockstep hub status                       what there is, and what to do",
-            "  lockstep hub mark vm1 before-upgrade      give a name to this moment",
-            "  lockstep hub test vm1 --at 14:03:20       try a recovery, while protection goes on",
-            "  lockstep hub recover vm1 --at 14:03:20    run the machine here from that moment"
+            "On the hub:",
+            "  lockstep hub status                       show the state of each machine",
+            "  lockstep hub mark vm1 before-upgrade      create a named recovery point",
+            "  lockstep hub test vm1 --at 14:03:20       test a recovery",
+            "  lockstep hub recover vm1 --at 14:03:20    fail over to the hub"
         })
 public final class HubCommand implements Callable<Integer> {
     @Override
     public Integer call() {
-        throw new UsageError("say what to do: serve, status, points, mark, test, recover, return or verify");
+        throw new UsageError("missing subcommand: serve, status, points, mark, test, recover, return or verify");
     }
 }

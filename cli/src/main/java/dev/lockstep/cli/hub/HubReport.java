@@ -4,7 +4,7 @@ import static dev.lockstep.cli.img.Sizes.human;
 
 import com.fasterxml.jackson.databind.JsonNode;
 
-/// A machine's status as people read it.
+/// Formats a machine's status for `lockstep hub status`.
 final class HubReport {
     private HubReport() {}
 
@@ -21,8 +21,8 @@ final class HubReport {
             if (!isRecovered) {
                 line(
                         text,
-                        "behind",
-                        "%d s, %s waiting, %s to be read again"
+                        "lag",
+                        "%d s, %s queued, %s out of sync"
                                 .formatted(
                                         status.path("lagSeconds").asLong(),
                                         human(status.path("waitingBytes").asLong()),
@@ -30,18 +30,15 @@ final class HubReport {
             }
             line(
                     text,
-                    "moments",
-                    "%d from %s to %s, in %s"
+                    "points",
+                    "%d from %s to %s, journal %s"
                             .formatted(
                                     status.path("moments").asInt(),
                                     status.path("oldest").asText(),
                                     status.path("newest").asText(),
                                     human(status.path("journalBytes").asLong())));
         } else if (status.path("staleBytes").asLong() > 0) {
-            line(
-                    text,
-                    isReturning ? "left" : "to come",
-                    human(status.path("staleBytes").asLong()));
+            line(text, "to copy", human(status.path("staleBytes").asLong()));
         }
         for (JsonNode volume : status.path("volumes")) {
             line(
@@ -55,7 +52,7 @@ final class HubReport {
         if (status.path("error").isTextual()) {
             line(text, "error", status.path("error").asText());
         }
-        line(text, "to do", status.path("advice").asText());
+        line(text, "action", status.path("advice").asText());
         return text.toString();
     }
 

@@ -33,10 +33,10 @@ import picocli.CommandLine.Spec;
 @Command(
         name = "serve",
         description = {
-            "Keep the disks of machines whose agents connect, and every moment of them.",
+            "Run a hub, which stores the replicas and recovery points of the machines whose agents connect.",
             "",
-            "Moments are read-only NBD exports: MACHINE/VOLUME is the newest,"
-                    + " MACHINE/VOLUME@14:03:20 the last one before that time."
+            "Recovery points are read-only NBD exports. MACHINE/VOLUME is the newest, and "
+                    + "MACHINE/VOLUME@14:03:20 is the last one at or before that time."
         },
         footer = {
             "",
@@ -51,7 +51,7 @@ final class HubServeCommand implements Callable<Integer> {
             names = "--dir",
             required = true,
             paramLabel = "DIR",
-            description = "The folder that holds everything; it is made if it is missing.")
+            description = "The directory for all replicas and journals. It is created if necessary.")
     @SuppressWarnings("NullAway.Init")
     private Path folder;
 
@@ -59,27 +59,30 @@ final class HubServeCommand implements Callable<Integer> {
             names = "--keep",
             paramLabel = "TIME",
             defaultValue = "24h",
-            description = "How far back one can go: 30m, 24h or 7d. Each second of the last hour is kept, a"
-                    + " minute of the last day, an hour before that. Default: ${DEFAULT-VALUE}.")
+            description = "The retention period, such as 30m, 24h or 7d. The hub keeps one recovery point a second for "
+                    + "the last hour, one a minute for the last day, and one an hour before that. Default: "
+                    + "${DEFAULT-VALUE}.")
     private String keep = "";
 
     @Option(
             names = "--space",
             paramLabel = "BYTES",
-            description = "What the past may take, besides the newest state of each disk: the oldest"
-                    + " moments go first. Default: what the file system has.")
+            description = "The size limit for all journals, not counting the replica images. The oldest recovery points"
+                    + " are deleted first. Default: the free space of the file system.")
     private Converters.@Nullable Bytes space;
 
     @Option(
             names = "--listen",
             paramLabel = "ADDRESS",
-            description = "Where agents connect. Default: port 10810, for other hosts only with TLS or --insecure.")
+            description = "The address for agents. Default: port 10810, on all interfaces with TLS or --insecure, "
+                    + "otherwise on loopback.")
     private @Nullable Address listen;
 
     @Option(
             names = "--export",
             paramLabel = "ADDRESS",
-            description = "Where NBD clients connect. Default: port 10809, likewise.")
+            description = "The address for NBD clients. Default: port 10809, on the same interfaces as the default of "
+                    + "--listen.")
     private @Nullable Address export;
 
     @Mixin
@@ -90,8 +93,8 @@ final class HubServeCommand implements Callable<Integer> {
 
     @Option(
             names = "--insecure",
-            description = "Let other hosts connect without TLS. Nothing encrypts or authenticates what"
-                    + " goes over the network then: use it on one of your own only.")
+            description = "Allow other hosts to connect without TLS. The traffic is then neither encrypted nor "
+                    + "authenticated, so use this only on a trusted network.")
     private boolean insecure;
 
     @Spec
@@ -144,7 +147,8 @@ final class HubServeCommand implements Callable<Integer> {
     private static Duration span(String text) {
         Matcher span = SPAN.matcher(text);
         if (!span.matches()) {
-            throw new UsageError("--keep '%s' is no time: write 30m, 24h or 7d".formatted(text));
+            throw new UsageError(
+                    "invalid --keep '%s': use a number with m, h or d, such as 30m, 24h or 7d".formatted(text));
         }
         long count = Long.parseLong(span.group(1));
         return switch (span.group(2)) {

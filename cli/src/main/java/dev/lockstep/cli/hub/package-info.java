@@ -1,4 +1,4 @@
-/// `lockstep hub` and `lockstep agent`: the two ends of continuous protection.
+/// `lockstep hub` and `lockstep agent`, the commands for continuous data protection.
 @NullMarked
 package dev.lockstep.cli.hub;
 

@@ -33,7 +33,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
 
-/// Protects the disks of a machine: whatever is written to them, a hub has it a moment later.
+/// Replicates the disks of a machine asynchronously to a hub. Thread-safe.
 ///
 /// ```java
 /// try (Agent agent = Agent.start(AgentOptions.of("vm1", hub, null, null, false), clock)) {
@@ -43,21 +43,21 @@ import org.jspecify.annotations.Nullable;
 /// ```
 public final class Agent implements DiskAgent {
 
-    private static final Duration CONNECT_PATIENCE = Duration.ofSeconds(10);
+    private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(10);
 
-    /// Between two attempts to reach the hub, of which each takes twice as long as the last.
+    /// The delay between connection attempts doubles from this minimum to the maximum.
     private static final long PAUSE_MILLIS_MIN = 250;
 
     private static final long PAUSE_MILLIS_MAX = 8000;
 
-    /// How long who closes a disk waits for the hub to have everything.
+    /// How long closing a disk waits for the hub to acknowledge the last writes.
     private static final long LAST_WRITES_NANOS = TimeUnit.SECONDS.toNanos(5);
 
-    /// How old the newest moment is that a hub has which is behind.
+    /// The replication lag at which the state becomes `behind`.
     private static final long BEHIND_MILLIS = 10_000;
 
-    /// How often logs are tidied, and bad sectors tried again.
-    private static final long CARE_SECONDS = 10;
+    /// The interval at which write-intent marks are cleared and unreadable clusters are retried.
+    private static final long MAINTENANCE_SECONDS = 10;
 
     private final AgentOptions options;
     private final InstantSource clock;
@@ -67,10 +67,10 @@ public final class Agent implements DiskAgent {
     private final CountDownLatch closing = new CountDownLatch(1);
     private volatile @Nullable HubSession session;
 
-    /// Where moments keep old bytes: beside the first log.
+    /// The store for the before-images of round snapshots: the directory of the first write-intent bitmap.
     private volatile BufferStore buffers = BufferStore.inMemory();
 
-    /// Why there is no connection; empty while there is one.
+    /// Why there is no connection; empty while connected.
     private volatile String problem = "not connected yet";
 
     private final long pauseMillisMin;
@@ -89,9 +89,8 @@ public final class Agent implements DiskAgent {
         hook = program == null ? null : new FreezeHook(program);
     }
 
-    /// Starts what `--object repagent` defines: `name`, the machine's; `hub`, its address;
-    /// `tls-creds` and `tls-hostname`; `insecure=on` where nothing protects what goes to another
-    /// host; `freeze-hook`, a program.
+    /// Starts the agent that `--object repagent` defines. The options are `name` (the machine), `hub` (its address),
+    /// `tls-creds`, `tls-hostname`, `insecure` (allow a remote hub without TLS) and `freeze-hook`.
     public static DiskAgent start(OptionReader options, Function<String, TlsCredentials> credentials)
             throws BlockException {
         String creds = options.textOrNull("tls-creds");
@@ -110,27 +109,27 @@ public final class Agent implements DiskAgent {
                 InstantSource.system());
     }
 
-    /// An agent without disks yet, which calls the hub once it has some.
+    /// Starts an agent without disks. It connects to the hub once it has one.
     public static Agent start(AgentOptions options, InstantSource clock) {
         Agent agent = of(options, clock);
         agent.begin();
         return agent;
     }
 
-    /// An agent that calls nobody before [#begin], for who has several disks to open first.
+    /// Creates an agent that does not connect before [#begin], so that several disks can be added first.
     public static Agent of(AgentOptions options, InstantSource clock) {
         long memory = Runtime.getRuntime().maxMemory() / 2;
         return new Agent(options, clock, Math.min(SendQueue.LIMIT_BYTES, memory), PAUSE_MILLIS_MIN);
     }
 
-    /// Calls the hub, as often as it takes.
+    /// Starts the background threads, which connect to the hub and reconnect after every failure.
     public void begin() {
         Thread.ofVirtual().name("repagent").start(this::keepConnected);
-        Thread.ofVirtual().name("repagent-pulse").start(this::beat);
-        Thread.ofVirtual().name("repagent-care").start(this::careForDisks);
+        Thread.ofVirtual().name("repagent-heartbeat").start(this::sendHeartbeats);
+        Thread.ofVirtual().name("repagent-maintenance").start(this::maintainVolumes);
     }
 
-    /// The same with a queue of another length, and another first pause between connections.
+    /// Starts an agent with a given queue limit and minimum reconnection delay, for tests.
     static Agent start(AgentOptions options, InstantSource clock, long queueBytes, long pauseMillisMin) {
         Agent agent = new Agent(options, clock, queueBytes, pauseMillisMin);
         agent.begin();
@@ -142,20 +141,21 @@ public final class Agent implements DiskAgent {
         return protect(volume, disk, log, false);
     }
 
-    /// The same for a disk that may have been changed without its agent: then the hub compares all
-    /// of it.
+    /// Protects a disk that may have been modified without its agent.
+    ///
+    /// @param changed whether it was, in which case the whole disk is compared with the replica
     public BlockDevice protect(String volume, Gate disk, Path log, boolean changed) throws BlockException {
         if (!Protocol.NAME.matcher(volume).matches()) {
-            throw invalid("the volume's name '%s' is not 1 to 64 of letters, digits, '.', '_' and '-'", volume);
+            throw invalid("invalid volume name '%s': use 1 to 64 letters, digits, '.', '_' and '-'", volume);
         }
         if (volumes.stream().anyMatch(other -> other.name.equals(volume))) {
-            throw invalid("there is another volume '%s' of this machine", volume);
+            throw invalid("the machine already has a volume '%s'", volume);
         }
         if (disk.size() % Protocol.SECTOR_BYTES != 0) {
-            throw invalid("%s does not end with a sector of 512 bytes", disk.description());
+            throw invalid("cannot protect %s: its size is not a multiple of 512 bytes", disk.description());
         }
         // On reconnecting, the hub starts a new generation, which voids a bitmap file that could not be deleted.
-        Volume added = new Volume(volume, disk, log, this::hangUp);
+        Volume added = new Volume(volume, disk, log, this::disconnect);
         if (changed && !added.returning) {
             added.compareAll(outgoing);
         }
@@ -182,7 +182,7 @@ public final class Agent implements DiskAgent {
         return progress().options();
     }
 
-    /// How far the hub is.
+    /// Returns the current state and replication lag.
     public AgentStatus progress() {
         long stale = volumes.stream().mapToLong(Volume::staleBytes).sum();
         String why = problem;
@@ -191,18 +191,18 @@ public final class Agent implements DiskAgent {
                 .filter(text -> !text.isEmpty())
                 .findFirst();
         long behind = outgoing.behindMillis();
-        State inTouch = State.PROTECTED;
+        State connectedState = State.PROTECTED;
         if (volumes.stream().anyMatch(volume -> volume.returning)) {
-            inTouch = State.RETURNING;
+            connectedState = State.RETURNING;
         } else if (stale > 0 || volumes.stream().anyMatch(Volume::isResized)) {
-            inTouch = State.SYNCHRONISING;
+            connectedState = State.SYNCHRONISING;
         } else if (behind > BEHIND_MILLIS) {
-            inTouch = State.BEHIND;
+            connectedState = State.BEHIND;
         }
         return new AgentStatus(
                 options.machine(),
                 options.hub().toString(),
-                why.isEmpty() ? inTouch : State.AWAY,
+                why.isEmpty() ? connectedState : State.AWAY,
                 why.isEmpty() ? unreadable.orElse("") : why,
                 behind,
                 outgoing.waitingBytes(),
@@ -210,11 +210,11 @@ public final class Agent implements DiskAgent {
                 volumes.stream().map(volume -> volume.name).toList());
     }
 
-    /// Leaves the hub. Disks that are still open go on, and remember what it lacks.
+    /// Disconnects from the hub. Open disks keep working and keep tracking their writes.
     @Override
     public void close() {
         closing.countDown();
-        hangUp();
+        disconnect();
         awaitThaw();
     }
 
@@ -224,12 +224,12 @@ public final class Agent implements DiskAgent {
         }
     }
 
-    /// The disks that it protects.
+    /// Returns the protected disks.
     List<Volume> volumes() {
         return volumes;
     }
 
-    /// Nobody uses a disk any more.
+    /// Removes a disk that has been closed, after waiting briefly for the hub's acknowledgement.
     void release(Volume volume) throws BlockException {
         if (!volumes.contains(volume)) {
             return;
@@ -247,7 +247,7 @@ public final class Agent implements DiskAgent {
         HubSession last = session;
         if (last != null && volumes.isEmpty()) {
             if (whole) {
-                outgoing.tell(new AgentShutdown());
+                outgoing.send(new AgentShutdown());
                 last.awaitEnd(LAST_WRITES_NANOS);
             }
             last.close();
@@ -262,12 +262,12 @@ public final class Agent implements DiskAgent {
     private void reconnect(String reason) {
         if (session != null) {
             plannedDisconnect = reason;
-            hangUp();
+            disconnect();
         }
     }
 
-    /// Ends the connection; the next one is made soon.
-    void hangUp() {
+    /// Closes the current connection. The agent then reconnects.
+    void disconnect() {
         HubSession current = session;
         if (current != null) {
             current.close();
@@ -279,30 +279,30 @@ public final class Agent implements DiskAgent {
             long pause = pauseMillisMin;
             List<Volume> before = List.of();
             while (!closing.await(pause, TimeUnit.MILLISECONDS)) {
-                // Disks are opened one after another, and a moment of some is none of the machine.
+                // Wait until the set of disks is stable: a recovery point must cover all of them.
                 List<Volume> present = List.copyOf(volumes);
-                boolean fresh = present.isEmpty() || !present.equals(before) || converse(present);
+                boolean fresh = present.isEmpty() || !present.equals(before) || runSession(present);
                 pause = fresh ? pauseMillisMin : Math.min(2 * pause, PAUSE_MILLIS_MAX);
                 before = present;
             }
         } catch (InterruptedException _) {
-            // Nobody interrupts it but the end of the process.
+            // The process is exiting.
         }
     }
 
-    /// Connects, and serves the hub as long as that lasts.
+    /// Connects and serves the hub until the connection ends.
     ///
     /// @return whether the hub accepted the agent, so that the next attempt need not back off
-    private boolean converse(List<Volume> present) {
-        boolean greeted = false;
+    private boolean runSession(List<Volume> present) {
+        boolean accepted = false;
         try (HubSession now = connect(present)) {
             plannedDisconnect = null;
             session = now;
             if (closing.getCount() == 0 || !present.equals(volumes)) {
                 return false;
             }
-            now.greet(options.machine());
-            greeted = true;
+            now.handshake(options.machine());
+            accepted = true;
             problem = "";
             reporter.update(false);
             now.run();
@@ -312,12 +312,12 @@ public final class Agent implements DiskAgent {
             disconnected(
                     planned != null ? planned : Objects.requireNonNullElse(e.getMessage(), "the connection was closed"),
                     planned != null);
-            greeted &= !(e instanceof HubSession.RefusedException);
+            accepted &= !(e instanceof HubSession.RefusedException);
         } finally {
             session = null;
             plannedDisconnect = null;
         }
-        return greeted;
+        return accepted;
     }
 
     private void disconnected(String reason, boolean isPlanned) {
@@ -331,14 +331,14 @@ public final class Agent implements DiskAgent {
         for (Volume volume : present) {
             volume.adoptSize(outgoing);
         }
-        SocketChannel socket = Dialer.DEFAULT.connect(options.hub(), CONNECT_PATIENCE);
+        SocketChannel socket = Dialer.DEFAULT.connect(options.hub(), CONNECT_TIMEOUT);
         boolean done = false;
-        try (Deadline _ = Deadline.closing(CONNECT_PATIENCE, socket)) {
+        try (Deadline _ = Deadline.closing(CONNECT_TIMEOUT, socket)) {
             MessageChannel channel = new MessageChannel(
                     options.tls() == null
                             ? socket
                             : TlsChannel.handshake(socket, options.tls().newEngine(options.hub())));
-            Rounds rounds = new Rounds(present, outgoing, buffers, clock);
+            ResyncRounds rounds = new ResyncRounds(present, outgoing, buffers, clock);
             done = true;
             return new HubSession(channel, present, outgoing, rounds, hook);
         } finally {
@@ -348,8 +348,8 @@ public final class Agent implements DiskAgent {
         }
     }
 
-    /// Gives the hub a point each second, and looks after the connection.
-    private void beat() {
+    /// Sends a point each second, and closes a connection that is silent or out of date.
+    private void sendHeartbeats() {
         try {
             while (!closing.await(Protocol.HEARTBEAT.toMillis(), TimeUnit.MILLISECONDS)) {
                 outgoing.point("", false);
@@ -364,20 +364,20 @@ public final class Agent implements DiskAgent {
                 reporter.updateIfConnected();
             }
         } catch (InterruptedException _) {
-            // Nobody interrupts it but the end of the process.
+            // The process is exiting.
         }
     }
 
-    /// Does what may wait for a slow disk.
-    private void careForDisks() {
+    /// Runs the periodic work that may block on a slow disk.
+    private void maintainVolumes() {
         try {
-            while (!closing.await(CARE_SECONDS, TimeUnit.SECONDS)) {
+            while (!closing.await(MAINTENANCE_SECONDS, TimeUnit.SECONDS)) {
                 for (Volume volume : volumes) {
                     volume.maintain(outgoing, false);
                 }
             }
         } catch (InterruptedException _) {
-            // Nobody interrupts it but the end of the process.
+            // The process is exiting.
         }
     }
 }

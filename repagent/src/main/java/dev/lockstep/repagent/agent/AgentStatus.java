@@ -5,13 +5,13 @@ import dev.lockstep.block.open.Options;
 import java.util.List;
 import java.util.Locale;
 
-/// How far the hub is.
+/// The state and replication lag of an agent.
 ///
-/// @param problem why there is no connection, or what cannot be read; mostly empty
-/// @param behindMillis how old the newest moment is that the hub has for good; -1 if this agent has
-///     not seen one
-/// @param waitingBytes what waits to be sent
-/// @param staleBytes what the hub has to read before it has a moment of the machine again
+/// @param problem why there is no connection, or what is wrong with a disk; usually empty
+/// @param behindMillis the age of the newest recovery point that is durable on the hub; -1 if this agent has not
+///     created one yet
+/// @param waitingBytes the size of the send queue
+/// @param staleBytes the amount that the hub must read before there can be another recovery point
 public record AgentStatus(
         String machine,
         String hub,
@@ -21,7 +21,7 @@ public record AgentStatus(
         long waitingBytes,
         long staleBytes,
         List<String> volumes) {
-    /// The same for programs.
+    /// Returns the status as `query-agent` reports it.
     Options options() {
         return Options.EMPTY
                 .with("machine", machine)
@@ -37,17 +37,17 @@ public record AgentStatus(
                                 volumes.stream().<Option>map(Option.Text::new).toList()));
     }
 
-    /// In one word.
+    /// The replication state.
     public enum State {
-        /// There is no connection. What is written is remembered, and sent later.
+        /// Not connected. Writes are tracked and sent later.
         AWAY,
-        /// The machine runs at the hub, which brings the disks here up to date.
+        /// A failback is in progress: the machine runs on the hub, which is updating these disks.
         RETURNING,
-        /// The hub reads what it lacks.
+        /// The hub is reading stale ranges.
         SYNCHRONISING,
-        /// The hub gets every write, but has nothing of the last 10 seconds for good.
+        /// Writes are being replicated, but the newest durable recovery point is more than 10 seconds old.
         BEHIND,
-        /// The hub gets every write.
+        /// Writes are being replicated.
         PROTECTED
     }
 }

@@ -11,35 +11,34 @@ import java.util.concurrent.locks.ReentrantLock;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// A program of the operator's that has the guest write everything it knows: called with `freeze`,
-/// after which the guest writes nothing more, and then with `thaw`.
+/// The operator's program for quiescing the guest. It is called with `freeze`, which must flush and suspend the
+/// guest's writes, and then with `thaw`.
 final class FreezeHook {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.repagent");
     private static final Duration TIMEOUT = Duration.ofSeconds(30);
 
     private final Path program;
 
-    /// Guards: the guest, which one moment at a time freezes.
+    /// Held from the freeze to the end of the thaw.
     private final ReentrantLock freezing = new ReentrantLock();
 
     FreezeHook(Path program) {
         this.program = program.toAbsolutePath();
     }
 
-    /// Marks a moment at which the guest is frozen, or a common one if that fails.
+    /// Queues a named point while the guest is frozen. If the freeze fails, the point is not quiesced.
     void mark(String name, SendQueue outgoing) {
         freezing.lock();
         try {
             outgoing.point(name, run("freeze"));
-            // Some of its file systems may be frozen even where that failed.
+            // Even a failed freeze may have frozen some file systems.
             boolean _ = run("thaw");
         } finally {
             freezing.unlock();
         }
     }
 
-    /// Waits until the guest is thawed, if it is frozen: a process that ended now would leave it
-    /// so.
+    /// Waits for a thaw in progress, so that the process does not exit with the guest frozen.
     void awaitThaw() {
         try {
             if (freezing.tryLock(3 * TIMEOUT.toSeconds(), TimeUnit.SECONDS)) {
@@ -61,7 +60,7 @@ final class FreezeHook {
             Thread.currentThread().interrupt();
             why = "interrupted";
         }
-        LOG.warn("'{} {}' has failed: {}", program, what, why);
+        LOG.warn("the freeze hook '{} {}' failed: {}", program, what, why);
         return false;
     }
 }

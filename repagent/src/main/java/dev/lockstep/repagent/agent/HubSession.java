@@ -40,10 +40,10 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// One connection to a hub. The thread that runs it hears the hub and reads the disks for it, one
-/// request after another; a second one sends what the queue has.
+/// One connection to a hub. The thread that calls [#run] receives the hub's requests and handles them in order. A
+/// second thread sends the [SendQueue].
 final class HubSession implements Closeable {
-    /// Linux's, as the seed's agents report it.
+    /// The status of a failed read or write: Linux's `EIO`.
     static final int EIO = 5;
 
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.repagent");
@@ -54,20 +54,20 @@ final class HubSession implements Closeable {
     private final MessageChannel channel;
     private final List<Volume> volumes;
     private final SendQueue outgoing;
-    private final Rounds rounds;
+    private final ResyncRounds rounds;
     private final @Nullable FreezeHook hook;
 
-    /// Whether the machine runs at the hub, which brings the disks here up to date.
+    /// Whether this connection carries a failback.
     private boolean returning;
 
     private final CountDownLatch ended = new CountDownLatch(1);
 
-    /// Since when the hub is listened to. While a slow disk is read for it, nobody hears it.
+    /// When the current wait for a message began. Time spent reading a slow disk does not count as silence.
     private volatile long listeningNanos;
 
     private volatile boolean isListening;
 
-    /// The hub does not want this machine, and says why.
+    /// The hub has rejected the agent. The message is the hub's reason.
     static final class RefusedException extends IOException {
         private static final long serialVersionUID = 1L;
 
@@ -76,12 +76,14 @@ final class HubSession implements Closeable {
         }
     }
 
-    /// @param volumes those that the hub is told of; they stay the same
+    /// Creates a session.
+    ///
+    /// @param volumes the volumes to report; fixed for the session
     HubSession(
             MessageChannel channel,
             List<Volume> volumes,
             SendQueue outgoing,
-            Rounds rounds,
+            ResyncRounds rounds,
             @Nullable FreezeHook hook) {
         this.channel = channel;
         this.volumes = volumes;
@@ -90,23 +92,23 @@ final class HubSession implements Closeable {
         this.hook = hook;
     }
 
-    /// The volumes that the hub knows.
+    /// Returns the volumes reported to the hub.
     List<Volume> volumes() {
         return volumes;
     }
 
-    /// Whether the hub is listened to and has said nothing for longer than that.
+    /// Whether the session has been waiting for a message for longer than `time`.
     boolean isSilentFor(Duration time) {
         return isListening && System.nanoTime() - listeningNanos > time.toNanos();
     }
 
-    /// Introduces the machine.
+    /// Performs the handshake.
     ///
-    /// @throws IOException also if the hub refuses it, with its reason
-    void greet(String machine) throws IOException {
+    /// @throws IOException also if the hub rejects the agent, with the hub's reason
+    void handshake(String machine) throws IOException {
         send(new Message.Hello(Protocol.VERSION, baseline(volumes), outgoing.number(), machine));
         if (!(firstReply() instanceof Welcome welcome)) {
-            throw outOfTurn();
+            throw unexpectedMessage();
         }
         outgoing.resume(volumes, welcome.sequence());
         returning = welcome.returning();
@@ -122,8 +124,8 @@ final class HubSession implements Closeable {
                 .map(each -> new Message.Volume(each.name, each.sectors()))
                 .toList()));
         for (Volume _ : volumes) {
-            if (!(hear() instanceof StartProtect(long id, String name))) {
-                throw outOfTurn();
+            if (!(receive() instanceof StartProtect(long id, String name))) {
+                throw unexpectedMessage();
             }
             volumes.stream().filter(each -> each.name.equals(name)).forEach(each -> each.id = id);
         }
@@ -132,7 +134,7 @@ final class HubSession implements Closeable {
 
     private Message firstReply() throws IOException {
         try {
-            return hear();
+            return receive();
         } catch (EOFException | SocketException e) {
             throw new IOException(
                     "the hub closed the connection without a reply. If it requires TLS, pass --tls-psk or --tls-certificates",
@@ -140,8 +142,8 @@ final class HubSession implements Closeable {
         }
     }
 
-    /// The state of the replicas that all logs speak of. One that speaks of none yet has everything
-    /// marked, which is right for any.
+    /// Returns the generation to which all write-intent bitmaps refer. A new bitmap has everything marked, so it
+    /// fits any generation.
     private static UUID baseline(List<Volume> volumes) {
         List<UUID> known = volumes.stream()
                 .filter(volume -> !volume.isNew())
@@ -149,19 +151,18 @@ final class HubSession implements Closeable {
                 .distinct()
                 .toList();
         if (known.contains(Protocol.RETURNING)) {
-            // It crashed while the logs were changed one after another.
+            // The agent may have crashed while it was updating the bitmaps one by one.
             return Protocol.RETURNING;
         }
         return known.size() == 1 ? known.getFirst() : RegionLog.NOTHING;
     }
 
-    /// Serves the hub until one side ends the connection.
+    /// Serves the hub until the connection ends.
     void run() throws IOException {
-        // It waits for the socket most of the time, which the kernel does with less effort than the
-        // scheduler of virtual threads: that is taken from the guest where cores are busy.
+        // A platform thread: it mostly waits for the socket, which costs less CPU than on a virtual thread.
         Thread sender = Thread.ofPlatform().daemon().name("repagent-sender").start(this::sendQueue);
         try {
-            for (Message message = hear(); !isEnd(message); message = hear()) {
+            for (Message message = receive(); !isEnd(message); message = receive()) {
                 answer(message);
             }
         } finally {
@@ -174,7 +175,7 @@ final class HubSession implements Closeable {
         }
     }
 
-    /// Whoever sends must not take what the next session's hub is to have.
+    /// Waits for the sender to exit, so that it cannot take messages meant for the next session.
     private static void awaitEnd(Thread sender) {
         boolean interrupted = false;
         while (sender.isAlive()) {
@@ -189,7 +190,7 @@ final class HubSession implements Closeable {
         }
     }
 
-    /// Whether the hub hands the machine over, whose disks here are the newest then.
+    /// Completes the failback if the message is a handover, and returns whether it was.
     private boolean isEnd(Message message) throws IOException {
         if (!returning || !(message instanceof Handover(UUID generation))) {
             return false;
@@ -204,19 +205,19 @@ final class HubSession implements Closeable {
     private void answer(Message message) throws IOException {
         switch (message) {
             case Ack(long sequence) -> outgoing.confirm(sequence);
-            case StaleReq _ -> outgoing.tell(new StaleRes(rounds.next()));
+            case StaleReq _ -> outgoing.send(new StaleRes(rounds.next()));
             case Mark(boolean quiesce, String name) -> mark(quiesce, name);
             case RemoteIoReq request when request.isRead() -> read(request);
             case RemoteIoReq request when returning -> write(request);
             case HashReq request -> compare(request);
-            default -> throw outOfTurn();
+            default -> throw unexpectedMessage();
         }
     }
 
     private void mark(boolean quiesce, String name) {
         FreezeHook freezing = hook;
         if (quiesce && freezing != null) {
-            // The hub is heard while the guest takes its time.
+            // The session must keep receiving while the hook runs.
             Thread.ofVirtual().name("repagent-freeze").start(() -> freezing.mark(name, outgoing));
         } else {
             outgoing.point(name, false);
@@ -237,7 +238,7 @@ final class HubSession implements Closeable {
             outgoing.answer(request.reqId(), volume, offset, length, payload);
         } catch (BlockException e) {
             payload.release();
-            if (volume.giveUp(offset, length, outgoing)) {
+            if (volume.excludeUnreadable(offset, length, outgoing)) {
                 LOG.warn("{}: {}", e.getMessage(), volume.unreadable());
             }
             outgoing.answer(request.reqId(), volume, EIO);
@@ -245,7 +246,7 @@ final class HubSession implements Closeable {
         rounds.endIfDone();
     }
 
-    /// The hub has a newer disk.
+    /// Applies a write of a failback.
     private void write(RemoteIoReq request) throws IOException {
         long offset = request.offsetSectors() * Protocol.SECTOR_BYTES;
         long length = (long) request.sizeSectors() * Protocol.SECTOR_BYTES;
@@ -258,7 +259,7 @@ final class HubSession implements Closeable {
                 volume.disk.zero(offset, length, EnumSet.of(WriteFlag.FUA, WriteFlag.MAY_UNMAP));
             }
         } catch (BlockException e) {
-            LOG.warn("'{}' cannot be brought up to date: {}", volume.name, e.getMessage());
+            LOG.warn("failback: cannot write to volume '{}': {}", volume.name, e.getMessage());
             status = EIO;
         }
         outgoing.answer(request.reqId(), volume, status);
@@ -267,7 +268,7 @@ final class HubSession implements Closeable {
     private void compare(HashReq request) throws IOException {
         int bytes = Protocol.CLUSTER_BYTES;
         if (request.clusterSectors() != bytes / Protocol.SECTOR_BYTES) {
-            throw new IOException("the hub compares other clusters than those of 64 KiB");
+            throw new IOException("protocol error: the hub requested hashes of clusters that are not 64 KiB");
         }
         long offset = request.offsetSectors() * Protocol.SECTOR_BYTES;
         ByteBuffer hashes = request.hashes();
@@ -294,7 +295,7 @@ final class HubSession implements Closeable {
         if (extents != null) {
             answer.putLong(bitmapBytes, extents.zeroBytes(end));
         }
-        outgoing.tell(new HashRes(request.reqId(), volume.id, answer));
+        outgoing.send(new HashRes(request.reqId(), volume.id, answer));
         rounds.endIfDone();
     }
 
@@ -313,22 +314,22 @@ final class HubSession implements Closeable {
 
     private Volume volume(long id, long offset, long length) throws IOException {
         if (length > Protocol.DATA_BYTES_MAX || outgoing.isOverfull()) {
-            throw new IOException("the hub asked for more than 32 MiB at once");
+            throw new IOException("protocol error: the hub requested more than 32 MiB at once");
         }
         for (Volume volume : volumes) {
             if (volume.id == id && offset + length <= volume.size) {
                 return volume;
             }
         }
-        throw new IOException(
-                "the hub asked for %d bytes at 0x%x of volume %d, which has none there".formatted(length, offset, id));
+        throw new IOException("protocol error: the hub requested %d bytes at 0x%x of volume %d, which is out of range"
+                .formatted(length, offset, id));
     }
 
-    private static IOException outOfTurn() {
-        return new IOException("the hub said something that makes no sense here");
+    private static IOException unexpectedMessage() {
+        return new IOException("protocol error: unexpected message from the hub");
     }
 
-    private Message hear() throws IOException {
+    private Message receive() throws IOException {
         listeningNanos = System.nanoTime();
         isListening = true;
         Message message = channel.read();
@@ -346,13 +347,13 @@ final class HubSession implements Closeable {
 
     private void sendQueue() {
         try {
-            boolean goesOn = true;
-            while (goesOn) {
+            boolean keepSending = true;
+            while (keepSending) {
                 Deque<QueuedMessage> batch = outgoing.take();
                 try {
                     for (QueuedMessage entry : batch) {
                         entry.sendTo(channel);
-                        goesOn &= !(entry.message() instanceof AgentShutdown);
+                        keepSending &= !(entry.message() instanceof AgentShutdown);
                     }
                     channel.flush();
                 } finally {
@@ -360,13 +361,13 @@ final class HubSession implements Closeable {
                 }
             }
         } catch (IOException | InterruptedException e) {
-            LOG.debug("sending has ended: {}", e.getMessage());
+            LOG.debug("the sender has stopped: {}", e.getMessage());
         } finally {
             close();
         }
     }
 
-    /// Waits for the connection's end.
+    /// Waits for the session to end.
     void awaitEnd(long nanos) {
         try {
             boolean _ = ended.await(nanos, TimeUnit.NANOSECONDS);
@@ -375,7 +376,7 @@ final class HubSession implements Closeable {
         }
     }
 
-    /// Ends the connection, from any thread.
+    /// Closes the connection. May be called from any thread.
     @Override
     public void close() {
         try {

@@ -12,29 +12,29 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Notices that a disk's file was changed while no agent had it. Its length and the time of its
-/// last change are kept beside the agent's log while it is closed. After a crash the log's own time
-/// says when the agent lived last.
+/// Detects that a disk's file was modified while no agent had it open. While the file is closed, its size and
+/// modification time are stored beside the write-intent bitmap. After a crash, the bitmap's own modification time
+/// shows when the agent last ran.
 public final class LastState implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.repagent");
 
-    /// So long after the log's time the agent may still have written to the disk.
-    private static final Duration AFTERLIFE = Duration.ofSeconds(30);
+    /// How long after the bitmap's modification time the agent may still have written to the disk.
+    private static final Duration CRASH_MARGIN = Duration.ofSeconds(30);
 
     private final Path file;
     private final String found;
     private final @Nullable FileTime changed;
     private @Nullable Path note;
 
-    /// Looks at a file that nobody has opened yet: opening may change it.
+    /// Records the file's size and time. Call it before opening the file, because opening may modify it.
     public LastState(Path file) throws IOException {
         this.file = file;
         changed = Files.isRegularFile(file) ? Files.getLastModifiedTime(file) : null;
-        found = look();
+        found = describe();
     }
 
-    /// A block device does not tell when it was changed.
-    private String look() throws IOException {
+    /// Describes the file. The result is empty for a block device, which has no usable modification time.
+    private String describe() throws IOException {
         return Files.isRegularFile(file)
                 ? "%d bytes, changed at %d\n"
                         .formatted(
@@ -47,7 +47,7 @@ public final class LastState implements AutoCloseable {
         return Path.of(log + ".closed");
     }
 
-    /// Whether it was changed since it was closed, or since its agent crashed.
+    /// Whether the file was modified after it was closed, or after its agent crashed.
     public boolean isOutdated(Path log) throws IOException {
         Path last = note(log);
         if (Files.exists(last)) {
@@ -56,29 +56,29 @@ public final class LastState implements AutoCloseable {
         return changed != null
                 && Files.exists(log)
                 && changed.toInstant()
-                        .isAfter(Files.getLastModifiedTime(log).toInstant().plus(AFTERLIFE));
+                        .isAfter(Files.getLastModifiedTime(log).toInstant().plus(CRASH_MARGIN));
     }
 
-    /// Notes that the agent lives. Called more often than [#AFTERLIFE].
+    /// Updates the bitmap's modification time. Must be called more often than [#CRASH_MARGIN].
     static void confirm(Path log) {
         try {
             Files.setLastModifiedTime(log, FileTime.from(Instant.now()));
         } catch (IOException e) {
-            LOG.debug("the time of {} cannot be set: {}", log, e.getMessage());
+            LOG.debug("cannot set the modification time of {}: {}", log, e.getMessage());
         }
     }
 
-    /// The log follows the disk from now on.
+    /// Deletes the stored state, because the bitmap tracks the disk from now on.
     public void follow(Path log) throws IOException {
         note = note(log);
         Files.deleteIfExists(note);
     }
 
-    /// Called once the file is closed.
+    /// Stores the file's size and time. Call it after closing the file.
     @Override
     public void close() throws IOException {
         if (note != null) {
-            Files.writeString(note, look());
+            Files.writeString(note, describe());
         }
     }
 }

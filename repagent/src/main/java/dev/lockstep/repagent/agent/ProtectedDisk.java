@@ -13,8 +13,8 @@ import dev.lockstep.repagent.Protocol;
 import java.nio.ByteBuffer;
 import java.util.Set;
 
-/// Reports what a guest writes to a disk. The disk comes first, then the queue; the guest waits for
-/// nothing else.
+/// The filter that replicates a guest's writes. A write goes to the disk and is then queued for the hub. The guest
+/// never waits for the network.
 final class ProtectedDisk extends FilterDevice implements Resizable {
     private static final long SECTOR_MASK = Protocol.SECTOR_BYTES - 1;
 
@@ -29,7 +29,7 @@ final class ProtectedDisk extends FilterDevice implements Resizable {
         this.outgoing = outgoing;
     }
 
-    /// Discarding is as good as zeroing, since what a discard leaves behind is not known.
+    /// Offers discard only as zeroing, because the replica must know what the range reads as.
     @Override
     public Capabilities capabilities() {
         Capabilities below = super.capabilities();
@@ -100,28 +100,29 @@ final class ProtectedDisk extends FilterDevice implements Resizable {
         if (volume.returning) {
             throw new BlockException(
                     Kind.DENIED,
-                    "%s: the machine runs at the hub, which brings this disk up to date; it can be used when its return has ended"
+                    ("%s: the machine is running on the hub, and a failback is updating this disk. The disk can be"
+                                    + " used when the failback has completed")
                             .formatted(description()));
         }
     }
 
-    private void change(long offset, long length, Whole whole, ByteBuffer data) throws BlockException {
+    private void change(long offset, long length, BlockingChange blocking, ByteBuffer data) throws BlockException {
         try (Hold _ = volume.ranges.exclusive(offset, length)) {
             checkUsable();
             if (offset + length > volume.size) {
-                changeNewPart(offset, whole);
+                changeNewPart(offset, blocking);
                 return;
             }
             volume.log.mark(offset, length);
-            RoundSnapshot moment = volume.moment;
-            if (moment != null) {
-                moment.preserve(offset, length);
+            RoundSnapshot snapshot = volume.snapshot;
+            if (snapshot != null) {
+                snapshot.preserve(offset, length);
             }
             boolean _ = report(
                     offset,
                     length,
                     () -> {
-                        whole.run();
+                        blocking.run();
                         return true;
                     },
                     data);
@@ -130,51 +131,51 @@ final class ProtectedDisk extends FilterDevice implements Resizable {
 
     /// Makes a change that ends in a part of a grown disk that the volume does not cover yet. That part
     /// will be marked as a whole, so only the start of the change is tracked.
-    private void changeNewPart(long offset, Whole whole) throws BlockException {
+    private void changeNewPart(long offset, BlockingChange blocking) throws BlockException {
         if (offset < volume.size) {
             volume.log.mark(offset, volume.size - offset);
             outgoing.markStale(volume, offset, volume.size - offset);
         }
-        whole.run();
+        blocking.run();
     }
 
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
         int length = source.remaining();
         try (Hold hold = volume.ranges.tryExclusive(offset, length)) {
-            RoundSnapshot moment = volume.moment;
+            RoundSnapshot snapshot = volume.snapshot;
             return hold != null
                     && ((offset | length) & SECTOR_MASK) == 0
                     && offset + length <= volume.size
                     && !volume.returning
                     && volume.log.markNow(offset, length)
-                    && (moment == null || moment.isPreserved(offset, length))
+                    && (snapshot == null || snapshot.isPreserved(offset, length))
                     && report(offset, length, () -> super.writeNow(offset, source), source.duplicate());
         }
     }
 
-    /// A change of the disk.
-    private interface Whole {
+    /// A blocking change of the disk.
+    private interface BlockingChange {
         void run() throws BlockException;
     }
 
-    /// A change of the disk that says whether it was made.
+    /// A change of the disk that returns whether it was made.
     private interface Change {
         boolean run() throws BlockException;
     }
 
-    /// Changes a range, which the caller holds, and reports that.
+    /// Makes a change and queues it. The caller holds the range.
     private boolean report(long offset, long length, Change change, ByteBuffer data) throws BlockException {
         boolean known = false;
         try {
             boolean done = change.run();
             if (done) {
-                tell(offset, length, data);
+                enqueue(offset, length, data);
             }
             known = true;
             return done;
         } catch (BlockException e) {
-            // What the disk cannot do has changed nothing.
+            // An unsupported request has changed nothing.
             known = e.kind() == Kind.UNSUPPORTED;
             throw e;
         } finally {
@@ -185,7 +186,7 @@ final class ProtectedDisk extends FilterDevice implements Resizable {
     }
 
     /// Queues a change. The protocol carries whole sectors, so partly changed ones are read back.
-    private void tell(long offset, long length, ByteBuffer data) {
+    private void enqueue(long offset, long length, ByteBuffer data) {
         if (((offset | length) & SECTOR_MASK) == 0) {
             outgoing.wrote(volume, offset, length, data);
             return;
@@ -220,7 +221,7 @@ final class ProtectedDisk extends FilterDevice implements Resizable {
         }
     }
 
-    /// Whoever used the disk has gone: the hub is given the time to get everything.
+    /// Ends the protection, after giving the hub time to acknowledge the last writes.
     @Override
     public void close() throws BlockException {
         agent.release(volume);

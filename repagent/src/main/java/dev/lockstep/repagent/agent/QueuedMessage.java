@@ -9,38 +9,38 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// A message that waits to be sent, or several [SmallWrites].
+/// An entry of the [SendQueue]: one message, or a batch of [SmallWrites].
 ///
-/// @param message null where the payload has whole messages, as they are sent
-/// @param writes what guests wrote, and may be dropped; none for everything else
+/// @param message null if the payload holds complete encoded messages
+/// @param writes the guest's writes in this entry, which may be dropped; empty for other messages
 record QueuedMessage(@Nullable Message message, List<Write> writes, Payload payload) {
-    /// What a message without data counts for.
+    /// The bytes charged to the queue for each message, in addition to its data.
     static final int OWN_BYTES = 256;
 
-    /// Where a guest wrote.
+    /// The range of a guest's write.
     record Write(Volume volume, long offset, long length) {
         long end() {
             return offset + length;
         }
 
-        /// Has the hub read it instead. Called under the queue's lock.
+        /// Marks the range stale instead of sending it. Called under the queue's lock.
         void markStale() {
             volume.markStale(offset, length);
         }
 
-        /// What tells the hub of it.
+        /// Returns the message for this write.
         ProtectedWrite message(int status, long number, ByteBuffer data) {
             int sectors = (int) (length / Protocol.SECTOR_BYTES);
             return new ProtectedWrite(volume.id, offset / Protocol.SECTOR_BYTES, sectors, status, number, data);
         }
     }
 
-    /// A message that is no guest's write.
+    /// Wraps a message that is not a guest's write.
     static QueuedMessage of(Message message) {
         return new QueuedMessage(message, List.of(), Payload.NOTHING);
     }
 
-    /// What it takes of the queue.
+    /// Returns the bytes charged to the queue.
     int bytes() {
         return OWN_BYTES * Math.max(1, writes.size()) + payload.bytes();
     }

@@ -11,8 +11,8 @@ import java.nio.ByteBuffer;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// A disk as it was when a round began, as far as the hub has not read it yet. A guest's write
-/// copies what is there first, and goes on whatever becomes of that.
+/// A copy-before-write snapshot of a disk at the start of a resync round. It covers only the clusters that the hub
+/// has not read yet. If a copy fails, the snapshot is abandoned and the guest's write proceeds.
 final class RoundSnapshot implements Closeable {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.repagent");
 
@@ -21,46 +21,49 @@ final class RoundSnapshot implements Closeable {
     private final ClusterBitmap left;
     private volatile boolean broken;
 
-    /// @param store where old bytes go
+    /// Creates an inactive snapshot.
+    ///
+    /// @param store holds the before-images
     RoundSnapshot(Volume volume, BufferStore store, ByteBudget budget) throws BlockException {
         this.volume = volume;
-        String name = "moment of " + volume.name;
+        String name = "snapshot of " + volume.name;
         before = new BufferOverlay(
                 name, volume.disk, store.create(name, volume.disk.size()), Protocol.CLUSTER_BYTES, budget);
         left = new ClusterBitmap(volume.stale.size());
     }
 
-    /// Begins it, while nobody changes the disk or the volume's sets.
+    /// Activates the snapshot. The caller holds the whole disk and the queue's lock.
     void begin() {
         left.setAll(volume.stale);
         volume.stale.clear();
-        volume.moment = this;
+        volume.snapshot = this;
     }
 
-    /// Ends it under the same conditions. What is left has to be read later.
+    /// Deactivates the snapshot and marks the unread clusters stale. The caller holds the same locks as for
+    /// [#begin].
     void end() {
         volume.stale.setAll(left);
-        volume.moment = null;
+        volume.snapshot = null;
     }
 
-    /// What the hub has not read yet.
+    /// Returns the clusters that the hub has not read yet.
     ClusterBitmap left() {
         return left;
     }
 
-    /// Whether bytes could not be kept, so that it is no moment any more.
+    /// Whether a before-image was lost, so that the snapshot is unusable.
     boolean isBroken() {
         return broken;
     }
 
-    /// Whether a guest may change a range, which it holds, without [#preserve].
+    /// Whether a range can be changed without [#preserve]. The caller holds the range.
     boolean isPreserved(long offset, long length) {
         return broken
                 || left.noneSet(Volume.cluster(offset), Volume.clusterAfter(offset + length))
                 || before.preserved(offset, length);
     }
 
-    /// A guest is about to change a range, which it holds.
+    /// Saves the before-images of a range that is about to change. The caller holds the range.
     void preserve(long offset, long length) {
         if (isPreserved(offset, length)) {
             return;
@@ -69,7 +72,10 @@ final class RoundSnapshot implements Closeable {
             before.preserve(offset, length);
         } catch (BlockException e) {
             broken = true;
-            LOG.warn("'{}' is read anew: {}", volume.name, e.getMessage());
+            LOG.warn(
+                    "cannot save before-images of volume '{}', so the resync round is repeated: {}",
+                    volume.name,
+                    e.getMessage());
         }
     }
 

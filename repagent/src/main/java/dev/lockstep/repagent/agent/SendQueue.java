@@ -17,61 +17,61 @@ import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
-/// What is to be told to the hub, in the one order of a machine's disks. What a guest wrote joins
-/// it under the next number, once it is on the disk and before the guest is answered. So what the
-/// hub has at any boundary between two numbers is what a power cut could have left.
+/// The messages waiting for the hub, in one order for all disks of a machine. A write gets the next sequence number
+/// after it reaches the disk and before the guest receives the reply. The replicas are therefore crash-consistent at
+/// every boundary between two numbers.
 ///
-/// It never makes a guest wait: what finds no room, or no hub, is marked in [Volume#stale].
+/// The queue never blocks a guest: if it is full or there is no hub, writes are marked in [Volume#stale].
 final class SendQueue {
-    /// The most that waits: what a slow hub may be behind without losing a moment.
+    /// The default size limit. A hub that lags by more misses recovery points.
     static final long LIMIT_BYTES = 256L << 20;
 
-    /// The guest's writes are sent together: when there are so many bytes, or after a pause.
+    /// The sender wakes when this much is queued, or after a short delay.
     private static final int WAKING_BYTES = 1 << 20;
 
     private static final long PAUSE_NANOS = TimeUnit.MILLISECONDS.toNanos(5);
 
-    /// What is sent in one go, and is not dropped any more.
+    /// The most that the sender takes at once. What it has taken can no longer be dropped.
     private static final int BATCH_BYTES = 4 << 20;
 
-    /// The longest range that a message can name is longer.
+    /// The longest range in one message.
     private static final long LENGTH_MAX = 1L << 39;
 
-    /// Guards: everything below, and the sets of volumes as [Volume] says.
+    /// Guards the fields below, and the bitmaps of the volumes as described in [Volume].
     private final ReentrantLock lock = new ReentrantLock();
 
-    /// Wakes who sends.
+    /// Wakes the sender.
     private final Condition more = lock.newCondition();
 
-    /// Wakes who waits until the hub has everything.
+    /// Wakes [#awaitConfirmed].
     private final Condition confirmed = lock.newCondition();
 
     private final Deque<QueuedMessage> entries = new ArrayDeque<>();
-    /// What follows the entries.
+    /// The small writes that follow the last entry.
     private final SmallWrites newest = new SmallWrites();
 
     private final InstantSource clock;
     private final long limitBytes;
-    /// Those that the hub knows, or knew last.
+    /// The volumes of the current or last session.
     private List<Volume> volumes = List.of();
 
     private long bytes;
     private long number;
     private long confirmedNumber;
 
-    /// Nothing up to it is under way: the hub has it, or it is stale.
+    /// Everything up to this sequence number is either on the hub or marked stale.
     private long settledNumber;
 
-    /// The points that the hub has not confirmed, oldest first.
+    /// The exact points that the hub has not acknowledged, oldest first.
     private final Deque<Point> points = new ArrayDeque<>();
 
-    /// When the newest moment was that the hub has for good; 0 if there is none.
-    private long momentMillis;
+    /// The time of the newest recovery point that is durable on the hub; 0 if there is none.
+    private long pointMillis;
 
     private boolean urgent;
-    private boolean resting;
+    private boolean idle;
 
-    /// Whether a hub takes what joins.
+    /// Whether a session is sending the queue.
     private boolean open;
 
     SendQueue(InstantSource clock, long limitBytes) {
@@ -79,13 +79,12 @@ final class SendQueue {
         this.limitBytes = limitBytes;
     }
 
-    /// The highest number that was used.
+    /// Returns the highest sequence number used.
     long number() {
-        return ask(() -> number);
+        return locked(() -> number);
     }
 
-    /// A hub that will know these volumes has everything up to a number. What it was sent beyond
-    /// that is lost.
+    /// Prepares for a new session. Everything sent after the hub's sequence number `known` becomes stale.
     void resume(List<Volume> present, long known) {
         lock.lock();
         try {
@@ -104,7 +103,7 @@ final class SendQueue {
         }
     }
 
-    /// Takes what joins from now on: the hub knows the volumes.
+    /// Starts to accept messages, after the handshake.
     void open() {
         lock.lock();
         try {
@@ -115,7 +114,7 @@ final class SendQueue {
         }
     }
 
-    /// The hub is away. What waits is [Volume#unconfirmed].
+    /// Discards all messages when a session ends. The writes remain in [Volume#unconfirmed].
     void close() {
         lock.lock();
         try {
@@ -138,15 +137,15 @@ final class SendQueue {
         entry.payload().release();
     }
 
-    /// A guest has changed a range, which the caller holds.
+    /// Queues a guest's write. The caller holds the range.
     ///
-    /// @param data what it wrote; empty for zeroes
+    /// @param data the data written; empty for zeroes
     void wrote(Volume volume, long offset, long length, ByteBuffer data) {
-        // The hub reads what is stale anyway. Only who holds a range has it be stale no longer.
+        // The hub will read a stale range anyway, and only a holder of the range can clear its bits.
         if (volume.stale.allSet(Volume.cluster(offset), Volume.clusterAfter(offset + length))) {
             return;
         }
-        if (!volume.reported || volume.moment != null) {
+        if (!volume.reported || volume.snapshot != null) {
             markStale(volume, offset, length);
             return;
         }
@@ -154,7 +153,7 @@ final class SendQueue {
             boolean large = data.remaining() > SmallWrites.BYTES_MAX;
             // Only zeroes can be too long for one message.
             for (long at = 0; at < length; at += LENGTH_MAX) {
-                join(
+                enqueue(
                         new Write(volume, offset + at, Math.min(LENGTH_MAX, length - at)),
                         data,
                         large ? Payload.copyOf(data) : null);
@@ -164,10 +163,10 @@ final class SendQueue {
         }
     }
 
-    /// Gives a write the next number.
+    /// Gives a write the next sequence number.
     ///
-    /// @param copy of the data, unless that is small
-    private void join(Write write, ByteBuffer data, @Nullable Payload copy) {
+    /// @param copy a copy of the data, or null for a small write
+    private void enqueue(Write write, ByteBuffer data, @Nullable Payload copy) {
         Volume volume = write.volume();
         lock.lock();
         try {
@@ -198,8 +197,8 @@ final class SendQueue {
         }
     }
 
-    /// The queue is full: everything that guests wrote is read again instead. What the hub waits
-    /// for stays, so that it gets on. A point after what was dropped is no moment of the disks.
+    /// Marks all queued writes stale and drops them, because the queue is full. Replies to the hub stay. Points
+    /// after a dropped write become inexact.
     private void dropWrites() {
         takeNewest();
         List<QueuedMessage> all = List.copyOf(entries);
@@ -219,29 +218,28 @@ final class SendQueue {
         }
     }
 
-    /// A guest has changed a range, which the caller holds, and the hub is to read it. A point that
-    /// comes later is no moment of the disks: so whoever finds the marks is sure that they count.
+    /// Marks a range stale, which the caller holds. The lock ensures that every later point is inexact.
     void markStale(Volume volume, long offset, long length) {
         exclusively(() -> volume.markStale(offset, length));
     }
 
-    /// A guest's write has failed. The caller holds the range, of which each byte may have changed.
+    /// Reports a failed write. The caller holds the range, any byte of which may have changed.
     void failed(Volume volume, long offset, long length, int status) {
         lock.lock();
         try {
             volume.markStale(offset, length);
             if (volume.reported) {
-                Write told = new Write(volume, offset, Math.min(length, LENGTH_MAX));
-                add(QueuedMessage.of(told.message(status, ++number, Message.NOTHING)));
+                Write lastErrors = new Write(volume, offset, Math.min(length, LENGTH_MAX));
+                add(QueuedMessage.of(lastErrors.message(status, ++number, Message.NOTHING)));
             }
         } finally {
             lock.unlock();
         }
     }
 
-    /// Answers a read of the hub. The caller holds the range.
+    /// Queues the reply to a read. The caller holds the range.
     ///
-    /// @param payload what was read; nothing for zeroes
+    /// @param payload the data read; empty for zeroes
     void answer(int request, Volume volume, long offset, long length, Payload payload) {
         long from = Volume.clusterAfter(offset);
         long to = Math.max(from, volume.wholeBefore(offset + length));
@@ -262,19 +260,19 @@ final class SendQueue {
         }
     }
 
-    /// Answers a request of the hub with a status alone.
+    /// Queues a reply that has only a status.
     void answer(int request, Volume volume, int status) {
         lock.lock();
         try {
-            tell(new RemoteIoRes(request, status, volume.id, ++number, Message.NOTHING));
+            send(new RemoteIoRes(request, status, volume.id, ++number, Message.NOTHING));
         } finally {
             lock.unlock();
         }
     }
 
-    /// The hub's copy of a range, which the caller holds, was compared with the disk.
+    /// Records the result of a hash comparison. The caller holds the range.
     ///
-    /// @return whether they are equal for good: nothing is under way that would change the copy
+    /// @return whether the range is in sync: equal, and without unacknowledged writes
     boolean compared(Volume volume, long offset, long length, boolean equal) {
         long from = Volume.cluster(offset);
         long to = volume.wholeBefore(offset + length);
@@ -291,8 +289,8 @@ final class SendQueue {
         }
     }
 
-    /// Tells the hub something that is no change of a disk.
-    void tell(Message message) {
+    /// Queues a message that does not change a replica.
+    void send(Message message) {
         lock.lock();
         try {
             if (open) {
@@ -304,20 +302,20 @@ final class SendQueue {
         }
     }
 
-    /// Tells the hub what it has once it has come so far.
+    /// Queues a point for the current time.
     ///
-    /// @param quiesced whether the guest has written everything it knew
+    /// @param quiesced whether the guest is frozen
     void point(String name, boolean quiesced) {
         lock.lock();
         try {
-            boolean frozen = volumes.stream().anyMatch(volume -> volume.moment != null);
+            boolean frozen = volumes.stream().anyMatch(volume -> volume.snapshot != null);
             point(clock.millis(), !frozen && staleBytes() == 0, quiesced, name);
         } finally {
             lock.unlock();
         }
     }
 
-    /// Tells the hub that it has a moment which is over.
+    /// Queues an exact point for the time of a snapshot that the hub has read completely.
     void pointOf(long timeMillis) {
         point(timeMillis, true, false, "");
     }
@@ -332,35 +330,35 @@ final class SendQueue {
             if (open && exact) {
                 points.add(point);
             }
-            tell(point);
+            send(point);
         } finally {
             lock.unlock();
         }
     }
 
-    /// What the hub has yet to read.
+    /// Returns the amount that the hub still has to read.
     long staleBytes() {
-        return ask(() -> volumes.stream().mapToLong(Volume::staleBytes).sum());
+        return locked(() -> volumes.stream().mapToLong(Volume::staleBytes).sum());
     }
 
-    /// How old the newest moment is that the hub has for good; -1 if there is none.
+    /// Returns the age of the newest recovery point that is durable on the hub, or -1 if there is none.
     long behindMillis() {
-        return ask(() -> momentMillis == 0 ? -1 : Math.max(0, clock.millis() - momentMillis));
+        return locked(() -> pointMillis == 0 ? -1 : Math.max(0, clock.millis() - pointMillis));
     }
 
-    /// What waits to be sent.
+    /// Returns the size of the queue.
     long waitingBytes() {
-        return ask(() -> bytes);
+        return locked(() -> bytes);
     }
 
-    /// The hub has everything up to a number.
+    /// Records the hub's acknowledgement of everything up to a sequence number.
     void confirm(long upTo) {
         lock.lock();
         try {
             confirmedNumber = Math.max(upTo, settledNumber);
             volumes.forEach(volume -> volume.unconfirmed.confirm(upTo));
             while (!points.isEmpty() && points.getFirst().sequence() <= confirmedNumber) {
-                momentMillis = points.remove().timeMillis();
+                pointMillis = points.remove().timeMillis();
             }
             confirmed.signalAll();
         } finally {
@@ -368,9 +366,9 @@ final class SendQueue {
         }
     }
 
-    /// Waits until the hub has everything, if it is there.
+    /// Waits until the hub has acknowledged everything, the session ends or the time is up.
     ///
-    /// @return whether it has
+    /// @return whether everything is acknowledged
     boolean awaitConfirmed(long nanos) throws InterruptedException {
         lock.lock();
         try {
@@ -389,13 +387,13 @@ final class SendQueue {
         return confirmedNumber >= number && entries.isEmpty() && newest.isEmpty();
     }
 
-    /// Whether the hub asks for more than it takes.
+    /// Whether the hub has requested more data than the protocol allows without receiving it.
     boolean isOverfull() {
         return waitingBytes() > limitBytes + 2L * Protocol.DATA_BYTES_MAX;
     }
 
-    /// Looks at what this queue's lock guards.
-    private <T> T ask(Supplier<T> question) {
+    /// Evaluates an expression under the queue's lock.
+    private <T> T locked(Supplier<T> question) {
         lock.lock();
         try {
             return question.get();
@@ -404,12 +402,12 @@ final class SendQueue {
         }
     }
 
-    /// Whether the hub must have a range, which the caller holds, as it is on the disk.
+    /// Whether the replica should equal the disk in a range, which the caller holds.
     boolean isReplicated(Volume volume, long offset, long length) {
-        return ask(() -> volume.isReplicated(offset, length));
+        return locked(() -> volume.isReplicated(offset, length));
     }
 
-    /// Changes sets of the volumes that only this queue's lock guards.
+    /// Runs a change to the volumes' bitmaps under the queue's lock.
     void exclusively(Runnable change) {
         lock.lock();
         try {
@@ -419,15 +417,15 @@ final class SendQueue {
         }
     }
 
-    /// Waits for something to send. One thread does, and calls [#sent] in any case.
+    /// Waits for messages to send. Only the sender calls it, and must then call [#sent].
     ///
-    /// @return what comes next; nothing after a pause
+    /// @return the next batch, which may be empty
     Deque<QueuedMessage> take() throws InterruptedException {
         lock.lock();
         try {
             long left = PAUSE_NANOS;
-            while (!urgent && (resting || left > 0)) {
-                if (resting) {
+            while (!urgent && (idle || left > 0)) {
+                if (idle) {
                     more.await();
                 } else {
                     left = more.awaitNanos(left);
@@ -436,7 +434,7 @@ final class SendQueue {
             takeNewest();
             Deque<QueuedMessage> batch = firstEntries();
             urgent = !entries.isEmpty();
-            resting = batch.isEmpty();
+            idle = batch.isEmpty();
             return batch;
         } finally {
             lock.unlock();
@@ -453,7 +451,7 @@ final class SendQueue {
         return batch;
     }
 
-    /// What was taken is sent, or lost.
+    /// Releases a batch that was sent or lost.
     void sent(Deque<QueuedMessage> batch) {
         long released = 0;
         for (QueuedMessage entry : batch) {

@@ -8,29 +8,29 @@ import java.nio.ByteOrder;
 import java.util.ArrayList;
 import java.util.List;
 
-/// The newest writes of a [SendQueue], as the bytes that go to the hub: a write is copied once, and
-/// who sends does nothing for each of them. Guarded by the queue's lock.
+/// The newest small writes of a [SendQueue], already encoded for the wire. Each write is copied once, and the sender
+/// handles them as one block. Guarded by the queue's lock.
 final class SmallWrites {
-    /// The longest one: copying it holds the lock for some microseconds.
+    /// The largest small write. Copying it holds the lock for a few microseconds.
     static final int BYTES_MAX = 64 << 10;
 
     private static final int ROOM_BYTES = 1 << 20;
-    /// More than a write's header and command take.
+    /// An upper bound for the header and command of a write.
     private static final int HEAD_BYTES = 128;
 
     private Payload memory = Payload.NOTHING;
-    /// All of the memory. What was not taken lies between `start` and the position.
+    /// The whole buffer. The writes not yet taken lie between `start` and the position.
     private ByteBuffer room = ByteBuffer.allocate(0);
 
     private int start;
     private List<Write> writes = new ArrayList<>();
 
-    /// Whether there is room for a write with so much data.
+    /// Whether a write with this much data fits.
     boolean fits(int bytes) {
         return room.remaining() >= HEAD_BYTES + bytes;
     }
 
-    /// Makes room for any write. All before it were taken.
+    /// Allocates a new buffer. All writes must have been taken.
     void renew() {
         Payload next = Payload.room(ROOM_BYTES);
         release();
@@ -38,7 +38,7 @@ final class SmallWrites {
         room = next.data().order(ByteOrder.LITTLE_ENDIAN);
     }
 
-    /// Gives the memory up. All were taken.
+    /// Releases the buffer. All writes must have been taken.
     void release() {
         memory.release();
         memory = Payload.NOTHING;
@@ -46,9 +46,9 @@ final class SmallWrites {
         start = 0;
     }
 
-    /// Adds one that fits.
+    /// Appends a write that fits.
     ///
-    /// @return what it takes of the queue
+    /// @return the bytes charged to the queue
     int add(Write write, ProtectedWrite message) {
         int before = room.position();
         MessageChannel.encode(message, room);
@@ -60,7 +60,7 @@ final class SmallWrites {
         return writes.isEmpty();
     }
 
-    /// Those that were added since this was last called; there is one.
+    /// Removes and returns the writes added since the previous call. There must be at least one.
     QueuedMessage take() {
         Payload encoded = new Payload(memory.memory().retain(), room.slice(start, room.position() - start));
         QueuedMessage all = new QueuedMessage(null, writes, encoded);

@@ -18,11 +18,10 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// A protected disk, and what is known of its replica.
+/// A protected disk and the state of its replica.
 ///
-/// **Order.** Whoever changes a range of the disk, or reads it for the hub, holds the range until
-/// what it did is in the queue: so the queue has the changes of each byte in the order in which the
-/// disk had them.
+/// **Ordering.** A thread that changes a range, or reads it for the hub, holds the range until the result is queued.
+/// The queue therefore has the changes to each byte in the same order as the disk.
 final class Volume {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.repagent");
     private static final int UNREADABLE_MAX = 1024;
@@ -43,37 +42,34 @@ final class Volume {
 
     private boolean isClosed;
 
-    /// What the hub calls it; it gives it a number on each connection.
+    /// The ID that the hub assigned in the current session.
     volatile long id;
 
-    /// The machine runs at the hub, which brings this disk up to date: it is half one state and
-    /// half another, and no guest may use it.
+    /// Whether a failback is updating this disk. It is inconsistent meanwhile, so guest I/O is rejected.
     volatile boolean returning;
 
-    /// Whether a hub takes what is written to it.
+    /// Whether a session is sending the writes to this disk.
     volatile boolean reported;
 
-    /// What the hub has to read. Bits are cleared, and the sets below are used, under the queue's
-    /// lock alone.
+    /// The clusters that the hub has to read. Bits are cleared, and the bitmaps below are used, only under the
+    /// queue's lock.
     volatile ClusterBitmap stale;
 
-    /// What of it need not differ: it is known from the region log alone.
+    /// The stale clusters that may be in sync, because only the write-intent bitmap marks them.
     volatile ClusterBitmap suspect;
 
-    /// What the disk could not be read for. The hub keeps what it had there, and has moments
-    /// nevertheless.
+    /// The clusters that the disk fails to read. The hub keeps its old data for them, and recovery points continue.
     volatile ClusterBitmap unreadable;
 
-    /// What is in the queue or under way, and may be lost.
+    /// The clusters that are queued or sent but not acknowledged.
     volatile Unconfirmed unconfirmed;
 
-    /// The moment that the hub reads, if it does not read the disk as it is. It changes while
-    /// nobody else holds any range.
-    volatile @Nullable RoundSnapshot moment;
+    /// The snapshot from which the hub reads, or null. It changes only while the whole disk is held.
+    volatile @Nullable RoundSnapshot snapshot;
 
     private final Runnable onLogFailure;
 
-    /// A disk whose replica may differ wherever the log has marks.
+    /// Opens the write-intent bitmap. Its marked regions start as stale and suspect.
     ///
     /// @param onLogFailure runs when the write-intent bitmap is disabled
     Volume(String name, Gate disk, Path logFile, Runnable onLogFailure) throws BlockException {
@@ -156,7 +152,7 @@ final class Volume {
         size = bytes;
     }
 
-    /// Does the periodic work that may wait for a slow disk: see [#tidyLog] and [#retryUnreadable].
+    /// Clears write-intent marks and retries unreadable clusters. May block on a slow disk.
     ///
     /// @param isClosing also clear the marks of regions that were written just now
     void maintain(SendQueue outgoing, boolean isClosing) {
@@ -166,7 +162,7 @@ final class Volume {
                 if (!isClosing) {
                     retryUnreadable(outgoing);
                 }
-                tidyLog(outgoing, isClosing);
+                clearSyncedMarks(outgoing, isClosing);
                 log.flush();
             }
         } catch (BlockException e) {
@@ -176,47 +172,46 @@ final class Volume {
         }
     }
 
-    /// The cluster in which an offset lies.
+    /// Returns the cluster that contains an offset.
     static long cluster(long offset) {
         return offset / Protocol.CLUSTER_BYTES;
     }
 
-    /// The first cluster that begins at or after an offset.
+    /// Returns the first cluster that starts at or after an offset.
     static long clusterAfter(long offset) {
         return Math.ceilDiv(offset, (long) Protocol.CLUSTER_BYTES);
     }
 
-    /// What the hub reads in this round.
+    /// Returns the clusters that the hub reads in the current round.
     ClusterBitmap wanted() {
-        RoundSnapshot now = moment;
+        RoundSnapshot now = snapshot;
         return now == null ? stale : now.left();
     }
 
-    /// The hub reads a range before it has a moment of the machine again. Called under the queue's
-    /// lock: without it a bit is there a moment before it counts.
+    /// Marks a range stale. Called under the queue's lock, because a bit is set slightly before it is counted.
     void markStale(long offset, long length) {
         stale.set(cluster(offset), clusterAfter(offset + length));
     }
 
-    /// The first cluster after those that lie wholly before an offset: the last one may be shorter.
+    /// Returns the end of the clusters that lie entirely before an offset. The disk's last cluster may be short.
     long wholeBefore(long offset) {
         return offset == size ? stale.size() : cluster(offset);
     }
 
-    /// What the hub has yet to read, in this round and later.
+    /// Returns the amount that the hub still has to read, in this round and later ones.
     long staleBytes() {
-        RoundSnapshot now = moment;
+        RoundSnapshot now = snapshot;
         return (stale.count() + (now == null ? 0 : now.left().count())) * Protocol.CLUSTER_BYTES;
     }
 
-    /// How long it is.
+    /// Returns the size in sectors.
     long sectors() {
         return size / Protocol.SECTOR_BYTES;
     }
 
-    /// Reads what the hub reads in this round.
+    /// Reads for the hub, from the snapshot if there is one.
     void read(long offset, ByteBuffer target) throws BlockException {
-        RoundSnapshot now = moment;
+        RoundSnapshot now = snapshot;
         if (now == null) {
             disk.read(offset, target);
         } else {
@@ -224,11 +219,11 @@ final class Volume {
         }
     }
 
-    /// Goes through a range that could not be read, and gives up the clusters at fault. More than
-    /// some are no bad sectors but a disk that fails: those stay stale, and there is no moment.
+    /// Finds the unreadable clusters of a range after a failed read, and excludes them from the resync. Beyond
+    /// [#UNREADABLE_MAX] the disk counts as failing: further clusters stay stale, which stops recovery points.
     ///
-    /// @return whether there were any
-    boolean giveUp(long offset, long length, SendQueue outgoing) {
+    /// @return whether any were found
+    boolean excludeUnreadable(long offset, long length, SendQueue outgoing) {
         long before = unreadable.count();
         for (long next = cluster(offset); next < clusterAfter(offset + length); next++) {
             long at = next;
@@ -244,13 +239,13 @@ final class Volume {
         return unreadable.count() > before;
     }
 
-    /// Has the hub read what can be read again. Not while it reads a moment: what was given up of
-    /// that is not kept when the guest writes there.
+    /// Marks clusters stale that have become readable. Not while a snapshot is active, because it does not preserve
+    /// them.
     private void retryUnreadable(SendQueue outgoing) {
         for (long next = unreadable.nextSet(0); next < unreadable.size(); next = unreadable.nextSet(next + 1)) {
             long at = next;
             try (Hold _ = ranges.shared(at * Protocol.CLUSTER_BYTES, Protocol.CLUSTER_BYTES)) {
-                if (moment == null && isReadable(at)) {
+                if (snapshot == null && isReadable(at)) {
                     outgoing.exclusively(() -> {
                         stale.set(at);
                         unreadable.clear(at);
@@ -271,7 +266,7 @@ final class Volume {
         }
     }
 
-    /// What of it cannot be read.
+    /// Returns the amount that cannot be read.
     long unreadableBytes() {
         return unreadable.count() * Protocol.CLUSTER_BYTES;
     }
@@ -284,15 +279,16 @@ final class Volume {
                 : unreadable();
     }
 
-    /// The same for people, and what to do; empty if it can be read.
+    /// Describes the unreadable clusters and the remedy, or returns an empty string if there are none.
     String unreadable() {
         return unreadable.count() == 0
                 ? ""
-                : "%d KiB of the disk '%s' cannot be read, the first at 0x%x, and the hub keeps what it last had there: replace the disk, or have the guest write there anew"
+                : ("%d KiB of the disk '%s' cannot be read, the first at 0x%x. The hub keeps its last data for "
+                                + "them. Replace the disk, or overwrite these blocks from the guest")
                         .formatted(unreadableBytes() >> 10, name, unreadable.nextSet(0) * Protocol.CLUSTER_BYTES);
     }
 
-    /// Stores the log and closes it: nobody changes the disk any more.
+    /// Stores and closes the write-intent bitmap. No write may follow.
     void closeLog() throws BlockException {
         maintenance.lock();
         try (WriteIntentBitmap closing = log) {
@@ -303,25 +299,25 @@ final class Volume {
         }
     }
 
-    /// Whether the log speaks of no replica yet, and has everything marked.
+    /// Whether the write-intent bitmap refers to no generation yet, and so has everything marked.
     boolean isNew() {
         return !log.isDisabled() && log.baseline().equals(RegionLog.NOTHING);
     }
 
-    /// Something else has written to the disk: all of it may differ.
+    /// Marks the whole disk suspect, because something other than the agent has written to it.
     void compareAll(SendQueue outgoing) throws BlockException {
-        LOG.warn("'{}' was changed without its agent: all of it is compared", name);
+        LOG.warn("volume '{}' was modified without its agent, so all of it is compared", name);
         log.mark(0, size);
         outgoing.exclusively(this::suspectAll);
     }
 
-    /// The replica is another one, of which nothing is known. Called under the queue's lock.
+    /// Marks the whole disk stale and suspect. Called under the queue's lock.
     void suspectAll() {
         suspect.set(0, suspect.size());
         stale.set(0, stale.size());
     }
 
-    /// Whether nothing says that the replica of a range may differ. Called under the queue's lock.
+    /// Whether no bitmap indicates that the replica may differ in a range. Called under the queue's lock.
     boolean isReplicated(long offset, long length) {
         long from = cluster(offset);
         long to = clusterAfter(offset + length);
@@ -331,14 +327,14 @@ final class Volume {
                 && unconfirmed.noneSet(from, to);
     }
 
-    /// Has the log speak of another replica, of which everything is stale. If this disk was
-    /// returning, the hub has brought it up to date: otherwise it would go on with that.
+    /// Switches the write-intent bitmap to a new generation, with everything marked. This also ends a failback: the
+    /// hub would have resumed an unfinished one.
     void rebase(UUID replica) throws BlockException {
         returning = false;
         log.rebase(replica);
     }
 
-    /// The hub brings the disk up to date from now on.
+    /// Starts a failback: waits for the guest's writes in flight and records that the disk is inconsistent.
     void beginReturn() throws BlockException {
         returning = true;
         ranges.exclusive(0, size).close();
@@ -352,41 +348,41 @@ final class Volume {
         }
     }
 
-    /// The disk is the newest again, and as the replica. Called under the queue's lock.
+    /// Ends a failback: the disk equals the replica. Called under the queue's lock.
     void endReturn() {
         suspect.clear();
         stale.clear();
         returning = false;
     }
 
-    /// Clears the marks in the log of what both the disk and the hub have for good.
+    /// Clears the write-intent marks of regions that are durable on both the disk and the hub.
     ///
-    /// @param all also where the guest wrote a moment ago
-    void tidyLog(SendQueue outgoing, boolean all) throws BlockException {
+    /// @param all also clear regions that were written since the previous call
+    void clearSyncedMarks(SendQueue outgoing, boolean all) throws BlockException {
         LastState.confirm(logFile);
-        ClusterBitmap resting = new ClusterBitmap(log.regions());
-        for (long region = log.nextMarked(0); region < resting.size(); region = log.nextMarked(region + 1)) {
-            boolean rests = log.isIdle(region) || all;
-            // Whoever marked it before that may still be writing.
+        ClusterBitmap idle = new ClusterBitmap(log.regions());
+        for (long region = log.nextMarked(0); region < idle.size(); region = log.nextMarked(region + 1)) {
+            boolean isIdle = log.isIdle(region) || all;
+            // A write that marked the region earlier may still be in flight.
             try (var hold = ranges.tryExclusive(start(region), length(region))) {
-                if (rests && hold != null) {
-                    resting.set(region);
+                if (isIdle && hold != null) {
+                    idle.set(region);
                 }
             }
         }
-        if (resting.count() == 0) {
+        if (idle.count() == 0) {
             return;
         }
-        // After a power cut the disk must not be older than a replica that is said to be equal.
+        // After a power failure the disk must not be older than a replica that counts as in sync.
         disk.flush();
-        for (long region = resting.nextSet(0); region < resting.size(); region = resting.nextSet(region + 1)) {
+        for (long region = idle.nextSet(0); region < idle.size(); region = idle.nextSet(region + 1)) {
             long next = region;
             outgoing.exclusively(() -> clearMark(next));
         }
     }
 
-    /// Clears the mark of a region that the replica has, and that nobody has written to since the
-    /// disk was flushed. Called under the queue's lock.
+    /// Clears the mark of a region that is in sync and has not been written since the flush. Called under the
+    /// queue's lock.
     private void clearMark(long region) {
         try (var hold = ranges.tryExclusive(start(region), length(region))) {
             if (hold != null && isReplicated(start(region), length(region)) && log.isIdle(region)) {

@@ -1,19 +1,22 @@
-/// The agent: reports what is written to the disks of a machine to a hub, which keeps them.
+/// The agent, which replicates the disks of one machine asynchronously to a hub.
 ///
 ///     guest
 ///       |
-///     ProtectedDisk ---- disk first, then ----> Outgoing ----> Session ---- TCP ----> hub
-///       |                                          |              |
-///     disk <--------------- reads for the hub ---- | -------------+
-///                                                  |
-///                     no room, no hub: marks in Volume, read later in Rounds
+///     ProtectedDisk -- after the disk write --> SendQueue --> HubSession -- TCP --> hub
+///       |                                         |              |
+///     disk <----------- reads for the hub --------|--------------+
+///                                                 |
+///           queue full or no hub: marked stale in Volume, read later in ResyncRounds
 ///
-/// A [dev.lockstep.repagent.agent.Agent] has the disks of one machine, whose changes have one
-/// order. The guest waits for its disk alone, and once for each region of 4 MiB for the
-/// [dev.lockstep.block.bitmap.RegionLog], which says after a crash what has to be compared.
+/// An [dev.lockstep.repagent.agent.Agent] puts the writes to all its disks in one order, so each recovery point is
+/// crash-consistent across them. The guest waits only for its local disk and, on the first write to a 4 MiB region,
+/// for the [dev.lockstep.block.bitmap.WriteIntentBitmap], which limits the comparison after a crash.
 ///
-/// **Locks.** A range of a disk first ([dev.lockstep.block.RangeLock], in the order of the
-/// volumes), then the queue's, which is never held across I/O.
+/// A range is **stale** if the replica may lack its data. The hub reads stale ranges in rounds. Holes are sent as
+/// zero writes and never read. If the rounds stop shrinking, the next one reads from a copy-before-write snapshot.
+///
+/// **Lock order:** a volume's maintenance lock, then ranges of the disks ([dev.lockstep.block.RangeLock], in the
+/// order of the volumes), then the queue's lock, which is never held across I/O.
 @NullMarked
 package dev.lockstep.repagent.agent;
 

@@ -18,92 +18,92 @@ import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import org.jspecify.annotations.Nullable;
 
-/// One connection of a machine's agent while the machine is protected. A thread receives, one makes
-/// the changes durable, and one keeps the connection alive.
+/// The hub's side of one replication connection. One thread receives messages, one applies them, and one sends
+/// heartbeats.
 final class AgentLink {
-    /// What may wait in memory to be applied; one message may be larger, and waits alone.
+    /// The limit for received messages waiting to be applied. A larger message waits alone.
     private static final int WAITING_BYTES_MAX = 16 << 20;
 
-    /// What any message counts for, so that small ones are bounded too.
+    /// The bytes charged for each message, so that the number of small ones is bounded too.
     private static final int MESSAGE_BYTES = 256;
 
-    /// What a range takes in a list.
+    /// The bytes charged for each range of a list.
     private static final int RANGE_BYTES = 64;
 
-    /// Changes are made durable together up to so much.
+    /// The most data that is made durable in one batch.
     private static final int BATCH_BYTES_MAX = 16 << 20;
 
-    /// A disk that the agent has not opened by then has left the machine. Before, a moment of the
-    /// others is none of the machine.
-    private static final Duration DISK_PATIENCE = Duration.ofMinutes(1);
+    /// How long recovery points are withheld while a known volume is missing. After that it counts as removed from
+    /// the machine.
+    private static final Duration MISSING_VOLUME_TIMEOUT = Duration.ofMinutes(1);
 
     private final String machine;
-    private final Progress progress;
+    private final ReplicationProgress progress;
     private final MessageChannel channel;
     private final Replica replica;
-    private final Instant momentsFrom;
+    private final Instant pointsFrom;
     private final List<Volume> volumes;
     private final Set<Integer> present;
-    private final SyncRounds rounds;
+    private final ResyncRequester rounds;
     private final BlockingQueue<Message> received = new LinkedBlockingQueue<>();
-    private final Semaphore room = new Semaphore(WAITING_BYTES_MAX);
+    private final Semaphore queueSpace = new Semaphore(WAITING_BYTES_MAX);
     private final CountDownLatch ended = new CountDownLatch(1);
 
-    /// When the connection was last known to live; far in the future while nobody listens.
-    private volatile Instant heard = Instant.now();
+    /// When the last message arrived; `Instant.MAX` while the receiver is waiting for queue space.
+    private volatile Instant lastMessage = Instant.now();
 
     private long sequence;
-    private boolean isDeaf;
+    private boolean isSendBroken;
 
-    /// @param volumes those that the machine ever had, by their numbers
-    /// @param present the numbers of those that the agent reported
+    /// Creates a link after the handshake.
+    ///
+    /// @param volumes all volumes that the machine has ever had, by number
+    /// @param present the numbers of the volumes that the agent reported
     AgentLink(
             String machine,
-            Progress progress,
+            ReplicationProgress progress,
             MessageChannel channel,
             Replica replica,
             List<Volume> volumes,
             Set<Integer> present) {
-        boolean isWhole = present.size() == volumes.size();
-        this.momentsFrom = isWhole ? Instant.MIN : Instant.now().plus(DISK_PATIENCE);
+        boolean hasAllVolumes = present.size() == volumes.size();
+        this.pointsFrom = hasAllVolumes ? Instant.MIN : Instant.now().plus(MISSING_VOLUME_TIMEOUT);
         this.machine = machine;
         this.progress = progress;
         this.channel = channel;
         this.replica = replica;
         this.volumes = volumes;
         this.present = present;
-        this.rounds = new SyncRounds(channel, replica.images());
-        progress.hurry(false);
+        this.rounds = new ResyncRequester(channel, replica.images());
+        progress.setAborting(false);
         this.sequence = replica.journal().confirmed();
     }
 
-    /// Takes what the agent sends until one of them ends it.
+    /// Applies the agent's messages until the connection ends. The caller then closes the channel.
     ///
-    /// Whoever made the connection closes it then.
-    ///
-    /// @throws IOException with the reason why it ended, if the agent did not say goodbye
+    /// @throws IOException with the cause, unless the agent shut down cleanly
     void run() throws IOException, InterruptedException {
         Thread.ofVirtual().name("receive " + machine).start(this::receive);
         Thread.ofVirtual().name("heartbeat " + machine).start(this::keepAlive);
         try {
-            rounds.check(LastPlaces.of(replica.journal(), volumes, present));
+            rounds.check(RecentWriteSamples.of(replica.journal(), volumes, present));
             rounds.begin();
             do {
-                answer();
+                acknowledge();
             } while (applyNext());
         } finally {
             ended.countDown();
-            // The receiver may wait for room, and is to find that the connection ends.
-            room.release(WAITING_BYTES_MAX);
+            // Unblock the receiver, so that it notices the end of the connection.
+            queueSpace.release(WAITING_BYTES_MAX);
         }
     }
 
-    /// Tells the agent what is durable, and asks for more. If it does not hear any more, what it
-    /// sent counts all the same.
+    /// Sends an acknowledgement and further resync requests. If sending fails, the messages already received are
+    /// still applied.
     ///
     /// @throws BlockException if the replica cannot be read
-    private void answer() throws BlockException {
-        if (!isDeaf) {
+    private void acknowledge() throws BlockException {
+        if (!isSendBroken) {
             try {
                 channel.write(new Message.Ack(replica.journal().confirmed()));
                 rounds.ask();
@@ -111,45 +111,45 @@ final class AgentLink {
             } catch (BlockException e) {
                 throw e;
             } catch (IOException _) {
-                isDeaf = true;
+                isSendBroken = true;
             }
         }
     }
 
-    /// Hangs up, and waits until what was received is applied.
+    /// Closes the connection and waits until the received messages have been applied.
     void end() throws IOException, InterruptedException {
-        progress.hurry(true);
+        progress.setAborting(true);
         channel.close();
         ended.await();
     }
 
-    /// Whether nothing more is taken from the agent.
+    /// Whether [#run] has finished.
     boolean hasEnded() {
         return ended.getCount() == 0;
     }
 
-    /// Asks for a moment now.
+    /// Requests a named point from the agent.
     void mark(String name, boolean quiesce) throws IOException {
         channel.write(new Message.Mark(quiesce, name));
         channel.flush();
     }
 
     private void receive() {
-        String reason = "the hub hung up";
+        String reason = "the hub closed the connection";
         try {
             while (true) {
                 Message message = channel.read();
-                heard = Instant.MAX;
-                room.acquire(bytes(message));
+                lastMessage = Instant.MAX;
+                queueSpace.acquire(bytes(message));
                 received.put(message);
-                heard = Instant.now();
+                lastMessage = Instant.now();
             }
         } catch (IOException e) {
             reason = e.getMessage() == null ? reason : e.getMessage();
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();
         } finally {
-            // Whatever ended it, who applies must learn of it.
+            // The applying thread must learn of the end, whatever caused it.
             boolean _ = received.add(new Message.Refused(reason));
         }
     }
@@ -170,7 +170,7 @@ final class AgentLink {
     private void keepAlive() {
         try {
             while (!ended.await(Protocol.HEARTBEAT.toMillis(), TimeUnit.MILLISECONDS)) {
-                if (heard.isBefore(Instant.now().minus(Protocol.SILENCE_MAX))) {
+                if (lastMessage.isBefore(Instant.now().minus(Protocol.SILENCE_MAX))) {
                     channel.close();
                     return;
                 }
@@ -178,15 +178,15 @@ final class AgentLink {
                 channel.flush();
             }
         } catch (IOException _) {
-            // The receiver says why.
+            // The receiver reports the cause.
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
         }
     }
 
-    /// Applies changes that came together, or does what one other message says.
+    /// Applies a batch of changes, or handles one other message.
     ///
-    /// @return false if the agent said goodbye
+    /// @return false if the agent has shut down
     private boolean applyNext() throws IOException, InterruptedException {
         List<VolumeChange> changes = new ArrayList<>();
         int bytes = 0;
@@ -196,12 +196,12 @@ final class AgentLink {
             add(changes, next);
             if (bytes >= BATCH_BYTES_MAX || !isChange(received.peek())) {
                 apply(changes);
-                room.release(bytes);
+                queueSpace.release(bytes);
                 return true;
             }
             next = received.remove();
         }
-        room.release(bytes(next));
+        queueSpace.release(bytes(next));
         return handle(next);
     }
 
@@ -215,7 +215,7 @@ final class AgentLink {
                 long offset = write.offsetSectors() * Protocol.SECTOR_BYTES;
                 long length = (long) write.sizeSectors() * Protocol.SECTOR_BYTES;
                 check(write.volumeId(), offset, length);
-                follow(write.sequence());
+                advanceSequence(write.sequence());
                 if (write.status() == 0) {
                     changes.add(new VolumeChange((int) write.volumeId(), offset, length, write.data()));
                 }
@@ -223,14 +223,14 @@ final class AgentLink {
             case Message.RemoteIoRes read -> {
                 Message.Range range = rounds.answered(read.reqId(), read.ioStatus() == 0);
                 if (range == null || range.volumeId() != read.volumeId()) {
-                    throw new IOException("an answer to no request: " + read.reqId());
+                    throw new IOException("protocol error: reply to no request, ID " + read.reqId());
                 }
                 long length = range.sizeSectors() * Protocol.SECTOR_BYTES;
                 if (read.data().hasRemaining() && read.data().remaining() != length) {
-                    throw new IOException("%d bytes were asked for and %d came"
+                    throw new IOException("protocol error: requested %d bytes but received %d"
                             .formatted(length, read.data().remaining()));
                 }
-                follow(read.sequence());
+                advanceSequence(read.sequence());
                 if (read.ioStatus() == 0) {
                     long offset = range.offsetSectors() * Protocol.SECTOR_BYTES;
                     changes.add(new VolumeChange((int) range.volumeId(), offset, length, read.data()));
@@ -240,20 +240,21 @@ final class AgentLink {
         }
     }
 
-    private void follow(long next) throws IOException {
+    private void advanceSequence(long next) throws IOException {
         if (next <= sequence) {
-            throw new IOException("number %d came after %d".formatted(next, sequence));
+            throw new IOException("protocol error: sequence number %d came after %d".formatted(next, sequence));
         }
         sequence = next;
     }
 
     private void check(long volume, long offset, long length) throws IOException {
         if (volume < 0 || volume >= volumes.size()) {
-            throw new IOException("there is no volume " + volume);
+            throw new IOException("protocol error: there is no volume " + volume);
         }
         Volume known = volumes.get((int) volume);
         if (offset > known.bytes() - length) {
-            throw new IOException("%d bytes at %d reach beyond the end of %s".formatted(length, offset, known.name()));
+            throw new IOException("protocol error: %d bytes at %d extend beyond the end of %s"
+                    .formatted(length, offset, known.name()));
         }
     }
 
@@ -267,10 +268,10 @@ final class AgentLink {
             case Message.Point point -> {
                 if (!point.name().isEmpty()
                         && !Protocol.NAME.matcher(point.name()).matches()) {
-                    throw new IOException("'%s' is no name for a moment".formatted(point.name()));
+                    throw new IOException("invalid recovery point name '%s'".formatted(point.name()));
                 }
                 boolean isKept =
-                        point.exact() && rounds.isChecked() && Instant.now().isAfter(momentsFrom);
+                        point.exact() && rounds.isChecked() && Instant.now().isAfter(pointsFrom);
                 if (isKept) {
                     Instant time = Instant.ofEpochMilli(point.timeMillis());
                     replica.reach(new RecoveryPoint(sequence, time, point.quiesced(), point.name()));
@@ -297,7 +298,8 @@ final class AgentLink {
             }
             case Message.Refused refused -> throw new IOException(refused.reason());
             default ->
-                throw new IOException("an unexpected " + message.getClass().getSimpleName());
+                throw new IOException("protocol error: unexpected message "
+                        + message.getClass().getSimpleName());
         }
         return true;
     }

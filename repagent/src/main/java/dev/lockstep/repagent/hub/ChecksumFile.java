@@ -46,7 +46,7 @@ final class ChecksumFile {
         return HEADER_BYTES + cluster * Integer.BYTES;
     }
 
-    /// Whether the header marks the checksums as complete, and the file has room for all of them.
+    /// Whether the header marks the checksums as complete, and the file is long enough for all of them.
     boolean isComplete(long clusters) throws BlockException {
         ByteBuffer header = ByteBuffer.allocate(Long.BYTES).order(ByteOrder.LITTLE_ENDIAN);
         file.read(0, header);

@@ -7,13 +7,13 @@ import dev.lockstep.repagent.Protocol;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 
-/// Tells clusters apart without sending them.
+/// Builds `HASH_REQ` data and reads `HASH_RES` data.
 final class ClusterHashes {
     static final int CLUSTER_SECTORS = Protocol.CLUSTER_BYTES / Protocol.SECTOR_BYTES;
 
     private ClusterHashes() {}
 
-    /// The hashes of the clusters of a range, one after the other.
+    /// Returns the concatenated hashes of the clusters in a range.
     static ByteBuffer of(ClusterHasher.Source disk, ExtentCursor.Source extents, long offset, long length)
             throws BlockException {
         int count = (int) Math.ceilDiv(length, (long) Protocol.CLUSTER_BYTES);
@@ -25,7 +25,7 @@ final class ClusterHashes {
         return hashes.flip();
     }
 
-    /// Whether a cluster's bit is set in the answer; one that is missing differs.
+    /// Whether a cluster's bit is set in a reply. A missing bit counts as set.
     static boolean differs(ByteBuffer answer, int index) {
         int at = answer.position() + index / Byte.SIZE;
         return at >= answer.limit() || (answer.get(at) >> index % Byte.SIZE & 1) != 0;

@@ -40,19 +40,20 @@ import java.util.stream.Stream;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// A hub that runs: keeps the disks of machines whose agents connect, and serves their moments.
+/// A running hub. It stores the replicas and journals of the machines whose agents connect, and serves their
+/// recovery points over NBD. Thread-safe.
 public final class Hub implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger(Hub.class);
-    private static final Duration TIDYING = Duration.ofSeconds(10);
+    private static final Duration MAINTENANCE_INTERVAL = Duration.ofSeconds(10);
 
-    /// So much of the file system is kept free of old moments, for what guests write next.
+    /// The oldest recovery points are deleted to keep 1/50 of the file system free for new writes.
     private static final int RESERVED_PART = 50;
 
     private final HubOptions options;
     private final Closing opened = new Closing();
     private final Map<String, ProtectedMachine> machines = new ConcurrentSkipListMap<>();
 
-    /// Why machines could not be opened.
+    /// The errors of the machines that could not be opened, by name.
     private final Map<String, String> failed = new ConcurrentSkipListMap<>();
 
     private final NbdServer exports;
@@ -60,16 +61,16 @@ public final class Hub implements AutoCloseable {
     private Address agentAddress;
     private final QmpServer monitor = new QmpServer(Release.qmpVersion(), InstantSource.system());
 
-    /// Guards: adding machines.
+    /// Serialises the opening of machines.
     private final ReentrantLock adding = new ReentrantLock();
 
     private Hub(HubOptions options) {
         this.options = options;
         this.agentAddress = options.agents();
-        this.exports = NbdServer.start(new Moments(), options.tls().serverOptions(options.exports()));
+        this.exports = NbdServer.start(new PointExports(), options.tls().serverOptions(options.exports()));
     }
 
-    /// Opens what is in the folder and listens.
+    /// Opens the machines in the directory and starts to listen.
     public static Hub start(HubOptions options) throws IOException {
         Hub hub = new Hub(options);
         boolean done = false;
@@ -85,7 +86,7 @@ public final class Hub implements AutoCloseable {
     }
 
     private void open() throws IOException {
-        HostFolder _ = HostFolder.open(options.folder());
+        LocalDirectory _ = LocalDirectory.open(options.folder());
         lock();
         opened.add(() -> machines.values().forEach(this::close));
         try (Stream<Path> folders = Files.list(options.folder())) {
@@ -101,13 +102,13 @@ public final class Hub implements AutoCloseable {
         }
         opened.add(exports);
         Address _ = exports.listen(options.exports());
-        AgentDoor agents = opened.add(new AgentDoor(this, options));
+        AgentListener agents = opened.add(new AgentListener(this, options));
         agentAddress = agents.address();
         monitor.announce(MachineEvents.STATE_CHANGED);
         monitor.announce(MachineEvents.DAMAGE_FOUND);
         new HubCommands(this).commands().forEach(command -> command.register(monitor));
         Address _ = opened.add(monitor).listen(options.monitor(), options.tls().server(options.monitor()));
-        Thread.ofVirtual().name("tidy").start(this::tidy);
+        Thread.ofVirtual().name("hub-maintenance").start(this::maintain);
         Thread.ofVirtual().name("hub-state").start(this::reportChanges);
     }
 
@@ -121,7 +122,7 @@ public final class Hub implements AutoCloseable {
             lock = null;
         }
         if (lock == null) {
-            throw new IOException("another hub uses %s: give this one another --dir".formatted(options.folder()));
+            throw new IOException("%s is in use by another hub. Pass a different --dir".formatted(options.folder()));
         }
     }
 
@@ -129,18 +130,19 @@ public final class Hub implements AutoCloseable {
         try {
             machine.close();
         } catch (IOException e) {
-            LOG.warn("closing {}: {}", machine.name(), e.getMessage());
+            LOG.warn("cannot close {}: {}", machine.name(), e.getMessage());
         }
     }
 
-    /// A machine, which is made if nobody knows it yet.
+    /// Returns a machine, creating it if it is new.
     ///
-    /// @throws IOException if that is no name for one, or its files are damaged
+    /// @throws IOException if the name is invalid or the machine's files cannot be opened
     ProtectedMachine machine(String name) throws IOException {
         if (!Protocol.NAME.matcher(name).matches()) {
-            throw new IOException(("'%s' is no name for a machine: use 1 to 64 of letters, digits, '.', '_' and"
-                            + " '-', and begin with one of the first two")
-                    .formatted(name));
+            throw new IOException(
+                    ("invalid machine name '%s': use 1 to 64 letters, digits, '.', '_' and '-', starting with a "
+                                    + "letter or digit")
+                            .formatted(name));
         }
         adding.lock();
         try {
@@ -150,7 +152,7 @@ public final class Hub implements AutoCloseable {
             }
             ProtectedMachine fresh = ProtectedMachine.open(
                     name,
-                    HostFolder.open(options.folder().resolve(name)),
+                    LocalDirectory.open(options.folder().resolve(name)),
                     new Clients(),
                     monitor::event,
                     failed.containsKey(name));
@@ -158,10 +160,10 @@ public final class Hub implements AutoCloseable {
             failed.remove(name);
             return fresh;
         } catch (IOException e) {
-            // A journal needs room to be completed; a full tmpfs cannot even map its holes.
+            // Sealing a journal needs free space, and a full tmpfs cannot even map holes.
             if (options.folder().toFile().getUsableSpace() == 0) {
                 throw new IOException(
-                        "there is no room in %s to open %s: make room on the hub's disk"
+                        "there is no free space in %s to open %s. Free some space on the hub's disk"
                                 .formatted(options.folder(), name),
                         e);
             }
@@ -171,7 +173,7 @@ public final class Hub implements AutoCloseable {
         }
     }
 
-    /// A machine that is known.
+    /// Returns an existing machine.
     ProtectedMachine known(String name) throws IOException {
         ProtectedMachine machine = machines.get(name);
         String failure = failed.get(name);
@@ -181,8 +183,8 @@ public final class Hub implements AutoCloseable {
         if (machine == null) {
             throw new IOException(
                     machines.isEmpty()
-                            ? "this hub knows no machine yet"
-                            : "there is no machine '%s' here, only %s"
+                            ? "the hub has no machines yet"
+                            : "the hub has no machine '%s'. Its machines are: %s"
                                     .formatted(name, String.join(", ", machines.keySet())));
         }
         return machine;
@@ -192,27 +194,27 @@ public final class Hub implements AutoCloseable {
         return machines.values();
     }
 
-    /// Why machines could not be opened when the hub began, by their names.
+    /// Returns the errors of the machines that could not be opened at start-up, by name.
     Map<String, String> failed() {
         return failed;
     }
 
-    /// Where agents connect, with the port that was taken.
+    /// Returns the address for agents, with the actual port.
     public Address agentAddress() {
         return agentAddress;
     }
 
-    /// Where agents, NBD clients and the commands connect.
+    /// Returns the configuration.
     public HubOptions options() {
         return options;
     }
 
-    /// Where NBD clients connect, with the port that was taken.
+    /// Returns the address for NBD clients, with the actual port.
     public Address exportAddress() {
         return exports.addresses().getFirst();
     }
 
-    /// Runs a command of its monitor.
+    /// Runs a QMP command in this process.
     public JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException {
         return monitor.execute(command, arguments);
     }
@@ -243,27 +245,27 @@ public final class Hub implements AutoCloseable {
         }
     }
 
-    private void tidy() {
-        Thinning thinning = new Thinning(options.keep());
+    private void maintain() {
+        RetentionPolicy retention = new RetentionPolicy(options.keep());
         try {
-            while (!ending.await(TIDYING.toSeconds(), TimeUnit.SECONDS)) {
+            while (!ending.await(MAINTENANCE_INTERVAL.toSeconds(), TimeUnit.SECONDS)) {
                 Set<String> used = usedExports();
                 for (ProtectedMachine machine : machines.values()) {
-                    tidy(machine, used, thinning);
+                    maintain(machine, used, retention);
                 }
-                makeRoom();
+                freeSpace();
             }
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
         }
     }
 
-    private static void tidy(ProtectedMachine machine, Set<String> used, Thinning thinning) {
+    private static void maintain(ProtectedMachine machine, Set<String> used, RetentionPolicy retention) {
         try {
-            machine.tidy(used, thinning);
+            machine.maintain(used, retention);
         } catch (IOException | RuntimeException | InternalError e) {
-            // The JVM has an InternalError for a mapped file that cannot be read.
-            LOG.warn("{}: old moments stay: {}", machine.name(), e.getMessage());
+            // The JVM throws InternalError for an I/O error in a mapped file.
+            LOG.warn("{}: cannot remove old recovery points: {}", machine.name(), e.getMessage());
         }
     }
 
@@ -274,9 +276,9 @@ public final class Hub implements AutoCloseable {
                 - options.spaceBytes();
     }
 
-    /// The oldest moments go first, whose ever they are. The file system is asked once: some have
-    /// the room of a deleted file only seconds later.
-    private void makeRoom() {
+    /// Deletes the oldest recovery points of all machines until the limits are met. Free space is queried only once,
+    /// because some file systems release the space of a deleted file seconds later.
+    private void freeSpace() {
         File disk = options.folder().toFile();
         long lackingOnDisk = disk.getTotalSpace() / RESERVED_PART - disk.getUsableSpace();
         long lacking = Math.max(bytesBeyondSpace(), lackingOnDisk);
@@ -290,10 +292,10 @@ public final class Hub implements AutoCloseable {
                 if (freed == 0) {
                     all.remove(oldest);
                 } else if (lackingOnDisk > 0) {
-                    oldest.spared();
+                    oldest.pointDropped();
                 }
             } catch (IOException e) {
-                LOG.warn("{}: old moments stay: {}", oldest.name(), e.getMessage());
+                LOG.warn("{}: cannot remove old recovery points: {}", oldest.name(), e.getMessage());
                 all.remove(oldest);
             }
         }
@@ -308,12 +310,12 @@ public final class Hub implements AutoCloseable {
 
     private final class Clients implements ProtectedMachine.Clients {
         @Override
-        public void leave(Export export) throws InterruptedException {
+        public void disconnect(Export export) throws InterruptedException {
             exports.closeConnections(export);
         }
 
         @Override
-        public boolean use(Export export) {
+        public boolean hasClients(Export export) {
             return usedExports().contains(export.name());
         }
     }
@@ -322,13 +324,14 @@ public final class Hub implements AutoCloseable {
         return exports.connections().stream().map(ConnectionInfo::export).collect(Collectors.toSet());
     }
 
-    /// `MACHINE/VOLUME` and `MACHINE/VOLUME@MOMENT`.
-    private final class Moments implements Exports {
+    /// Resolves the export names `MACHINE/VOLUME` and `MACHINE/VOLUME@POINT`.
+    private final class PointExports implements Exports {
         @Override
         public Answer resolve(String name) {
             int slash = name.indexOf('/');
             if (slash < 0) {
-                return new Refused("'%s' is not MACHINE/VOLUME[@MOMENT]".formatted(name));
+                return new Refused(
+                        "invalid export name '%s': use MACHINE/VOLUME or MACHINE/VOLUME@POINT".formatted(name));
             }
             int at = name.indexOf('@', slash);
             String volume = name.substring(slash + 1, at < 0 ? name.length() : at);

@@ -91,7 +91,7 @@ final class HubCommands {
                         "hub-return",
                         "Starts the failback of a recovered machine. Copying begins when its agent connects.",
                         OneMachine.class,
-                        given -> hub.known(given.machine()).goHome()),
+                        given -> hub.known(given.machine()).startFailback()),
                 Command.action(
                         "hub-verify",
                         "Starts to verify the checksums of all stored data in the background, unless that is already running.",
@@ -140,22 +140,22 @@ final class HubCommands {
         }
         ArrayNode all = Json.array();
         for (ProtectedMachine machine : machines(new AnyMachine(given.machine()))) {
-            all.add(Json.of(Timeline.of(machine.name(), machine.moments(), Instant.now(), (int) given.buckets())));
+            all.add(Json.of(Timeline.of(machine.name(), machine.points(), Instant.now(), (int) given.buckets())));
         }
         return all;
     }
 
     private JsonNode points(OneMachine given) throws IOException {
         ArrayNode all = Json.array();
-        hub.known(given.machine()).moments().forEach(moment -> all.add(point(moment)));
+        hub.known(given.machine()).points().forEach(point -> all.add(point(point)));
         return all;
     }
 
-    private static JsonNode point(RecoveryPoint moment) {
+    private static JsonNode point(RecoveryPoint point) {
         return Json.object()
-                .put("time", MachineStatus.time(moment.time()))
-                .put("name", moment.name())
-                .put("quiesced", moment.quiesced());
+                .put("time", MachineStatus.time(point.time()))
+                .put("name", point.name())
+                .put("quiesced", point.quiesced());
     }
 
     private JsonNode test(TestRecovery given) throws IOException, InterruptedException {
@@ -167,15 +167,15 @@ final class HubCommands {
         return disks(machine.test(given.at()));
     }
 
-    /// Which moment it is, and where the disks are.
-    private JsonNode disks(Branch branch) {
+    /// Returns the recovery point of a clone and the URIs of its disks.
+    private JsonNode disks(WritableClone clone) {
         var answer = Json.object();
-        RecoveryPoint moment = branch.start().start();
-        if (moment != null) {
-            answer.set("point", point(moment));
+        RecoveryPoint point = clone.start().start();
+        if (point != null) {
+            answer.set("point", point(point));
         }
         ArrayNode uris = answer.putArray("disks");
-        for (Export export : branch.exports()) {
+        for (Export export : clone.exports()) {
             uris.add(new NbdUri(
                             hub.exportAddress(),
                             export.name(),

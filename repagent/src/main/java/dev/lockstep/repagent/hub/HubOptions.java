@@ -5,21 +5,21 @@ import dev.lockstep.nbd.Address;
 import java.nio.file.Path;
 import java.time.Duration;
 
-/// How a hub is run.
+/// The configuration of a hub.
 ///
-/// @param folder where it keeps everything
-/// @param keep how far back one can go
-/// @param spaceBytes what the journals may take together
-/// @param agents where agents connect
-/// @param exports where NBD clients do
-/// @param monitor where the commands do
+/// @param folder the directory for all replicas and journals
+/// @param keep the retention period
+/// @param spaceBytes the size limit for all journals together
+/// @param agents the address for agents
+/// @param exports the address for NBD clients
+/// @param monitor the address of the QMP monitor
 public record HubOptions(
         Path folder, Duration keep, long spaceBytes, Address agents, Address exports, Address monitor, PairTls tls) {
 
-    /// Checks that nobody can do with the disks what he wants.
+    /// Rejects addresses that other hosts can reach without TLS.
     ///
-    /// @param insecure allow that all the same
-    /// @throws IllegalArgumentException with one sentence
+    /// @param insecure whether to allow them
+    /// @throws IllegalArgumentException with a message for the operator
     public HubOptions checked(boolean insecure) {
         boolean isOpen = insecure || tls.isOn();
         PairTls.checkPrivate("--listen", agents, isOpen);

@@ -20,32 +20,32 @@ import java.util.Objects;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
-/// What the disks of a machine held before: a row of [Segment]s, of which the last is written to.
-/// One thread saves and confirms; any may look, and one at a time may merge.
+/// The undo journal of a machine: a sequence of [Segment]s with before-images, of which the last is being written.
+/// One thread saves and confirms, one thread at a time merges, and any thread may read.
 final class Journal implements Closeable {
-    /// What the index of a segment takes in memory while it is written, some 25 MB.
+    /// Limits the in-memory index of the open segment to about 25 MB.
     private static final int RUNS_MAX = 256 << 10;
 
-    private final Folder folder;
-    /// What is written to; null if it is complete, and there is no other yet.
+    private final MachineDirectory folder;
+    /// The segment being written; null after it has been sealed and before the next one exists.
     private @Nullable OpenSegment tail;
 
     private long lastNumber;
     private volatile long confirmed;
 
-    /// Guards: changes of segments, pins, needed.
+    /// Guards changes to `segments`, `pins` and `needed`.
     private final ReentrantLock lock = new ReentrantLock();
 
-    /// Oldest first, without gaps; the last is the tail.
+    /// The segments, oldest first and without gaps. The last is the tail.
     private volatile List<Segment> segments;
 
-    /// How many look at the moment at which a segment began, by its first number.
+    /// The number of open views of each recovery point, by the first number of its segment.
     private final Map<Long, Integer> pins = new HashMap<>();
 
-    /// Those of them from which somebody goes on.
+    /// The pins that belong to writable clones.
     private final Map<Long, Integer> needed = new HashMap<>();
 
-    private Journal(Folder folder, List<SealedSegment> complete) {
+    private Journal(MachineDirectory folder, List<SealedSegment> complete) {
         this.folder = folder;
         this.segments = List.copyOf(complete);
         if (!complete.isEmpty()) {
@@ -54,39 +54,39 @@ final class Journal implements Closeable {
         }
     }
 
-    /// Opens what is there, as a crash may have left it.
-    static Journal open(Folder folder) throws IOException {
+    /// Opens the journal, recovering from a crash if necessary.
+    static Journal open(MachineDirectory folder) throws IOException {
         return new Journal(folder, JournalFiles.complete(folder));
     }
 
-    /// Everything up to this number is on the images.
+    /// Returns the sequence number up to which all changes are durable in the images.
     long confirmed() {
         return confirmed;
     }
 
-    /// All segments, oldest first.
+    /// Returns all segments, oldest first.
     List<Segment> segments() {
         return segments;
     }
 
-    /// The moments to which one can go back, oldest first.
-    List<RecoveryPoint> moments() {
+    /// Returns the recovery points, oldest first.
+    List<RecoveryPoint> points() {
         return segments.stream().map(Segment::start).filter(Objects::nonNull).toList();
     }
 
-    /// When the oldest moment was; far in the future if there is none.
+    /// Returns the time of the oldest recovery point, or `Instant.MAX` if there is none.
     Instant oldest() {
-        List<RecoveryPoint> all = moments();
+        List<RecoveryPoint> all = points();
         return all.isEmpty() ? Instant.MAX : all.getFirst().time();
     }
 
-    /// What it takes on disk.
+    /// Returns the total size of the journal's files.
     long bytes() {
         return segments.stream().mapToLong(Segment::bytes).sum();
     }
 
-    /// Whether there is a moment to go back to.
-    boolean hasMoments() {
+    /// Whether there is at least one recovery point.
+    boolean hasPoints() {
         return segments.stream().anyMatch(segment -> segment.start() != null);
     }
 
@@ -147,37 +147,37 @@ final class Journal implements Closeable {
         }
     }
 
-    /// Makes durable what was saved and confirmed.
+    /// Makes all saved and confirmed entries durable.
     void sync() throws IOException {
         tail().sync();
     }
 
-    /// Everything up to this number is durable on the images, and that is durable on return.
+    /// Records durably that all changes up to a sequence number are durable in the images.
     void confirm(long sequence) throws IOException {
         tail().confirm(sequence);
         tail().sync();
         confirmed = sequence;
     }
 
-    /// The images show this moment now, and everything is confirmed.
-    void reach(RecoveryPoint moment) throws IOException {
+    /// Adds a recovery point for the current state of the images. All changes must be confirmed. An unnamed point is
+    /// skipped if nothing has changed.
+    void reach(RecoveryPoint point) throws IOException {
         OpenSegment open = tail;
         boolean same = open != null && open.start() != null && open.runs() == 0;
-        if (!same || !moment.name().isEmpty()) {
-            OpenSegment _ = begin(moment);
+        if (!same || !point.name().isEmpty()) {
+            OpenSegment _ = begin(point);
         }
     }
 
-    /// Completes the tail and begins another. Where there is no room for that, the next call goes
-    /// on with it.
-    private OpenSegment begin(@Nullable RecoveryPoint moment) throws IOException {
+    /// Seals the tail and starts a new segment. If there is no space, the next call resumes.
+    private OpenSegment begin(@Nullable RecoveryPoint point) throws IOException {
         complete();
-        OpenSegment fresh = OpenSegment.create(folder, Span.of(lastNumber + 1), moment, confirmed);
+        OpenSegment fresh = OpenSegment.create(folder, Span.of(lastNumber + 1), point, confirmed);
         lastNumber++;
         tail = fresh;
         boolean _ = replace(List.of(), List.of(fresh));
-        if (moment != null) {
-            dropUseless();
+        if (point != null) {
+            dropBeforeFirstPoint();
         }
         return fresh;
     }
@@ -190,29 +190,28 @@ final class Journal implements Closeable {
         }
     }
 
-    /// What is written to.
+    /// Returns the segment being written, starting one if necessary.
     private OpenSegment tail() throws IOException {
         OpenSegment open = tail;
         return open == null ? begin(null) : open;
     }
 
-    /// Forgets the oldest moment.
+    /// Deletes the oldest recovery point.
     ///
-    /// @return how many bytes that frees; 0 if there is only one, which the next writes need, or a
-    ///     machine runs from it
+    /// @return the bytes freed; 0 if it is the only point, or if a writable clone is based on it
     long dropOldest() throws IOException {
         List<Segment> all = segments;
-        List<Segment> moments =
+        List<Segment> points =
                 all.stream().filter(segment -> segment.start() != null).toList();
-        if (moments.size() < 2) {
+        if (points.size() < 2) {
             return 0;
         }
-        List<Segment> oldest = all.subList(0, all.indexOf(moments.get(1)));
+        List<Segment> oldest = all.subList(0, all.indexOf(points.get(1)));
         return drop(oldest) ? oldest.stream().mapToLong(Segment::bytes).sum() : 0;
     }
 
-    /// What was saved before the first moment leads nowhere.
-    private void dropUseless() throws IOException {
+    /// Deletes the segments before the first recovery point, which nothing can use.
+    private void dropBeforeFirstPoint() throws IOException {
         List<Segment> all = segments;
         int first = 0;
         while (all.get(first).start() == null) {
@@ -229,15 +228,13 @@ final class Journal implements Closeable {
         return isDone;
     }
 
-    /// Makes one of some segments that lie one after another: their moments but the first are gone.
-    ///
-    /// @param some complete ones
+    /// Merges consecutive sealed segments. Only the first one's recovery point remains.
     void merge(List<Segment> some) throws IOException {
         Span span =
                 new Span(some.getFirst().span().first(), some.getLast().span().last());
         SealedSegment merged;
         try {
-            merged = Merging.merge(folder, span, some);
+            merged = SegmentMerger.merge(folder, span, some);
         } catch (NoSuchFileException e) {
             checkWasRemoved(e);
             throw e;
@@ -258,7 +255,7 @@ final class Journal implements Closeable {
         }
     }
 
-    /// @return false if one of those to be replaced is gone already, or its moment is needed
+    /// Replaces segments. Returns false if one of them is already gone or its recovery point is pinned.
     private boolean replace(List<Segment> old, List<Segment> fresh) {
         lock.lock();
         try {
@@ -293,7 +290,7 @@ final class Journal implements Closeable {
         }
     }
 
-    /// The segments since one began, oldest first; none if that moment is gone.
+    /// Returns the segments from the one numbered `first` on, or an empty list if it is gone.
     List<Segment> since(long first) {
         List<Segment> all = segments;
         for (int index = 0; index < all.size(); index++) {
@@ -304,15 +301,15 @@ final class Journal implements Closeable {
         return List.of();
     }
 
-    /// Keeps the moment at which a segment began from being merged away.
+    /// Prevents the recovery point of a segment from being merged away.
     ///
-    /// @param isNeeded keeps it from being dropped as well, where space is short
-    /// @throws BlockException if it is gone
+    /// @param isNeeded also prevents its deletion when space is short
+    /// @throws BlockException if the recovery point is gone
     void pin(long first, boolean isNeeded) throws BlockException {
         lock.lock();
         try {
             if (since(first).isEmpty()) {
-                throw new BlockException(BlockException.Kind.GONE, "that moment was just forgotten");
+                throw new BlockException(BlockException.Kind.GONE, "the recovery point has just expired");
             }
             pins.merge(first, 1, Integer::sum);
             if (isNeeded) {
@@ -323,7 +320,7 @@ final class Journal implements Closeable {
         }
     }
 
-    /// Ends a pin. After the last one, nothing of the past is mapped any more.
+    /// Releases a pin. After the last pin, all segments are unmapped.
     void unpin(long first, boolean wasNeeded) {
         lock.lock();
         try {
@@ -345,7 +342,7 @@ final class Journal implements Closeable {
         counts.computeIfPresent(first, (_, count) -> count == 1 ? null : count - 1);
     }
 
-    /// Whether somebody looks at the moment at which a segment began.
+    /// Whether the recovery point of a segment has an open view.
     boolean isPinned(Segment segment) {
         lock.lock();
         try {
@@ -355,7 +352,7 @@ final class Journal implements Closeable {
         }
     }
 
-    /// Leaves everything as a later process opens it fastest.
+    /// Seals the tail, so that the next start needs no recovery.
     @Override
     public void close() throws IOException {
         complete();

@@ -8,35 +8,34 @@ import java.util.Arrays;
 import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
 
-/// What a segment's file is a row of: 32 bytes, and data. All numbers are little-endian.
+/// An entry of a segment's file: a 32-byte header followed by data. All numbers are little-endian.
 ///
-/// | offset | |
+/// | offset | field |
 /// |---|---|
-/// | 0 | CRC-32C of everything after it, the data included |
-/// | 4 | what it is |
-/// | 8 | a number |
-/// | 16 | another |
-/// | 24 | a count |
-/// | 28 | the length of the data |
+/// | 0 | CRC-32C of the rest of the entry, data included |
+/// | 4 | kind |
+/// | 8 | `number` |
+/// | 16 | `other` |
+/// | 24 | `count` |
+/// | 28 | length of the data |
 ///
-/// | what it is | number | another | count | data |
+/// | kind | `number` | `other` | `count` | data |
 /// |---|---|---|---|---|
-/// | BEGIN | the last sequence before it | milliseconds since 1970 | 0: no moment; 1; 3: quiesced |
-/// the moment's name |
-/// | SAVED | the [SavedRun#key] of the first cluster | 1 if lost | clusters | their old bytes; none: zeroes |
-/// | CONFIRMED | the sequence up to which everything is on the images | its own position | | |
-/// | INDEX | | | runs | their key, position and count, in order |
-/// | END | where the index begins | the last sequence that is confirmed | runs | |
+/// | BEGIN | last sequence number | milliseconds since 1970 | 0: no point; 1: point; 3: quiesced point | name |
+/// | SAVED | first [SavedRun#key] | 1 if lost | clusters | before-images; none for zeroes |
+/// | CONFIRMED | sequence number that is durable in the images | own position | | |
+/// | INDEX | | | runs | key, position and count of each run, sorted |
+/// | END | position of the index | last confirmed sequence number | runs | |
 ///
 /// @param data between position and limit
 record JournalEntry(Kind kind, long number, long other, int count, ByteBuffer data) {
     enum Kind {
-        /// Only at the beginning of a file.
+        /// The first entry of a file.
         BEGIN(1),
         SAVED(2),
         CONFIRMED(3),
         INDEX(4),
-        /// Only at the end of a file that is complete.
+        /// The last entry of a sealed file.
         END(5);
 
         private final int number;
@@ -69,12 +68,12 @@ record JournalEntry(Kind kind, long number, long other, int count, ByteBuffer da
         return kind == Kind.SAVED && other != 0;
     }
 
-    /// Bytes it takes in the file.
+    /// Returns the size of the entry in the file.
     int bytes() {
         return HEADER_BYTES + data.remaining();
     }
 
-    /// Appends it to a little-endian buffer with an array.
+    /// Appends the entry to a little-endian buffer.
     void put(ByteBuffer to) {
         int start = to.position();
         to.putInt(0).putInt(kind.number).putLong(number).putLong(other);
@@ -83,7 +82,7 @@ record JournalEntry(Kind kind, long number, long other, int count, ByteBuffer da
         to.putInt(start, checksum(to.duplicate().position(covered).limit(to.position())));
     }
 
-    /// The entry at a position, or null if there is none that is whole.
+    /// Returns the entry at a position, or null if it is incomplete or fails its checksum.
     static @Nullable JournalEntry at(MemorySegment file, long position) {
         if (position < 0 || position > file.byteSize() - HEADER_BYTES) {
             return null;
@@ -118,8 +117,8 @@ record JournalEntry(Kind kind, long number, long other, int count, ByteBuffer da
         }
     }
 
-    /// Whether something was confirmed behind a position. Everything before it was durable then, so
-    /// what is missing is no crash's doing.
+    /// Whether a CONFIRMED entry follows a position. Everything before such an entry was durable, so a bad entry
+    /// there is damage and not the result of a crash.
     static boolean isConfirmedAfter(MemorySegment file, long position) {
         for (long at = position; at <= file.byteSize() - HEADER_BYTES; at++) {
             JournalEntry found = file.get(OTHER, at + OTHER_OFFSET) == at ? at(file, at) : null;
@@ -130,7 +129,8 @@ record JournalEntry(Kind kind, long number, long other, int count, ByteBuffer da
         return false;
     }
 
-    /// The JVM survives a sector that cannot be read only where it copies, with an InternalError.
+    /// Copies from a mapped file. Only when copying does the JVM turn an I/O error into an InternalError instead of
+    /// crashing.
     static ByteBuffer copy(MemorySegment file, long position, int length) {
         return ByteBuffer.wrap(file.asSlice(position, length).toArray(ValueLayout.JAVA_BYTE))
                 .order(ByteOrder.LITTLE_ENDIAN);

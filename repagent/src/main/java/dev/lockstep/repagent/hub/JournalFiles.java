@@ -11,17 +11,17 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Finds the segments that count among the files that a crash may leave: one that is not complete,
-/// one that was deleted and came back, those that a merged one replaced.
+/// Selects the valid segments among the files that a crash may leave. These can include an unsealed segment, a
+/// deleted one that has reappeared, and the inputs of a merge.
 final class JournalFiles {
     private static final Logger LOG = LoggerFactory.getLogger(JournalFiles.class);
 
     private JournalFiles() {}
 
-    /// The segments that are there, oldest first and without gaps. Other files are deleted.
+    /// Returns the segments, oldest first and without gaps, and deletes the other segment files.
     ///
-    /// @throws IOException also if one is damaged
-    static List<SealedSegment> complete(Folder folder) throws IOException {
+    /// @throws IOException also if a segment is damaged
+    static List<SealedSegment> complete(MachineDirectory folder) throws IOException {
         List<Span> spans = folder.names().stream()
                 .map(Span::parse)
                 .filter(Objects::nonNull)
@@ -35,11 +35,11 @@ final class JournalFiles {
             try {
                 segment = follows ? complete(folder, span, spans, found.isEmpty()) : null;
             } catch (InternalError e) {
-                // The JVM's for a mapped file that cannot be read.
+                // The JVM throws this for an I/O error in a mapped file.
                 throw new IOException(span.damaged().getMessage(), e);
             }
             if (segment == null) {
-                LOG.info("{} is not part of the journal", span.fileName());
+                LOG.info("deleting {}, which is not part of the journal", span.fileName());
                 folder.delete(span.fileName());
             } else {
                 found.addFirst(segment);
@@ -48,10 +48,10 @@ final class JournalFiles {
         return List.copyOf(found);
     }
 
-    /// A crash leaves the newest segment without its end, and a merged one while its parts are
-    /// still there. Every other was complete, and the moments before it need all of it.
-    private static @Nullable SealedSegment complete(Folder folder, Span span, List<Span> all, boolean isNewest)
-            throws IOException {
+    /// Opens a segment and seals it if necessary. A crash can leave the newest segment unsealed, or a merged one
+    /// whose inputs still exist. Any other segment must be complete.
+    private static @Nullable SealedSegment complete(
+            MachineDirectory folder, Span span, List<Span> all, boolean isNewest) throws IOException {
         SealedSegment complete = SealedSegment.open(folder, span);
         if (complete != null) {
             return complete;

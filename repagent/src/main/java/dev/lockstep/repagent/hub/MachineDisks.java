@@ -11,29 +11,29 @@ import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
 
-/// The files of a machine: its record, its images and its journal. Who changes them sees to it that
-/// nobody else does.
+/// The files of a machine: its record, images and journal. The caller serialises changes.
 final class MachineDisks implements Closeable {
-    private final HostFolder folder;
+    private final LocalDirectory folder;
     private final Closing opened = new Closing();
     private final Journal journal;
-    private final Replica.RoomWait roomWait;
+    private final Replica.SpaceHandler spaceHandler;
     private volatile MachineRecord record;
     private volatile Replica replica;
 
-    private MachineDisks(HostFolder folder, MachineRecord record, Replica.RoomWait roomWait) throws IOException {
-        this.roomWait = roomWait;
+    private MachineDisks(LocalDirectory folder, MachineRecord record, Replica.SpaceHandler spaceHandler)
+            throws IOException {
+        this.spaceHandler = spaceHandler;
         this.folder = folder;
         this.record = record;
         this.journal = opened.add(Journal.open(folder));
-        this.replica = new Replica(journal, List.of(), roomWait);
+        this.replica = new Replica(journal, List.of(), spaceHandler);
     }
 
-    /// Opens what is in a folder; a machine that is not known yet has no disks.
-    static MachineDisks open(HostFolder folder, Replica.RoomWait roomWait) throws IOException {
+    /// Opens a machine's directory. A new machine has no volumes.
+    static MachineDisks open(LocalDirectory folder, Replica.SpaceHandler spaceHandler) throws IOException {
         boolean isKnown = MachineRecord.isIn(folder.path());
         MachineRecord record = isKnown ? MachineRecord.load(folder) : MachineRecord.fresh();
-        MachineDisks disks = new MachineDisks(folder, record, roomWait);
+        MachineDisks disks = new MachineDisks(folder, record, spaceHandler);
         boolean done = false;
         try {
             disks.openImages(record.volumes());
@@ -47,7 +47,7 @@ final class MachineDisks implements Closeable {
         }
     }
 
-    HostFolder folder() {
+    LocalDirectory folder() {
         return folder;
     }
 
@@ -64,11 +64,10 @@ final class MachineDisks implements Closeable {
         record = fresh;
     }
 
-    /// Takes on the volumes that an agent reports. One that is new begins with zeroes; one that has
-    /// become longer goes on with them.
+    /// Adopts the volumes that an agent reports. New volumes, and the new parts of grown ones, start as zeroes.
     ///
-    /// @return the numbers of the volumes, in the order of the report
-    /// @throws IOException if one has become shorter, with a sentence for the agent's operator
+    /// @return the volume numbers, in the order of the report
+    /// @throws IOException if a volume has shrunk
     List<Integer> take(List<Message.Volume> reported) throws IOException {
         List<Volume> volumes = new ArrayList<>(record.volumes());
         List<Integer> numbers = merge(reported, volumes);
@@ -92,11 +91,16 @@ final class MachineDisks implements Closeable {
             long bytes = Math.multiplyExact(volume.sizeSectors(), Protocol.SECTOR_BYTES);
             int number = volumes.stream().map(Volume::name).toList().indexOf(volume.name());
             if (!Protocol.NAME.matcher(volume.name()).matches()) {
-                throw new IOException("'%s' is no name for a volume".formatted(volume.name()));
+                throw new IOException("invalid volume name '%s'".formatted(volume.name()));
             }
             if (number >= 0 && volumes.get(number).bytes() > bytes) {
-                throw new IOException("volume %s has %d bytes, and the hub's replica %d: protect it under another name"
-                        .formatted(volume.name(), bytes, volumes.get(number).bytes()));
+                throw new IOException(
+                        ("volume %s has %d bytes, but its replica has %d. A volume cannot shrink; protect the disk "
+                                        + "under another volume name")
+                                .formatted(
+                                        volume.name(),
+                                        bytes,
+                                        volumes.get(number).bytes()));
             }
             Volume now = new Volume(volume.name(), bytes);
             if (number < 0) {
@@ -111,17 +115,18 @@ final class MachineDisks implements Closeable {
         return numbers;
     }
 
-    /// A machine goes home with all its disks or not at all.
+    /// Checks that an agent reports every volume, as a failback requires.
     ///
     /// @return whether the agent has no other volumes, and all have the recorded sizes
-    /// @throws IOException if an agent does not report one, with a sentence for its operator
+    /// @throws IOException if a volume is missing
     boolean checkAllIn(List<Message.Volume> reported) throws IOException {
         List<String> names = reported.stream().map(Message.Volume::name).toList();
         for (Volume volume : record.volumes()) {
             if (!names.contains(volume.name())) {
-                throw new IOException(("the machine comes home with all its disks, and volume %s is missing here:"
-                                + " protect a disk of %d bytes under that name")
-                        .formatted(volume.name(), volume.bytes()));
+                throw new IOException(
+                        ("a failback needs all volumes, but volume %s is missing on the source host. Add a disk of %d "
+                                        + "bytes under that name")
+                                .formatted(volume.name(), volume.bytes()));
             }
         }
         return reported.stream()
@@ -138,9 +143,11 @@ final class MachineDisks implements Closeable {
             }
             images.get(number).grow(volume.bytes());
         }
-        replica = new Replica(journal, List.copyOf(images), roomWait);
+        replica = new Replica(journal, List.copyOf(images), spaceHandler);
     }
 
+    /// Opens or creates an image and its checksum file.
+    ///
     /// @param isRecorded whether `machine.json` lists the volume, so that its image must exist
     private ReplicaImage openImage(Volume volume, boolean isRecorded) throws IOException {
         List<String> names = folder.names();

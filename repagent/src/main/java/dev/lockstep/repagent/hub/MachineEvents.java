@@ -34,7 +34,7 @@ final class MachineEvents {
     }
 
     /// Reports a state if it differs from the previous one.
-    void state(ProtectionState now, Progress progress) {
+    void state(ProtectionState now, ReplicationProgress progress) {
         if (now == state) {
             return;
         }
@@ -57,7 +57,7 @@ final class MachineEvents {
         state = now;
     }
 
-    private String cause(ProtectionState now, Progress progress) {
+    private String cause(ProtectionState now, ReplicationProgress progress) {
         Message.Point last = progress.last();
         return switch (now) {
             case EMPTY, BEHIND ->

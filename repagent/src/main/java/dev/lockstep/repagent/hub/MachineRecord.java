@@ -12,11 +12,12 @@ import java.util.List;
 import java.util.UUID;
 import org.jspecify.annotations.Nullable;
 
-/// What a hub knows of a machine besides its disks, in the file `machine.json`.
+/// The metadata of a machine, stored in `machine.json`.
 ///
-/// @param generation which life of the machine this is; its agent must know it
-/// @param volumes by their number
-/// @param recovered null while the machine is protected
+/// @param generation identifies the history of the replicas; an agent with another generation must compare
+///     everything
+/// @param volumes by volume number
+/// @param recovered null unless the machine runs on the hub
 record MachineRecord(
         UUID generation, List<Volume> volumes, @Nullable Recovered recovered) {
     private static final String FILE = "machine.json";
@@ -27,7 +28,7 @@ record MachineRecord(
 
     /// A disk of the machine.
     record Volume(String name, long bytes) {
-        /// The file with its newest state.
+        /// Returns the name of the replica image.
         String image() {
             return name + ".raw";
         }
@@ -38,14 +39,14 @@ record MachineRecord(
         }
     }
 
-    /// The machine runs here.
+    /// The state of a machine that runs on the hub.
     ///
-    /// @param segment the first number of the one that began at the moment to which it went back
-    /// @param before the generation of the side from which it came
-    /// @param returning whether its disks are being copied back to there
+    /// @param segment the first number of the segment that starts at its recovery point
+    /// @param before the generation of the source host
+    /// @param returning whether a failback has been requested
     record Recovered(long segment, UUID before, boolean returning) {}
 
-    /// A machine that nobody knows yet.
+    /// Returns the record of a new machine.
     static MachineRecord fresh() {
         return new MachineRecord(UUID.randomUUID(), List.of(), null);
     }
@@ -54,8 +55,8 @@ record MachineRecord(
         return Files.exists(folder.resolve(FILE));
     }
 
-    /// @throws IOException with one sentence if the file is no such record
-    static MachineRecord load(HostFolder folder) throws IOException {
+    /// Reads and validates the record.
+    static MachineRecord load(LocalDirectory folder) throws IOException {
         Path file = folder.path().resolve(FILE);
         try {
             JsonNode json = Json.parse(Files.readString(file));
@@ -84,11 +85,11 @@ record MachineRecord(
                                     recovered.path("returning").asBoolean())
                             : null);
         } catch (IOException | IllegalArgumentException e) {
-            throw new IOException("%s cannot be understood: %s".formatted(file, e.getMessage()), e);
+            throw new IOException("cannot read %s: %s".formatted(file, e.getMessage()), e);
         }
     }
 
-    void store(HostFolder folder) throws IOException {
+    void store(LocalDirectory folder) throws IOException {
         ObjectNode json = Json.of(this).put("version", VERSION);
         folder.store(FILE, Json.text(json.put(CHECKSUM, checksum(json))) + "\n");
     }

@@ -8,20 +8,20 @@ import java.time.ZoneId;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// A machine as `hub-status` tells of it.
+/// The status of a machine. The component names are the keys of `hub-status` and part of the metric names.
 ///
-/// @param state [ProtectionState#label]
-/// @param sentence what that means
-/// @param advice what the operator can do about it
-/// @param error why it is paused, or what its agent cannot read, or null
-/// @param connected whether its agent is
-/// @param lagSeconds how old the newest moment is, or null if there is none
-/// @param waitingBytes what waits at the agent to be sent
-/// @param staleBytes what the hub has yet to read
-/// @param oldest the time of the oldest moment, or null
-/// @param newest that of the newest
-/// @param moments how many there are
-/// @param journalBytes what they take
+/// @param state a [ProtectionState#label]
+/// @param sentence the meaning of the state
+/// @param advice the recommended action
+/// @param error why replication is paused, what is damaged, or what the agent cannot read; otherwise null
+/// @param connected whether the agent is connected
+/// @param lagSeconds the age of the newest recovery point, or null if there is none
+/// @param waitingBytes the size of the agent's send queue
+/// @param staleBytes the amount still to be copied
+/// @param oldest the time of the oldest recovery point, or null
+/// @param newest the time of the newest recovery point, or null
+/// @param moments the number of recovery points
+/// @param journalBytes the size of the journal
 /// @param damagedFiles the number of files in which damage has been found since the hub started
 /// @param uncheckedBytes the size of the image ranges whose checksums are still being computed
 record MachineStatus(
@@ -42,15 +42,19 @@ record MachineStatus(
         long uncheckedBytes,
         List<Volume> volumes) {
 
-    /// What a machine is at this moment.
+    /// Returns the current status of an open machine.
     ///
-    /// @param homeBytes what is left to be copied home, or null
+    /// @param failbackBytes the amount that a running failback still has to copy, or null
     static MachineStatus of(
-            String name, MachineDisks disks, ProtectionState state, Progress progress, @Nullable Long homeBytes) {
+            String name,
+            MachineDisks disks,
+            ProtectionState state,
+            ReplicationProgress progress,
+            @Nullable Long failbackBytes) {
         Journal journal = disks.replica().journal();
-        List<RecoveryPoint> moments = journal.moments();
+        List<RecoveryPoint> points = journal.points();
         Message.Point last = progress.last();
-        Instant newest = moments.isEmpty() ? null : moments.getLast().time();
+        Instant newest = points.isEmpty() ? null : points.getLast().time();
         if (last != null && last.exact()) {
             newest = Instant.ofEpochMilli(last.timeMillis());
         }
@@ -77,10 +81,10 @@ record MachineStatus(
                 progress.isConnected(),
                 lag == null ? null : Math.max(0, lag.toSeconds()),
                 last == null ? 0 : last.waitingBytes(),
-                homeBytes != null ? homeBytes : last == null ? 0 : last.staleBytes(),
-                moments.isEmpty() ? null : time(moments.getFirst().time()),
+                failbackBytes != null ? failbackBytes : last == null ? 0 : last.staleBytes(),
+                points.isEmpty() ? null : time(points.getFirst().time()),
                 newest == null ? null : time(newest),
-                moments.size(),
+                points.size(),
                 journal.bytes(),
                 damage.size(),
                 disks.replica().images().stream()
@@ -89,7 +93,7 @@ record MachineStatus(
                 disks.record().volumes());
     }
 
-    /// A machine that could not be opened.
+    /// Returns the status of a machine that could not be opened.
     static MachineStatus failed(String name, String error) {
         return new MachineStatus(
                 name,
@@ -111,6 +115,6 @@ record MachineStatus(
     }
 
     static String time(Instant time) {
-        return When.local(time, ZoneId.systemDefault());
+        return RecoveryPointSelector.local(time, ZoneId.systemDefault());
     }
 }

@@ -6,10 +6,9 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// What several segments, oldest first, have together: of a cluster that more than one of them
-/// saved, the oldest bytes.
+/// Walks several segments, oldest first, as if they were one. If more than one has a cluster, the oldest wins.
 final class MergedSegments {
-    /// Whoever is told what there is, piece by piece, without gaps.
+    /// Receives the pieces of a range in order, without gaps.
     @FunctionalInterface
     interface Visitor {
         /// Receives consecutive clusters that come from the same run.
@@ -32,7 +31,7 @@ final class MergedSegments {
 
     private MergedSegments() {}
 
-    /// Tells of the clusters from one key to before another.
+    /// Visits the clusters from the key `from` to before `to`.
     static void walk(List<Segment> all, long from, long to, Visitor visitor) throws IOException {
         walk(all, from, to, Long.MAX_VALUE, visitor);
     }
@@ -42,7 +41,7 @@ final class MergedSegments {
         List<Segment> segments =
                 all.stream().filter(segment -> segment.mayHave(from, to)).toList();
         @Nullable SavedRun[] next = new SavedRun[segments.size()];
-        // Those after the first ones are asked when nothing older has the cluster.
+        // A newer segment is consulted only when no older one has the cluster.
         int asked = 0;
         for (long at = from, pieces = 0; at < to && pieces < piecesMax; pieces++) {
             long end = to;

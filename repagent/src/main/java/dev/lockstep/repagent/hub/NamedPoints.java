@@ -16,19 +16,22 @@ import org.slf4j.LoggerFactory;
 record NamedPoints(
         String name,
         Journal journal,
-        Progress progress,
+        ReplicationProgress progress,
         @Nullable AgentLink link) {
     private static final Logger LOG = LoggerFactory.getLogger(NamedPoints.class);
     private static final Duration MARK_TIMEOUT = Duration.ofSeconds(60);
     private static final Duration FINAL_TIMEOUT = Duration.ofSeconds(5);
 
-    /// Gives a name to this moment.
+    /// Creates a named recovery point and waits until it is stored.
     RecoveryPoint create(String mark, boolean quiesce) throws IOException, InterruptedException {
         if (!Protocol.NAME.matcher(mark).matches() || mark.equals(ProtectedMachine.TEST)) {
-            throw new IOException("'%s' is no name for a moment".formatted(mark));
+            throw new IOException(
+                    ("invalid recovery point name '%s': use 1 to 64 letters, digits, '.', '_' and '-'. The name "
+                                    + "'test' is reserved")
+                            .formatted(mark));
         }
-        if (journal.moments().stream().anyMatch(moment -> moment.name().equals(mark))) {
-            throw new IOException("%s has a moment '%s' already".formatted(name, mark));
+        if (journal.points().stream().anyMatch(point -> point.name().equals(mark))) {
+            throw new IOException("%s already has a recovery point '%s'".formatted(name, mark));
         }
         AgentLink agent = link;
         if (agent == null) {
@@ -36,21 +39,24 @@ record NamedPoints(
         }
         Message.Point point = progress.await(mark, quiesce, agent, MARK_TIMEOUT);
         if (!point.exact()) {
-            throw new IOException("%s is not whole here yet, %d bytes are to come: try again when it is protected"
-                    .formatted(name, point.staleBytes()));
+            throw new IOException(
+                    ("cannot create a recovery point: %s is still synchronising, with %d bytes left. Try again "
+                                    + "when it is protected")
+                            .formatted(name, point.staleBytes()));
         }
         if (quiesce && !point.quiesced()) {
-            throw new IOException(("the moment '%s' is there, but the guest was not frozen for it: its agent needs"
-                            + " a --freeze-hook that works, and says why one has failed")
-                    .formatted(mark));
+            throw new IOException(
+                    ("the recovery point '%s' was created, but the guest was not frozen. Check that the agent has "
+                                    + "a --freeze-hook, and see its log")
+                            .formatted(mark));
         }
-        return journal.moments().stream()
-                .filter(moment -> moment.name().equals(mark))
+        return journal.points().stream()
+                .filter(each -> each.name().equals(mark))
                 .findFirst()
-                .orElseThrow(() -> new IOException("the moment was not kept: try again"));
+                .orElseThrow(() -> new IOException("the recovery point was not stored. Try again"));
     }
 
-    /// A planned change of sides loses nothing, if the agent is still there to answer.
+    /// Requests a last recovery point before a failover, so that a planned one loses no writes.
     void createFinal() throws InterruptedException {
         AgentLink agent = link;
         if (agent != null) {
@@ -58,7 +64,10 @@ record NamedPoints(
                 String last = "last-" + Instant.now().getEpochSecond();
                 Message.Point _ = progress.await(last, false, agent, FINAL_TIMEOUT);
             } catch (IOException e) {
-                LOG.info("{}: its last moment is what there is: {}", name, e.getMessage());
+                LOG.info(
+                        "{}: using the newest stored recovery point, because the agent did not provide a final one: {}",
+                        name,
+                        e.getMessage());
             }
         }
     }

@@ -19,43 +19,43 @@ import java.util.Map;
 import java.util.concurrent.ConcurrentSkipListMap;
 import org.jspecify.annotations.Nullable;
 
-/// A segment that is being written, by one thread. Others see a run once its bytes are in the file,
-/// which is long before they are overwritten on the disk.
+/// A segment that one thread is writing. Readers see a run once its data is in the file, which is before the image
+/// is overwritten.
 final class OpenSegment implements Segment, Closeable {
-    /// The most that is saved at once.
+    /// The most data in an entry of any release.
     static final int SAVED_BYTES_MAX = 1 << 20;
 
     /// The most data in one entry. A read verifies a whole entry, and damage costs a whole entry. Earlier
     /// releases wrote entries of up to [#SAVED_BYTES_MAX].
     private static final int ENTRY_BYTES_MAX = 64 << 10;
 
-    /// Files are multiples of it.
+    /// The size of a sealed file is a multiple of this.
     private static final long SECTOR_BYTES = 512;
 
-    private final Folder folder;
+    private final MachineDirectory folder;
     private final Span span;
     private final @Nullable RecoveryPoint start;
     private final BlockDevice device;
     private final HostFile file;
     private final ConcurrentSkipListMap<Long, SavedRun> runs = new ConcurrentSkipListMap<>();
 
-    /// What follows in the file.
+    /// The entries not yet written to the file.
     private final ByteBuffer buffer = ByteBuffer.allocate(2 * SAVED_BYTES_MAX).order(ByteOrder.LITTLE_ENDIAN);
 
-    /// Where the buffer belongs in the file: what is before can be read.
+    /// The end of the readable part of the file, where the buffer will be written.
     private volatile long written;
 
-    /// How much of the file was synced.
+    /// The end of the synced part of the file.
     private long durable;
 
     private long confirmed;
 
-    /// The map would count them one by one.
+    /// The number of runs. The map's own `size` takes linear time.
     private int runCount;
 
     private volatile @Nullable Damage damage;
 
-    private OpenSegment(Folder folder, Span span, @Nullable RecoveryPoint start, BlockDevice device) {
+    private OpenSegment(MachineDirectory folder, Span span, @Nullable RecoveryPoint start, BlockDevice device) {
         this.folder = folder;
         this.span = span;
         this.start = start;
@@ -63,11 +63,11 @@ final class OpenSegment implements Segment, Closeable {
         this.file = HostFile.ofImage(new Gate(device));
     }
 
-    /// Begins a segment.
+    /// Creates a segment.
     ///
-    /// @param start the moment that the disks show, if they do
-    /// @param confirmed everything up to this number is on the images
-    static OpenSegment create(Folder folder, Span span, @Nullable RecoveryPoint start, long confirmed)
+    /// @param start the recovery point that the images now show, or null
+    /// @param confirmed the sequence number up to which all changes are durable in the images
+    static OpenSegment create(MachineDirectory folder, Span span, @Nullable RecoveryPoint start, long confirmed)
             throws IOException {
         BlockDevice device = folder.create(span.fileName());
         OpenSegment segment = new OpenSegment(folder, span, start, device);
@@ -83,7 +83,7 @@ final class OpenSegment implements Segment, Closeable {
                                 UTF_8.encode(start.name())));
         boolean done = false;
         try {
-            // Those before it may go from now on, and it tells what is confirmed.
+            // The older segments may be deleted from now on, so this one must record the confirmed number.
             segment.sync();
             done = true;
             return segment;
@@ -94,11 +94,11 @@ final class OpenSegment implements Segment, Closeable {
         }
     }
 
-    /// Opens what a crash left, up to its last whole entry, or returns null if there is nothing.
+    /// Opens an unsealed segment up to its last complete entry. Returns null if it has none.
     ///
-    /// @param isNewest whether it may lack its end, or everything
-    /// @throws IOException also if it is damaged
-    static @Nullable OpenSegment recover(Folder folder, Span span, boolean isNewest) throws IOException {
+    /// @param isNewest whether a crash may have cut it short
+    /// @throws IOException also if the segment is damaged
+    static @Nullable OpenSegment recover(MachineDirectory folder, Span span, boolean isNewest) throws IOException {
         try (Arena arena = Arena.ofConfined()) {
             MemorySegment file = folder.map(span.fileName(), arena);
             JournalEntry begin = JournalEntry.at(file, 0);
@@ -127,7 +127,7 @@ final class OpenSegment implements Segment, Closeable {
         }
     }
 
-    /// @return whether the index follows, so that nothing is missing
+    /// Reads the entries and returns whether the index follows them, in which case none is missing.
     private boolean scan(MemorySegment map) {
         long at = written;
         JournalEntry next = JournalEntry.at(map, at);
@@ -144,9 +144,9 @@ final class OpenSegment implements Segment, Closeable {
         return next != null && next.kind() == Kind.INDEX;
     }
 
-    /// Saves what clusters hold, none of which it has yet.
+    /// Saves the before-images of clusters that the segment does not have yet.
     ///
-    /// @param old whole clusters, at most [#SAVED_BYTES_MAX]
+    /// @param old whole clusters
     void save(long key, ByteBuffer old) throws IOException {
         for (int at = 0; at < old.remaining(); at += ENTRY_BYTES_MAX) {
             ByteBuffer piece = old.slice(old.position() + at, Math.min(ENTRY_BYTES_MAX, old.remaining() - at));
@@ -165,14 +165,15 @@ final class OpenSegment implements Segment, Closeable {
         put(new JournalEntry(Kind.SAVED, key, 1, 1));
     }
 
-    /// Saves that clusters hold zeroes.
+    /// Records that clusters held zeroes.
     void saveZeroes(long key, int count) throws IOException {
         put(new JournalEntry(Kind.SAVED, key, 0, count));
     }
 
-    /// Everything up to this number is on the images, and durable. So is that after the next sync.
+    /// Records that all changes up to a sequence number are durable in the images. The entry is durable after the
+    /// next [#sync].
     void confirm(long sequence) throws IOException {
-        // The entry also says that all before it is durable, as one that found no room may not be.
+        // The entry also asserts that all earlier entries are durable, which a failed write may have prevented.
         if (durable < written + buffer.position()) {
             sync();
         }
@@ -185,37 +186,38 @@ final class OpenSegment implements Segment, Closeable {
         return runCount;
     }
 
-    /// Makes durable what was saved and confirmed.
+    /// Makes all entries durable.
     void sync() throws IOException {
         drain();
         file.sync();
         durable = written;
     }
 
-    /// Completes the file and closes it.
+    /// Writes the index and the end entry, and closes the file.
     SealedSegment seal() throws IOException {
         drain();
         long index = written;
         ByteBuffer sorted = littleEndian(runs.size() * SealedSegment.RUN_BYTES);
-        Places places = runs.size() > Places.RUNS_MAX ? Places.everywhere() : new Places();
+        SegmentSummary summary =
+                runs.size() > SegmentSummary.RUNS_MAX ? SegmentSummary.everywhere() : new SegmentSummary();
         for (SavedRun run : runs.values()) {
             sorted.putLong(run.key()).putLong(run.position()).putLong(run.count());
-            places.add(run);
+            summary.add(run);
         }
         write(index, new JournalEntry(Kind.INDEX, 0, 0, runs.size(), sorted.flip()));
         file.sync();
-        // The end tells that everything before it is there, so it comes later.
+        // The end entry asserts that everything before it is present, so it is written after the sync.
         long length = index + 2 * JournalEntry.HEADER_BYTES + sorted.limit();
         length = Math.ceilDiv(length, SECTOR_BYTES) * SECTOR_BYTES;
         JournalEntry last = new JournalEntry(Kind.END, index, confirmed, runs.size());
         write(length - JournalEntry.HEADER_BYTES, last);
         file.cut(length);
         if (span.isMerged()) {
-            // What it was made of is deleted next.
+            // The inputs of the merge are deleted next.
             file.sync();
         }
         close();
-        return new SealedSegment(folder, span, start, last, length, places, damage);
+        return new SealedSegment(folder, span, start, last, length, summary, damage);
     }
 
     @Override
@@ -250,14 +252,13 @@ final class OpenSegment implements Segment, Closeable {
         return found == null ? null : found.getValue();
     }
 
-    /// Where the clusters from a key on end that it has, or will have once it is synced; the key
-    /// itself if it lacks the first.
+    /// Returns the end of the run that contains a key, synced or not, or the key itself if there is none.
     long savedUntil(long key) {
         Map.Entry<Long, SavedRun> found = runs.floorEntry(key);
         return found == null ? key : Math.max(key, found.getValue().end());
     }
 
-    /// The first cluster after a key that it has.
+    /// Returns the first saved cluster after a key.
     long nextSaved(long key) {
         Long found = runs.higherKey(key);
         return found == null ? Long.MAX_VALUE : found;
@@ -313,7 +314,7 @@ final class OpenSegment implements Segment, Closeable {
         runCount++;
     }
 
-    /// If it fails, the next call does it again.
+    /// Writes the buffer to the file. After a failure, the next call retries.
     private void drain() throws IOException {
         if (buffer.position() > 0) {
             long from = written;

@@ -7,7 +7,7 @@ import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.hub.MachineRecord.Recovered;
 import dev.lockstep.repagent.hub.MachineRecord.Volume;
-import dev.lockstep.repagent.hub.Progress.Disconnect;
+import dev.lockstep.repagent.hub.ReplicationProgress.Disconnect;
 import java.io.Closeable;
 import java.io.IOException;
 import java.time.Duration;
@@ -21,43 +21,42 @@ import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.BiConsumer;
 import org.jspecify.annotations.Nullable;
 
-/// A machine whose disks the hub keeps, and what its operator does with it.
+/// A machine on the hub: its replica, its agent's connection, and the operations of recovery and failback.
 final class ProtectedMachine implements Closeable {
     static final String TEST = "test";
-    private static final Duration CHANGE_PATIENCE = Duration.ofSeconds(5);
+    private static final Duration LOCK_TIMEOUT = Duration.ofSeconds(5);
 
-    /// Those who use exports.
+    /// The NBD clients of the hub.
     interface Clients {
-        /// Hangs up on them.
-        void leave(Export export) throws InterruptedException;
+        /// Disconnects the clients of an export.
+        void disconnect(Export export) throws InterruptedException;
 
-        /// Whether there are any.
-        boolean use(Export export);
+        /// Whether an export has clients.
+        boolean hasClients(Export export);
     }
 
     private final String name;
     private final MachineDisks disks;
     private final Clients clients;
-    private final Views views = new Views(InstantSource.system());
-    private final Progress progress;
+    private final ViewCache views = new ViewCache(InstantSource.system());
+    private final ReplicationProgress progress;
     private final Verifier verifier;
     private final MachineEvents events;
     private volatile boolean isStopping;
 
-    /// Guards: link, test, recovered and the record. Held while one of them changes, which may take
-    /// as long as the disks do; nobody who serves clients waits for it.
+    /// Guards `link`, `test`, `recovered`, `events` and the record. Held across I/O; NBD clients never wait for it.
     private final ReentrantLock changing = new ReentrantLock();
 
     private volatile @Nullable AgentLink link;
-    private volatile @Nullable Branch test;
-    private volatile @Nullable Branch recovered;
-    private volatile @Nullable Homecoming coming;
+    private volatile @Nullable WritableClone test;
+    private volatile @Nullable WritableClone recovered;
+    private volatile @Nullable Failback failback;
 
     private ProtectedMachine(
-            String name, HostFolder folder, Clients clients, BiConsumer<String, ObjectNode> sink, boolean hadFailed)
+            String name, LocalDirectory folder, Clients clients, BiConsumer<String, ObjectNode> sink, boolean hadFailed)
             throws IOException {
         this.name = name;
-        this.progress = new Progress(name, this::reportChanges);
+        this.progress = new ReplicationProgress(name, this::reportChanges);
         this.disks = MachineDisks.open(folder, progress);
         this.clients = clients;
         this.verifier = new Verifier(name, disks);
@@ -69,19 +68,24 @@ final class ProtectedMachine implements Closeable {
     /// @param events receives the name and data of each QMP event
     /// @param hadFailed whether the machine was reported as failed until now
     static ProtectedMachine open(
-            String name, HostFolder folder, Clients clients, BiConsumer<String, ObjectNode> events, boolean hadFailed)
+            String name,
+            LocalDirectory folder,
+            Clients clients,
+            BiConsumer<String, ObjectNode> events,
+            boolean hadFailed)
             throws IOException {
         ProtectedMachine machine = new ProtectedMachine(name, folder, clients, events, hadFailed);
-        Recovered runs = machine.disks.record().recovered();
-        if (runs != null) {
-            List<Segment> since = machine.journal().since(runs.segment());
+        Recovered recovery = machine.disks.record().recovered();
+        if (recovery != null) {
+            List<Segment> since = machine.journal().since(recovery.segment());
             if (since.isEmpty()) {
-                throw new IOException("%s was recovered to a moment that its journal has no longer: restore %s"
-                        .formatted(name, folder.path()));
+                throw new IOException(
+                        "%s was recovered from a recovery point that is missing from its journal. Restore the directory %s"
+                                .formatted(name, folder.path()));
             }
-            machine.recovered = Branch.recovered(name, machine.disks, since.getFirst(), false);
+            machine.recovered = WritableClone.recovered(name, machine.disks, since.getFirst(), false);
         } else {
-            Branch.forget(machine.disks);
+            WritableClone.forget(machine.disks);
         }
         machine.verifier.computeMissingChecksums();
         return machine;
@@ -91,13 +95,13 @@ final class ProtectedMachine implements Closeable {
         return verifier;
     }
 
-    Views views() {
+    ViewCache views() {
         return views;
     }
 
     private ProtectionState state() {
         return ProtectionState.of(
-                disks.record().recovered(), test != null, journal().hasMoments(), progress);
+                disks.record().recovered(), test != null, journal().hasPoints(), progress);
     }
 
     /// Logs changes of state and damage, and sends them as events. Does nothing while another thread is
@@ -132,22 +136,21 @@ final class ProtectedMachine implements Closeable {
         return name;
     }
 
-    /// Its oldest moment has gone, since the disk is nearly full.
-    void spared() {
-        progress.spared();
+    /// Records that the oldest recovery point was deleted for lack of space.
+    void pointDropped() {
+        progress.pointDropped();
     }
 
-    /// What its disks held before.
     Journal journal() {
         return disks.replica().journal();
     }
 
-    /// Follows an agent until it leaves.
+    /// Serves an agent until its connection ends.
     ///
     /// @return the error that ended replication, which has been logged; null if there was none
     /// @throws IOException with the reason why the agent was rejected or a failback was interrupted
     @Nullable
-    String follow(Message.Hello hello, MessageChannel channel) throws IOException, InterruptedException {
+    String serve(Message.Hello hello, MessageChannel channel) throws IOException, InterruptedException {
         Message.Welcome welcome = welcome(hello);
         channel.write(welcome);
         channel.flush();
@@ -155,14 +158,14 @@ final class ProtectedMachine implements Closeable {
             throw new IOException("the agent did not report its volumes");
         }
         if (welcome.returning()) {
-            Branch runsHere = recovered;
-            if (runsHere == null) {
-                throw new IOException("%s has just come home".formatted(name));
+            WritableClone clone = recovered;
+            if (clone == null) {
+                throw new IOException("the failback of %s has just completed".formatted(name));
             }
             // The volumes keep their sizes until the failback ends, because the recovered disks have them.
             boolean isSameLayout = disks.checkAllIn(volumes);
-            greet(channel, volumes, disks.numbers(volumes));
-            goHome(new Homecoming(channel, runsHere.written(), isSameLayout), runsHere);
+            handshake(channel, volumes, disks.numbers(volumes));
+            runFailback(new Failback(channel, clone.written(), isSameLayout), clone);
             return null;
         }
         AgentLink joined = join(channel, volumes);
@@ -187,32 +190,33 @@ final class ProtectedMachine implements Closeable {
         }
     }
 
-    /// What an earlier connection brought is applied before, so that the agent is told of it.
+    /// Accepts or rejects an agent. An earlier connection is drained first, so that the reply covers its writes.
     private Message.Welcome welcome(Message.Hello hello) throws IOException, InterruptedException {
-        if (!changing.tryLock(CHANGE_PATIENCE.toSeconds(), TimeUnit.SECONDS)) {
-            throw new IOException("%s is being changed at the hub; it goes on when that is done".formatted(name));
+        if (!changing.tryLock(LOCK_TIMEOUT.toSeconds(), TimeUnit.SECONDS)) {
+            throw new IOException("an operation on %s is in progress on the hub. The agent will retry".formatted(name));
         }
         try {
             MachineRecord record = disks.record();
             boolean isKnown = hello.generation().equals(record.generation());
-            Recovered runs = record.recovered();
-            boolean isOldSide = runs != null
-                    && (hello.generation().equals(runs.before())
+            Recovered recovery = record.recovered();
+            boolean isSourceHost = recovery != null
+                    && (hello.generation().equals(recovery.before())
                             || hello.generation().equals(Protocol.RETURNING));
-            if (runs != null && runs.returning() && isOldSide) {
+            if (recovery != null && recovery.returning() && isSourceHost) {
                 return new Message.Welcome(
-                        Protocol.VERSION, runs.before(), journal().confirmed(), true);
+                        Protocol.VERSION, recovery.before(), journal().confirmed(), true);
             }
-            checkRunsThere();
+            checkNotRecovered();
             if (hello.generation().equals(Protocol.RETURNING)
                     && record.volumes().isEmpty()) {
-                throw new IOException(("the disks of %s are half one state and half another, since another hub was"
-                                + " bringing them up to date: let the agent call that one")
-                        .formatted(name));
+                throw new IOException(
+                        ("the disks of %s are inconsistent because a failback from another hub is unfinished. Connect "
+                                        + "the agent to that hub")
+                                .formatted(name));
             }
             if (!isKnown && link != null) {
                 throw new IOException(
-                        "another agent protects %s at the moment: give this machine another name".formatted(name));
+                        "another agent is connected as %s. Give this machine a different --name".formatted(name));
             }
             endLink();
             if (!isKnown || record.volumes().isEmpty()) {
@@ -226,11 +230,12 @@ final class ProtectedMachine implements Closeable {
         }
     }
 
-    private void checkRunsThere() throws IOException {
+    private void checkNotRecovered() throws IOException {
         if (disks.record().recovered() != null) {
-            throw new IOException(("%s was recovered at the hub and runs there, so nothing is taken from its old"
-                            + " side; to bring it home say there: lockstep hub return %s")
-                    .formatted(name, name));
+            throw new IOException(
+                    ("%s was recovered at the hub, so writes from the source host are rejected. To fail back, run "
+                                    + "on the hub: lockstep hub return %s")
+                            .formatted(name, name));
         }
     }
 
@@ -238,10 +243,10 @@ final class ProtectedMachine implements Closeable {
             throws IOException, InterruptedException {
         changing.lock();
         try {
-            checkRunsThere();
+            checkNotRecovered();
             endLink();
             List<Integer> numbers = disks.take(volumes);
-            greet(channel, volumes, numbers);
+            handshake(channel, volumes, numbers);
             AgentLink joined = new AgentLink(
                     name, progress, channel, disks.replica(), disks.record().volumes(), Set.copyOf(numbers));
             link = joined;
@@ -252,7 +257,7 @@ final class ProtectedMachine implements Closeable {
         }
     }
 
-    private static void greet(MessageChannel channel, List<Message.Volume> volumes, List<Integer> numbers)
+    private static void handshake(MessageChannel channel, List<Message.Volume> volumes, List<Integer> numbers)
             throws IOException {
         for (int index = 0; index < volumes.size(); index++) {
             channel.write(new Message.StartProtect(
@@ -260,61 +265,60 @@ final class ProtectedMachine implements Closeable {
         }
     }
 
-    /// Has the agent's disks follow those here, until nobody has used these for a while. Then it
-    /// has the machine back.
-    private void goHome(Homecoming home, Branch branch) throws IOException, InterruptedException {
-        Homecoming old = coming;
+    /// Runs a failback, replacing one on an earlier connection.
+    private void runFailback(Failback copy, WritableClone clone) throws IOException, InterruptedException {
+        Failback old = failback;
         if (old != null) {
             old.end();
         }
         changing.lock();
         try {
-            if (recovered != branch || coming != old) {
-                throw new IOException("%s comes home over another connection".formatted(name));
+            if (recovered != clone || failback != old) {
+                throw new IOException("the failback of %s continues on another connection".formatted(name));
             }
-            coming = home;
+            failback = copy;
         } finally {
             unlockAndReport();
         }
         try {
-            follow(home, branch);
+            serve(copy, clone);
         } finally {
-            home.ended();
+            copy.ended();
         }
     }
 
-    private void follow(Homecoming home, Branch branch) throws IOException, InterruptedException {
-        home.runUntilIdle(() -> branch.exports().stream().anyMatch(clients::use));
+    private void serve(Failback copy, WritableClone clone) throws IOException, InterruptedException {
+        copy.runUntilIdle(() -> clone.exports().stream().anyMatch(clients::hasClients));
         changing.lock();
         try {
             recovered = null;
-            for (Export export : branch.exports()) {
-                clients.leave(export);
+            for (Export export : clone.exports()) {
+                clients.disconnect(export);
             }
-            while (home.follow()) {
-                // What was written last.
+            while (copy.sendDirty()) {
+                // Send the last writes.
             }
-            // The guest goes on there while the images here become what it has. If that is broken
-            // off, the agent's generation is not known here, and everything is compared.
+            // The guest resumes on the source host while the images are updated here. If that is interrupted, the
+            // agent's generation is unknown, so everything is compared.
             MachineRecord now =
                     new MachineRecord(UUID.randomUUID(), disks.record().volumes(), null);
             disks.store(now);
             UUID generation = UUID.randomUUID();
-            home.handOver(new Message.Handover(generation));
-            progress.hurry(false);
-            try (branch) {
-                branch.fold(disks.replica());
+            copy.handOver(new Message.Handover(generation));
+            progress.setAborting(false);
+            try (clone) {
+                clone.commitTo(disks.replica());
             }
-            Branch.forget(disks);
+            WritableClone.forget(disks);
             // If the agent has more or larger disks, its generation stays unknown, so that everything is compared.
-            if (home.isSameLayout()) {
+            if (copy.isSameLayout()) {
                 disks.store(now.with(generation));
             }
             progress.disconnected(
                     new Disconnect("the failback has completed; waiting for the agent to reconnect", true));
         } finally {
-            recovered = disks.record().recovered() == null ? null : branch;
-            coming = null;
+            recovered = disks.record().recovered() == null ? null : clone;
+            failback = null;
             unlockAndReport();
         }
     }
@@ -328,61 +332,62 @@ final class ProtectedMachine implements Closeable {
         }
     }
 
-    /// The export of a volume.
+    /// Returns the export of a volume.
     ///
-    /// @param when as [When] has it, `test`, or null: the disk that was recovered, or the newest
-    ///     moment
-    /// @throws IOException with one sentence if there is none
+    /// @param when a time or name, `test`, or null for the recovered disk or else the newest recovery point
     Export export(String volume, @Nullable String when) throws IOException {
         int number =
                 disks.record().volumes().stream().map(Volume::name).toList().indexOf(volume);
         if (number < 0) {
             throw new IOException("%s has no volume '%s'".formatted(name, volume));
         }
-        Branch branch = when == null ? recovered : when.equals(TEST) ? test : null;
-        if (branch != null) {
-            if (number >= branch.exports().size()) {
+        WritableClone clone = when == null ? recovered : when.equals(TEST) ? test : null;
+        if (clone != null) {
+            if (number >= clone.exports().size()) {
                 throw new IOException(
                         "volume '%s' was added to %s after the recovery test started".formatted(volume, name));
             }
-            return branch.exports().get(number);
+            return clone.exports().get(number);
         }
         if (when == null && disks.record().recovered() != null) {
-            throw new IOException("%s is going home at this moment".formatted(name));
+            throw new IOException("the failback of %s is completing. Try again in a few seconds".formatted(name));
         }
         if (TEST.equals(when)) {
-            throw new IOException("no recovery of %s is being tried: lockstep hub test %s".formatted(name, name));
+            throw new IOException(
+                    "no recovery test of %s is running. Start one with: lockstep hub test %s".formatted(name, name));
         }
         String title = "%s/%s%s".formatted(name, volume, when == null ? "" : "@" + when);
-        return views.get(title, clients, () -> disks.replica().view(title, number, When.find(journal(), when), false));
+        return views.get(
+                title,
+                clients,
+                () -> disks.replica().view(title, number, RecoveryPointSelector.find(journal(), when), false));
     }
 
-    /// What a listing shows: the newest moment of each volume, and what can be written to.
+    /// Returns the exports to list: the newest recovery point of each volume, and the writable disks.
     List<Export> exports() {
         List<Export> all = new ArrayList<>();
         for (Volume volume : disks.record().volumes()) {
             try {
                 all.add(export(volume.name(), null));
             } catch (IOException _) {
-                // There is no moment of it yet.
+                // The volume has no recovery point yet.
             }
         }
-        Branch tried = test;
-        if (tried != null) {
-            all.addAll(tried.exports());
+        WritableClone testClone = test;
+        if (testClone != null) {
+            all.addAll(testClone.exports());
         }
         return all;
     }
 
-    /// What the machine is at this moment.
     MachineStatus status() {
-        Homecoming home = coming;
-        return MachineStatus.of(name, disks, state(), progress, home == null ? null : home.leftBytes());
+        Failback copy = failback;
+        return MachineStatus.of(name, disks, state(), progress, copy == null ? null : copy.leftBytes());
     }
 
-    /// The moments that there are, oldest first.
-    List<RecoveryPoint> moments() {
-        return journal().moments();
+    /// Returns the recovery points, oldest first.
+    List<RecoveryPoint> points() {
+        return journal().points();
     }
 
     /// Creates a named recovery point.
@@ -390,87 +395,86 @@ final class ProtectedMachine implements Closeable {
         return new NamedPoints(name, journal(), progress, link).create(mark, quiesce);
     }
 
-    /// Begins to try a recovery.
-    Branch test(@Nullable String when) throws IOException {
+    /// Starts a recovery test.
+    WritableClone test(@Nullable String when) throws IOException {
         changing.lock();
         try {
             if (test != null) {
-                throw new IOException("a recovery of %s is being tried already: end it with --end".formatted(name));
+                throw new IOException("a recovery test of %s is already running. End it with --end".formatted(name));
             }
-            Branch begun = Branch.forTest(name, disks, When.find(journal(), when));
-            test = begun;
-            return begun;
+            WritableClone clone = WritableClone.forTest(name, disks, RecoveryPointSelector.find(journal(), when));
+            test = clone;
+            return clone;
         } finally {
             unlockAndReport();
         }
     }
 
-    /// Ends that, and forgets what was written.
+    /// Ends the recovery test and discards its writes.
     void endTest() throws IOException, InterruptedException {
         changing.lock();
         try {
-            Branch tried = test;
+            WritableClone testClone = test;
             test = null;
-            if (tried != null) {
-                close(tried);
+            if (testClone != null) {
+                close(testClone);
             }
         } finally {
             unlockAndReport();
         }
     }
 
-    /// Goes back to a moment, from which the machine runs here.
-    Branch recover(@Nullable String when) throws IOException, InterruptedException {
+    /// Fails the machine over to the hub, at a recovery point.
+    WritableClone recover(@Nullable String when) throws IOException, InterruptedException {
         changing.lock();
         try {
             if (recovered != null) {
-                throw new IOException("%s was recovered already".formatted(name));
+                throw new IOException("%s has already been recovered".formatted(name));
             }
             if (when == null) {
                 new NamedPoints(name, journal(), progress, link).createFinal();
             }
-            Segment start = When.find(journal(), when);
+            Segment start = RecoveryPointSelector.find(journal(), when);
             endLink();
             journal().sync();
-            Branch.forget(disks);
-            Branch begun = Branch.recovered(name, disks, start, true);
+            WritableClone.forget(disks);
+            WritableClone clone = WritableClone.recovered(name, disks, start, true);
             UUID before = disks.record().generation();
             disks.store(disks.record()
                     .with(UUID.randomUUID())
                     .with(new Recovered(start.span().first(), before, false)));
-            recovered = begun;
-            return begun;
+            recovered = clone;
+            return clone;
         } finally {
             unlockAndReport();
         }
     }
 
-    /// Lets the disks follow those here of the side from which the machine came, as soon as its
-    /// agent connects.
-    void goHome() throws IOException {
+    /// Requests a failback, which starts when the source host's agent connects.
+    void startFailback() throws IOException {
         changing.lock();
         try {
-            Recovered runs = disks.record().recovered();
-            if (runs == null) {
-                throw new IOException("%s does not run here".formatted(name));
+            Recovered recovery = disks.record().recovered();
+            if (recovery == null) {
+                throw new IOException("cannot fail back: %s has not been recovered on this hub".formatted(name));
             }
-            disks.store(disks.record().with(new Recovered(runs.segment(), runs.before(), true)));
+            disks.store(disks.record().with(new Recovered(recovery.segment(), recovery.before(), true)));
         } finally {
             unlockAndReport();
         }
     }
 
-    private void close(Branch branch) throws IOException, InterruptedException {
-        for (Export export : branch.exports()) {
-            clients.leave(export);
+    private void close(WritableClone clone) throws IOException, InterruptedException {
+        for (Export export : clone.exports()) {
+            clients.disconnect(export);
         }
-        branch.close();
+        clone.close();
     }
 
-    /// Closes views that nobody uses, and forgets moments that need not be kept.
-    void tidy(Set<String> used, Thinning thinning) throws IOException {
+    /// Closes unused views and applies the retention policy.
+    void maintain(Set<String> used, RetentionPolicy retention) throws IOException {
         views.sweep(used);
-        thinning.thin(journal());
+        retention.apply(journal());
     }
 
     @Override

@@ -6,38 +6,41 @@ import java.time.Duration;
 import java.util.Locale;
 import org.jspecify.annotations.Nullable;
 
-/// What a machine is to its hub. Each has a sentence, and one thing that the operator can do.
+/// The state of a machine on the hub, with a description and a recommended action.
 public enum ProtectionState {
-    /// No agent has reported its disks.
-    EMPTY("was never heard of", "start its agent: lockstep agent --name %s --hub ..."),
-    /// There is no moment yet, or the disks are on their way to the next one.
-    SYNCHRONISING("is being copied", "nothing: it is protected when its last byte is here"),
-    /// The newest moment is a few seconds old.
-    PROTECTED("can go back to any moment that `hub points` shows", "nothing"),
-    /// Moments are there, and newer writes are not.
+    /// There is no recovery point, and the agent is not connected.
+    EMPTY(
+            "has no recovery point, and its agent is not connected",
+            "start its agent: lockstep agent --name %s --hub ..."),
+    /// The disks are being copied, initially or after an interruption.
+    SYNCHRONISING("is being copied to the hub", "nothing; it is protected when the copy completes"),
+    /// The newest recovery point is a few seconds old at most.
+    PROTECTED("can be restored to any recovery point that `hub points` lists", "nothing"),
+    /// There are recovery points, but the agent is disconnected or silent.
     BEHIND(
-            "is not heard, and can go back to the moments before that",
-            "look after its agent and the network; if the machine is lost: lockstep hub recover %s"),
-    /// There is no room.
+            "is not being replicated, but its existing recovery points can be restored",
+            "check the agent and the network. If the source host is lost, run: lockstep hub recover %s"),
+    /// The hub has no free space.
     PAUSED(
-            "is no longer followed, since there is no room for what it writes",
-            "make room on the hub's disk: it goes on by itself"),
-    /// A recovery is being tried, and protection goes on.
-    TESTING("is protected, and a recovery of it is being tried", "when you are done: lockstep hub test %s --end"),
-    /// It runs here.
+            "is not being replicated because the hub's disk is full",
+            "free some space on the hub's disk; replication then resumes automatically"),
+    /// A recovery test is running, and replication continues.
+    TESTING("is being replicated, and a recovery test is running", "to end the test, run: lockstep hub test %s --end"),
+    /// The machine runs on the hub.
     RECOVERED(
-            "was recovered: its disks are served here for writing, and its old side is refused",
-            "to bring it home: lockstep hub return %s"),
-    /// It runs here, and its old side is being brought up to date.
+            "has writable disks on the hub, and the source host's agent is rejected",
+            "to fail back, run: lockstep hub return %s"),
+    /// The machine runs on the hub, and a failback has been requested.
     RETURNING(
-            "runs here, and its disks are being copied home",
-            "start its agent at home; when little is left, stop its guest here, and the agent serves it"),
-    /// Its files are damaged, or there is no room to open them.
+            "is running on the hub, and its disks are being copied back to the source host",
+            "start the agent on the source host. When little is left to copy, stop the guest on the hub"),
+    /// The machine's files are damaged, or there is no space to open them.
     FAILED(
             "cannot be opened",
-            "mend what the error says and restart the hub; as a last resort move its folder away first");
+            "fix the error and restart the hub. As a last resort, move the machine's directory away, "
+                    + "which discards its recovery points");
 
-    /// An agent tells of a moment each second.
+    /// The silence after which a machine is behind. An agent sends a point each second.
     static final Duration SILENCE_MAX = Duration.ofSeconds(10);
 
     private final String sentence;
@@ -48,23 +51,24 @@ public enum ProtectionState {
         this.advice = advice;
     }
 
-    /// What a machine is.
+    /// Derives the state of a machine.
     ///
-    /// @param runs null unless it was recovered
-    /// @param isTested whether a recovery is being tried
-    /// @param hasMoments whether there is one to go back to
-    static ProtectionState of(@Nullable Recovered runs, boolean isTested, boolean hasMoments, Progress progress) {
-        if (runs != null) {
-            return runs.returning() ? RETURNING : RECOVERED;
+    /// @param recovered null unless the machine runs on the hub
+    /// @param isTested whether a recovery test is running
+    /// @param hasPoints whether there is a recovery point
+    static ProtectionState of(
+            @Nullable Recovered recovered, boolean isTested, boolean hasPoints, ReplicationProgress progress) {
+        if (recovered != null) {
+            return recovered.returning() ? RETURNING : RECOVERED;
         }
         if (!progress.isConnected()) {
-            return hasMoments ? BEHIND : EMPTY;
+            return hasPoints ? BEHIND : EMPTY;
         }
         if (progress.pause() != null) {
             return PAUSED;
         }
         Message.Point last = progress.last();
-        if (last == null || !hasMoments || !last.exact()) {
+        if (last == null || !hasPoints || !last.exact()) {
             return SYNCHRONISING;
         }
         if (progress.isSilentFor(SILENCE_MAX)) {
@@ -73,17 +77,17 @@ public enum ProtectionState {
         return isTested ? TESTING : PROTECTED;
     }
 
-    /// As programs read it.
+    /// Returns the name used in JSON and metrics.
     public String label() {
         return name().toLowerCase(Locale.ROOT);
     }
 
-    /// What it means: `vm1 is being copied`.
+    /// Returns the description, a predicate such as `is being copied to the hub`.
     String sentence() {
         return sentence;
     }
 
-    /// What the operator of a machine can do about it.
+    /// Returns the recommended action.
     String advice(String machine) {
         return advice.formatted(machine);
     }

@@ -2,10 +2,10 @@ package dev.lockstep.repagent.hub;
 
 import java.time.Instant;
 
-/// A moment to which the machine's disks can go back: the agent's disks were exactly this.
+/// A point in time to which a machine's disks can be restored. All disks are crash-consistent at it.
 ///
-/// @param sequence the last write that it contains
-/// @param time when it was, by the agent's clock
-/// @param quiesced whether the guest had written everything it knew
-/// @param name what the operator called it, or empty
+/// @param sequence the sequence number of the last write that it contains
+/// @param time the time by the agent's clock
+/// @param quiesced whether the guest's file systems were frozen
+/// @param name the name given by the operator, or empty
 public record RecoveryPoint(long sequence, Instant time, boolean quiesced, String name) {}

@@ -11,60 +11,62 @@ import java.util.Objects;
 import java.util.Set;
 import java.util.stream.Stream;
 
-/// The newest state of a machine's disks, and its journal. One thread changes it.
+/// The images of a machine's disks together with their journal. One thread changes it.
 ///
-/// **The order on disk.** Old bytes are durable in the journal before they are overwritten, and the
-/// new ones are before their number is confirmed. So a crash at any moment leaves every moment of
-/// the journal whole, and whoever sends again what was not confirmed has the newest state back.
+/// **Write ordering.** Before-images are durable in the journal before the image is overwritten, and the new data is
+/// durable before its sequence number is confirmed. A crash therefore leaves every recovery point intact, and
+/// resending the unconfirmed writes restores the newest state.
 final class Replica {
     private final Journal journal;
     private final List<ReplicaImage> images;
-    private final RoomWait roomWait;
+    private final SpaceHandler spaceHandler;
 
-    /// @param images of the volumes, each as long as its volume
-    Replica(Journal journal, List<ReplicaImage> images, RoomWait roomWait) {
+    /// Creates a replica.
+    ///
+    /// @param images by volume number
+    Replica(Journal journal, List<ReplicaImage> images, SpaceHandler spaceHandler) {
         this.journal = journal;
         this.images = images;
-        this.roomWait = roomWait;
+        this.spaceHandler = spaceHandler;
     }
 
-    /// What is done when there is no room and only one moment is left.
+    /// Handles a full file system.
     @FunctionalInterface
-    interface RoomWait {
-        /// Waits before it is tried again.
+    interface SpaceHandler {
+        /// Waits before the next attempt, when no recovery point can be deleted.
         ///
-        /// @throws IOException if it is not to be tried again
-        void await(BlockException noRoom) throws IOException;
+        /// @throws IOException to give up
+        void await(BlockException noSpace) throws IOException;
 
-        /// The oldest moment has gone instead.
-        default void spared() {}
+        /// Called when the oldest recovery point was deleted to free space.
+        default void pointDropped() {}
     }
 
-    /// Makes changes, in their order. They are durable on return, and so is their number. Where
-    /// there is no room the oldest moments go.
+    /// Applies changes in order, and makes them and their sequence number durable. If the file system is full, the
+    /// oldest recovery points are deleted.
     ///
-    /// @param sequence that of the last change
+    /// @param sequence the sequence number of the last change
     void apply(List<VolumeChange> changes, long sequence) throws IOException {
-        makingRoom(() -> save(changes));
-        makingRoom(() -> write(changes));
-        // From here on nothing is written again: of two changes of a sector the older one would be
-        // there for a moment, while the number of both may be durable.
-        makingRoom(() -> journal.confirm(sequence));
+        retryWhenFull(() -> save(changes));
+        retryWhenFull(() -> write(changes));
+        // A retry must not repeat the writes: it would briefly restore the older of two changes to a sector, while
+        // the number of both may already be durable.
+        retryWhenFull(() -> journal.confirm(sequence));
     }
 
-    /// The disks show this moment now.
-    void reach(RecoveryPoint moment) throws IOException {
+    /// Adds a recovery point for the current state.
+    void reach(RecoveryPoint point) throws IOException {
         for (ReplicaImage image : images) {
-            makingRoom(image::syncChecksums);
+            retryWhenFull(image::syncChecksums);
         }
-        makingRoom(() -> journal.reach(moment));
+        retryWhenFull(() -> journal.reach(point));
     }
 
     /// Marks the clusters as unchecked whose checksums a crash may have lost: those written since the
     /// newest recovery point, or all if there is none. Called once, after opening.
     void markRecentWritesUnchecked() throws IOException {
         try {
-            if (journal.hasMoments()) {
+            if (journal.hasPoints()) {
                 markSavedRunsUnchecked();
                 return;
             }
@@ -102,40 +104,40 @@ final class Replica {
                 .toList();
     }
 
-    private interface Storing {
+    private interface StorageAction {
         void store() throws IOException;
     }
 
-    private void makingRoom(Storing storing) throws IOException {
+    private void retryWhenFull(StorageAction action) throws IOException {
         while (true) {
             try {
-                storing.store();
+                action.store();
                 return;
             } catch (BlockException e) {
                 if (e.kind() != Kind.NO_SPACE) {
                     throw e;
                 }
-                makeRoom(e);
+                freeSpace(e);
             }
         }
     }
 
-    private void makeRoom(BlockException noRoom) throws IOException {
+    private void freeSpace(BlockException noSpace) throws IOException {
         boolean isFreed = false;
         try {
             isFreed = journal.dropOldest() > 0;
         } catch (BlockException _) {
-            // That needs room too.
+            // The deletion needs space too.
         }
         if (isFreed) {
-            roomWait.spared();
+            spaceHandler.pointDropped();
         } else {
-            roomWait.await(noRoom);
+            spaceHandler.await(noSpace);
         }
     }
 
     private void save(List<VolumeChange> changes) throws IOException {
-        if (journal.hasMoments()) {
+        if (journal.hasPoints()) {
             readAhead(changes);
             for (VolumeChange change : changes) {
                 journal.save(images.get(change.volume()), change);
@@ -144,8 +146,7 @@ final class Replica {
         }
     }
 
-    /// Has the drive fetch the old bytes of small changes all at once: a read that will not wait for a page still
-    /// has the kernel begin with it.
+    /// Prefetches the before-images of small changes, so that the drive reads them in parallel.
     private void readAhead(List<VolumeChange> changes) throws BlockException {
         ByteBuffer probe = CopyBuffers.take();
         try {
@@ -171,19 +172,19 @@ final class Replica {
         }
     }
 
-    /// A volume as it was when a segment began.
+    /// Opens a view of a volume at the start of a segment.
     ///
-    /// @param isNeeded whether the moment stays even where space is short
-    /// @throws BlockException if the moment is gone
-    PastDisk view(String description, int volume, Segment start, boolean isNeeded) throws BlockException {
-        return new PastDisk(description, journal, volume, images.get(volume), start, isNeeded);
+    /// @param isNeeded whether the recovery point must stay even when space is short
+    /// @throws BlockException if the recovery point is gone
+    PointInTimeView view(String description, int volume, Segment start, boolean isNeeded) throws BlockException {
+        return new PointInTimeView(description, journal, volume, images.get(volume), start, isNeeded);
     }
 
     Journal journal() {
         return journal;
     }
 
-    /// The volumes as they are now, by their numbers.
+    /// Returns the images, by volume number.
     List<ReplicaImage> images() {
         return images;
     }

@@ -1,12 +1,12 @@
 package dev.lockstep.repagent.hub;
 
-/// Clusters next to each other whose old bytes are in a segment of the journal.
+/// Consecutive clusters whose before-images are in one entry of a segment.
 ///
-/// @param key where it begins, see [#key]
-/// @param count how many clusters
+/// @param key the [#key] of the first cluster
+/// @param count the number of clusters
 /// @param position the offset of the data in the segment's file, or [#ZEROES], or [#LOST]
 record SavedRun(long key, int count, long position) {
-    /// The unit of what is saved.
+    /// The granularity of the journal.
     static final int CLUSTER_BYTES = 4096;
 
     /// The position of a run whose clusters held zeroes.
@@ -17,22 +17,22 @@ record SavedRun(long key, int count, long position) {
 
     private static final int VOLUME_SHIFT = 48;
 
-    /// Orders the clusters of all volumes of a machine.
+    /// Returns the key of a cluster. Keys order the clusters of all volumes of a machine.
     static long key(int volume, long cluster) {
         return (long) volume << VOLUME_SHIFT | cluster;
     }
 
-    /// The volume in which a cluster lies.
+    /// Returns the volume number of a key.
     static int volume(long key) {
         return (int) (key >>> VOLUME_SHIFT);
     }
 
-    /// Where a cluster begins on its volume.
+    /// Returns the byte offset of a key in its volume.
     static long offset(long key) {
         return (key & (1L << VOLUME_SHIFT) - 1) * CLUSTER_BYTES;
     }
 
-    /// The key after the last one.
+    /// Returns the key after the last cluster.
     long end() {
         return key + count;
     }

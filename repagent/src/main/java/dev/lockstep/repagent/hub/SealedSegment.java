@@ -17,10 +17,10 @@ import java.util.concurrent.atomic.AtomicReference;
 import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
 
-/// A segment that is complete. Its file is mapped while somebody looks at the past, so that a day
-/// of them costs nothing until then.
+/// A complete, immutable segment. Its file is mapped only while a view is open, so that idle segments cost almost
+/// nothing.
 final class SealedSegment implements Segment {
-    /// Key, position and count of a run.
+    /// The size of a run in the index: key, position and count.
     static final int RUN_BYTES = 3 * Long.BYTES;
 
     /// The index is verified in blocks of this many runs.
@@ -28,15 +28,15 @@ final class SealedSegment implements Segment {
 
     private static final String BAD_INDEX = "its index cannot be read or does not match its checksum";
 
-    private final Folder folder;
+    private final MachineDirectory folder;
     private final Span span;
     private final @Nullable RecoveryPoint start;
     private final JournalEntry end;
     private final long bytes;
-    private final Places places;
+    private final SegmentSummary summary;
     private final AtomicReference<@Nullable Mapped> map = new AtomicReference<>();
 
-    /// Whether its file was deleted.
+    /// Whether the file has been deleted.
     private volatile boolean isGone;
 
     private volatile @Nullable Damage damage;
@@ -47,16 +47,16 @@ final class SealedSegment implements Segment {
     /// @param indexChecksums the CRC-32C of each block of the index
     private record Mapped(Arena arena, MemorySegment file, IntBuffer indexChecksums) {}
 
-    /// One whose file is complete.
+    /// Describes a sealed file.
     ///
-    /// @param end its last entry
+    /// @param end the file's last entry
     SealedSegment(
-            Folder folder,
+            MachineDirectory folder,
             Span span,
             @Nullable RecoveryPoint start,
             JournalEntry end,
             long bytes,
-            Places places,
+            SegmentSummary summary,
             @Nullable Damage damage) {
         this.damage = damage;
         this.folder = folder;
@@ -64,13 +64,13 @@ final class SealedSegment implements Segment {
         this.start = start;
         this.end = end;
         this.bytes = bytes;
-        this.places = places;
+        this.summary = summary;
     }
 
-    /// Opens a segment, or returns null if its file is not complete.
+    /// Opens a segment, or returns null if its file is not sealed.
     ///
-    /// @throws IOException also if it was complete, and is damaged
-    static @Nullable SealedSegment open(Folder folder, Span span) throws IOException {
+    /// @throws IOException also if the file is sealed and its first entry is damaged
+    static @Nullable SealedSegment open(MachineDirectory folder, Span span) throws IOException {
         try (Arena arena = Arena.ofConfined()) {
             MemorySegment file = folder.map(span.fileName(), arena);
             JournalEntry end = JournalEntry.at(file, file.byteSize() - JournalEntry.HEADER_BYTES);
@@ -81,10 +81,10 @@ final class SealedSegment implements Segment {
             if (begin == null || begin.kind() != Kind.BEGIN) {
                 throw span.damaged();
             }
-            boolean isSmall = end.count() <= Places.RUNS_MAX;
+            boolean isSmall = end.count() <= SegmentSummary.RUNS_MAX;
             JournalEntry index = isSmall ? JournalEntry.readable(file, end.number()) : null;
-            Places places = index == null ? Places.everywhere() : new Places();
-            SealedSegment segment = new SealedSegment(folder, span, start(begin), end, file.byteSize(), places, null);
+            SegmentSummary summary = index == null ? SegmentSummary.everywhere() : new SegmentSummary();
+            SealedSegment segment = new SealedSegment(folder, span, start(begin), end, file.byteSize(), summary, null);
             if (index != null) {
                 segment.summarize(index.data().order(ByteOrder.LITTLE_ENDIAN));
             } else if (isSmall) {
@@ -97,7 +97,7 @@ final class SealedSegment implements Segment {
     private void summarize(ByteBuffer index) {
         for (int number = 0; number < index.limit() / RUN_BYTES; number++) {
             SavedRun run = run(index, number);
-            places.add(run);
+            summary.add(run);
             if (run.position() == SavedRun.LOST) {
                 damage = describe(LOST_DATA);
             }
@@ -124,7 +124,7 @@ final class SealedSegment implements Segment {
         return start;
     }
 
-    /// The last sequence that was confirmed when it was complete.
+    /// Returns the last confirmed sequence number at the time of sealing.
     long confirmed() {
         return end.other();
     }
@@ -139,8 +139,7 @@ final class SealedSegment implements Segment {
         return bytes;
     }
 
-    /// Lets go of the file's mapping. Who reads it at this moment gets an IllegalStateException,
-    /// and may look again.
+    /// Unmaps the file. A concurrent reader gets an IllegalStateException and may retry.
     void unmap() {
         Mapped old = map.getAndSet(null);
         if (old != null) {
@@ -148,7 +147,7 @@ final class SealedSegment implements Segment {
         }
     }
 
-    /// Its file was deleted: nobody maps it again, so that the file system has its room back.
+    /// Unmaps a deleted file permanently, so that the file system can free its space.
     void forget() {
         isGone = true;
         unmap();
@@ -156,7 +155,7 @@ final class SealedSegment implements Segment {
 
     @Override
     public boolean mayHave(long from, long to) {
-        return places.mayHave(from, to);
+        return summary.mayHave(from, to);
     }
 
     @Override

@@ -8,8 +8,8 @@ import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 
-/// A piece of the journal: what clusters held when it began, of those that were overwritten before
-/// the next one began. Any thread may read it.
+/// One file of the journal. It holds the before-images of the clusters that were overwritten between its start and
+/// the start of the next segment. Any thread may read it.
 interface Segment {
     /// The cause of damage for a run that is [SavedRun#LOST].
     String LOST_DATA = "it lacks data that was damaged in the image and then overwritten";
@@ -17,21 +17,21 @@ interface Segment {
     /// The cause of damage for a file that something else has deleted.
     String MISSING = "the file is missing";
 
-    /// Which numbers it covers; more than one if segments were merged.
+    /// Returns the segment numbers that it covers: several if it is the result of a merge.
     Span span();
 
-    /// The moment at which it began, or null if the disks were not those of a moment.
+    /// Returns the recovery point at its start, or null if the images were not at one.
     @Nullable
     RecoveryPoint start();
 
-    /// Whether there may be a run between two keys; false if there is none. It costs no I/O.
+    /// Returns false if there is certainly no run between two keys. Does no I/O.
     default boolean mayHave(long from, long to) {
         return true;
     }
 
-    /// The first run that ends after a key, or null if there is none.
+    /// Returns the first run that ends after a key, or null if there is none.
     ///
-    /// @throws java.nio.file.NoSuchFileException if it was merged with others or dropped
+    /// @throws java.nio.file.NoSuchFileException if the segment was merged or dropped
     @Nullable
     SavedRun next(long key) throws IOException;
 
@@ -56,10 +56,10 @@ interface Segment {
     /// @param cause what is wrong with the file
     BlockException markDamaged(String cause);
 
-    /// How many runs it has.
+    /// Returns the number of runs.
     int runs();
 
-    /// What its file takes.
+    /// Returns the size of the file.
     long bytes();
 
     /// Describes damage in this segment, with the recovery points that depend on it.
@@ -112,7 +112,7 @@ interface Segment {
         return "the entry at offset %d cannot be read or does not match its checksum".formatted(position);
     }
 
-    /// The numbers of segments that a file is made of, which are its name.
+    /// The range of segment numbers in a file, which also forms its name.
     record Span(long first, long last) {
         private static final Pattern NAME = Pattern.compile("undo-([0-9a-f]{16})-([0-9a-f]{16})");
 
@@ -120,7 +120,7 @@ interface Segment {
             return new Span(number, number);
         }
 
-        /// Null if the file is no segment.
+        /// Parses a file name. Returns null if it is not that of a segment.
         static @Nullable Span parse(String fileName) {
             Matcher name = NAME.matcher(fileName);
             return name.matches()
@@ -136,10 +136,11 @@ interface Segment {
             return first != last;
         }
 
-        /// What to say of a file that no crash can have left so.
+        /// Returns the error for damage that prevents the journal from being opened.
         IOException damaged() {
             return new IOException(
-                    "%s in the machine's folder is damaged: restore that file, or delete it and all undo files before it, and lose the moments up to it"
+                    ("%s in the machine's directory is damaged. Restore the file, or delete it and all older undo "
+                                    + "files, which discards the recovery points up to it")
                             .formatted(fileName()));
         }
     }

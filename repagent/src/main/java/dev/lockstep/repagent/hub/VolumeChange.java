@@ -2,8 +2,8 @@ package dev.lockstep.repagent.hub;
 
 import java.nio.ByteBuffer;
 
-/// Bytes of a volume that change.
+/// A write to a volume.
 ///
-/// @param volume its index
-/// @param data the new ones, `length` of them; none: zeroes
+/// @param volume the volume number
+/// @param data `length` bytes, or empty for zeroes
 record VolumeChange(int volume, long offset, long length, ByteBuffer data) {}

@@ -1,20 +1,19 @@
-/// The hub of continuous protection: replicas of machines' disks, and every moment of them.
+/// The hub, which stores the replicas of machines' disks and their recovery points (continuous data protection).
 ///
-/// **The newest state** of a disk is an ordinary sparse image. Before a cluster of it is
-/// overwritten, its old bytes go to the machine's **journal**, once between two moments. The
-/// journal is a row of segments, each a file that began at a moment: it has what was overwritten
-/// until the next one began. So a disk at some moment is, for each cluster, what the oldest segment
-/// since then has of it, or the image.
+/// The newest state of a disk is a sparse raw image with a checksum file. Before a cluster is overwritten for the
+/// first time since the last recovery point, its before-image goes to the machine's undo **journal**. The journal is
+/// a sequence of **segments**, each a file that starts at a recovery point. To read a cluster at a recovery point,
+/// the hub takes it from the oldest segment since then that has it, or else from the image.
 ///
-/// A moment is forgotten by merging its segment with the one before, where the oldest bytes win, or
-/// by deleting the first.
+/// A recovery point is removed by merging its segment into the previous one, or by deleting the first segment.
 ///
-/// - [dev.lockstep.repagent.hub.JournalEntry] is the format of a segment's file,
-///   [dev.lockstep.repagent.hub.OpenSegment] writes it, and
-///   [dev.lockstep.repagent.hub.SealedSegment] reads it;
-/// - [dev.lockstep.repagent.hub.Journal] is the row, [dev.lockstep.repagent.hub.MergedSegments] its sum;
-/// - [dev.lockstep.repagent.hub.Replica] keeps the order on disk;
-/// - [dev.lockstep.repagent.hub.PastDisk] is a disk of the past.
+/// - [dev.lockstep.repagent.hub.JournalEntry] defines the segment format. [dev.lockstep.repagent.hub.OpenSegment]
+///   writes it, and [dev.lockstep.repagent.hub.SealedSegment] reads it.
+/// - [dev.lockstep.repagent.hub.Replica] orders the writes to the [dev.lockstep.repagent.hub.Journal] and the
+///   [dev.lockstep.repagent.hub.ReplicaImage]s.
+/// - [dev.lockstep.repagent.hub.PointInTimeView] reads a recovery point, and
+///   [dev.lockstep.repagent.hub.WritableClone] makes one writable.
+/// - [dev.lockstep.repagent.hub.ProtectedMachine] implements recovery, recovery tests and failback.
 @NullMarked
 package dev.lockstep.repagent.hub;
 

@@ -30,12 +30,12 @@ import org.awaitility.core.ConditionTimeoutException;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Whatever happens to the agent, the hub and what is between them, every exact point is a moment
-/// of the guest, and in the end the hub has everything.
+/// Injects random faults into the agent, the hub and the connection. Every exact point must be a state of the
+/// guest's disks, and the hub must end up in sync.
 class AgentModelTest {
     private static final int DISKS = 2;
 
-    /// Two regions, and the last cluster is not whole.
+    /// Two regions, ending in a partial cluster.
     private static final int SECTORS = 12_291;
 
     private static final int STEPS = 1500;
@@ -46,7 +46,7 @@ class AgentModelTest {
 
     @Test
     @Slow
-    void every_exact_point_is_a_moment_of_the_guest() throws Exception {
+    void every_exact_point_is_a_state_of_the_guests_disks() throws Exception {
         long seed = Seeds.next("AgentModelTest");
         int exact = 0;
         int equal = 0;
@@ -88,11 +88,11 @@ class AgentModelTest {
         });
     }
 
-    /// A disk some of whose writes fail, of which some were done all the same.
+    /// A disk on which some writes fail, and some of those take effect anyway.
     private static final class FailingDisk extends FilterDevice {
         private boolean fails;
 
-        /// Whether a failing write is done nevertheless.
+        /// Whether a failing write takes effect.
         private boolean does;
 
         FailingDisk(BlockDevice child) {
@@ -150,7 +150,7 @@ class AgentModelTest {
             }
         }
 
-        /// Ends the agent as it ends with its process.
+        /// Stops the agent as a killed process would.
         private void kill() throws IOException {
             agent.close();
             for (Volume volume : agent.volumes()) {

@@ -25,7 +25,7 @@ import java.time.InstantSource;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// An agent and its disks as an object and nodes of a daemon.
+/// Tests an agent as an object of the daemon, with its disks as nodes.
 class DaemonTest {
     private static final Duration SOON = Duration.ofMinutes(1);
 

@@ -4,8 +4,8 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 
-/// What one guest did to the disks of a machine, step by step. A disk is a row of sectors, each
-/// known by the step that wrote it last, or 0 for zeroes.
+/// The writes of one guest, in order. A disk is modelled as an array of sectors, each holding the number of the step
+/// that last wrote it, or 0 for zeroes.
 final class GuestHistory {
     private final List<Step> steps = new ArrayList<>();
     final int[][] newest;
@@ -14,7 +14,7 @@ final class GuestHistory {
     private final int[][] checked;
 
     private int checkedSteps;
-    private boolean resting;
+    private boolean idle;
 
     private record Step(int disk, int sector, int count, int tag) {
         void applyTo(int[][] disks) {
@@ -27,9 +27,9 @@ final class GuestHistory {
         checked = new int[disks][sectors];
     }
 
-    /// Begins the next step.
+    /// Starts the next step.
     ///
-    /// @return what its sectors are known by
+    /// @return the tag for its sectors
     synchronized int step(int disk, int sector, int count, boolean zeroes) {
         int tag = zeroes ? 0 : steps.size() + 1;
         Step step = new Step(disk, sector, count, tag);
@@ -39,21 +39,21 @@ final class GuestHistory {
         return tag;
     }
 
-    /// Says whether more steps come now.
-    synchronized void rest(boolean rests) {
-        resting = rests;
+    /// Sets whether the guest is idle.
+    synchronized void rest(boolean isIdle) {
+        idle = isIdle;
         notifyAll();
     }
 
-    /// Returns when there were so many more steps, or none come now.
+    /// Waits for more steps, or until the guest is idle.
     synchronized void awaitSteps(int more) throws InterruptedException {
         int end = steps.size() + more;
-        while (!resting && steps.size() < end) {
+        while (!idle && steps.size() < end) {
             wait();
         }
     }
 
-    /// Fails unless these are the disks after some step, none before that of the last check.
+    /// Asserts that these are the disks after some step, no earlier than that of the previous check.
     synchronized void check(int[][] disks) {
         int before = checkedSteps;
         while (!Arrays.deepEquals(disks, checked)) {
@@ -65,7 +65,7 @@ final class GuestHistory {
         }
     }
 
-    /// The first sector that is not as in the end.
+    /// Describes the first sector that differs from the final state.
     synchronized String difference(int[][] disks) {
         for (int disk = 0; disk < disks.length; disk++) {
             int sector = Arrays.mismatch(disks[disk], newest[disk]);

@@ -46,7 +46,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// An agent and a hub, and what happens to the disk and the link between them.
+/// Tests a real agent and hub with faults of the disk and the connection.
 class ProtectionTest {
     private static final int CLUSTER = Protocol.CLUSTER_BYTES;
     private static final int BYTES = 64 * CLUSTER + 512;
@@ -65,7 +65,7 @@ class ProtectionTest {
     @SuppressWarnings("NullAway.Init")
     private Agent agent;
 
-    /// A disk with a bad sector, and a hand on the agent's cable.
+    /// A disk that can have a bad sector, and can cut the agent's connection.
     private final class Disk extends FilterDevice {
         private volatile long bad = -1;
         private volatile boolean cuts;
@@ -96,7 +96,7 @@ class ProtectionTest {
 
         private void maybeCut() {
             if (cuts && random.nextInt(60) == 0) {
-                agent.hangUp();
+                agent.disconnect();
             }
         }
     }
@@ -158,7 +158,7 @@ class ProtectionTest {
         }
     }
 
-    /// Waits until a new moment is what the disk should hold.
+    /// Waits until a new recovery point has the expected contents.
     private void awaitReplica() {
         soon().ignoreExceptions().untilAsserted(() -> {
             String name = "m" + ++marks;
@@ -192,7 +192,7 @@ class ProtectionTest {
     }
 
     @Test
-    void a_moment_is_quiesced_by_the_operators_program() throws Exception {
+    void the_freeze_hook_quiesces_a_recovery_point() throws Exception {
         Path calls = folder.resolve("calls");
         BlockDevice guest = protect(hook("echo $1 >> %s\ntest ! -e %s.bad".formatted(calls, calls)));
         awaitProtected();
@@ -228,7 +228,7 @@ class ProtectionTest {
 
     @Test
     @Slow
-    void a_machine_goes_home_however_often_the_link_is_cut() throws Exception {
+    void a_failback_survives_repeated_disconnects() throws Exception {
         BlockDevice guest = protect(null);
         awaitProtected();
         JsonNode _ = ask("hub-recover", "{'machine': 'vm1'}");
@@ -253,7 +253,7 @@ class ProtectionTest {
     }
 
     @Test
-    void no_moment_lacks_a_disk_that_was_added() throws Exception {
+    void no_recovery_point_lacks_a_disk_that_was_added() throws Exception {
         BlockDevice guest = protect(null);
         awaitProtected();
         Gate added = new Gate(new MemoryDevice(BYTES));

@@ -35,8 +35,8 @@ import java.util.UUID;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.jspecify.annotations.Nullable;
 
-/// The simplest hub: it applies what it is told, and checks every exact point. It hangs up, loses
-/// what it has not acknowledged, and dawdles as chance has it.
+/// A minimal hub that applies the agent's messages and checks every exact point. At random it disconnects, loses
+/// unacknowledged writes, or stalls.
 final class RecordingHub implements Closeable {
     private static final int CLUSTER_SECTORS = 128;
     private static final int ID_BASE = 40;
@@ -59,10 +59,10 @@ final class RecordingHub implements Closeable {
     final AtomicInteger connections = new AtomicInteger();
     final AtomicInteger equalClusters = new AtomicInteger();
 
-    /// What goes wrong on purpose.
+    /// A deliberate bug, to show that the test detects it.
     enum Fault {
         NONE,
-        /// Answers to reads come before writes that were done earlier.
+        /// Replies to reads are applied before earlier writes.
         ANSWERS_OVERTAKE
     }
 
@@ -85,7 +85,7 @@ final class RecordingHub implements Closeable {
         return copy;
     }
 
-    /// Whether the last exact point was the end of the history.
+    /// Whether the last exact point was the final state.
     boolean hasTheEnd() {
         Throwable why = failure;
         if (why != null) {
@@ -106,7 +106,7 @@ final class RecordingHub implements Closeable {
                 int _ = connections.incrementAndGet();
                 serve(channel);
             } catch (IOException _) {
-                // One side has hung up.
+                // The connection was closed.
             } catch (Throwable e) {
                 failure = e;
             }
@@ -131,7 +131,7 @@ final class RecordingHub implements Closeable {
         }
         say(channel, new StaleReq());
         while (true) {
-            hear(channel, channel.read());
+            receive(channel, channel.read());
             if (random.nextInt(10) == 0) {
                 store();
                 say(channel, new Ack(confirmed));
@@ -166,7 +166,7 @@ final class RecordingHub implements Closeable {
         channel.flush();
     }
 
-    private void hear(MessageChannel channel, Message message) throws IOException {
+    private void receive(MessageChannel channel, Message message) throws IOException {
         switch (message) {
             case ProtectedWrite write when fault == Fault.ANSWERS_OVERTAKE && held == null -> held = write;
             case ProtectedWrite write -> write(write);
@@ -249,7 +249,7 @@ final class RecordingHub implements Closeable {
         return hashes.flip();
     }
 
-    /// Adds one sector that is known by a tag.
+    /// Appends one sector filled with a tag.
     static void fill(ByteBuffer to, long tag) {
         for (int i = 0; i < 512; i += Long.BYTES) {
             to.putLong(tag);

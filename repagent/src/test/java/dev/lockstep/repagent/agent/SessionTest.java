@@ -32,7 +32,7 @@ class SessionTest {
     @TempDir
     private Path folder;
 
-    /// A hub that hangs up while something is sent to it, which takes its time to notice.
+    /// A hub that disconnects during a write, which is slow to fail.
     private static final class SlowEnd implements ByteChannel {
         private final CountDownLatch sending = new CountDownLatch(1);
         private final CountDownLatch sessionEnded = new CountDownLatch(1);
@@ -57,7 +57,7 @@ class SessionTest {
                 try {
                     outlived = sessionEnded.await(end - System.nanoTime(), TimeUnit.NANOSECONDS);
                 } catch (InterruptedException _) {
-                    // It goes on writing.
+                    // The write continues.
                 }
             }
             sent.countDown();
@@ -71,16 +71,16 @@ class SessionTest {
 
         @Override
         public void close() {
-            // Whoever writes finds out.
+            // The writer notices by itself.
         }
     }
 
-    /// It would take what the next session's hub is to have.
+    /// A surviving sender would take messages meant for the next session.
     @Test
-    void nobody_sends_once_a_session_has_ended() throws InterruptedException {
+    void the_sender_stops_before_a_session_ends() throws InterruptedException {
         InstantSource clock = InstantSource.system();
         SendQueue outgoing = new SendQueue(clock, SendQueue.LIMIT_BYTES);
-        Rounds rounds = new Rounds(List.of(), outgoing, BufferStore.inMemory(), clock);
+        ResyncRounds rounds = new ResyncRounds(List.of(), outgoing, BufferStore.inMemory(), clock);
         SlowEnd hub = new SlowEnd();
         HubSession session = new HubSession(new MessageChannel(hub), List.of(), outgoing, rounds, null);
         outgoing.open();
@@ -91,7 +91,7 @@ class SessionTest {
         assertFalse(hub.outlived);
     }
 
-    /// A bad sector may take a disk half a minute.
+    /// Reading a bad sector can take half a minute.
     @Test
     void a_hub_is_not_silent_while_a_disk_is_read_for_it() throws IOException {
         Wire hub = new Wire();
@@ -111,8 +111,8 @@ class SessionTest {
         InstantSource clock = InstantSource.system();
         SendQueue outgoing = new SendQueue(clock, SendQueue.LIMIT_BYTES);
         List<Volume> volumes = List.of(new Volume("V1", new Gate(disk), folder.resolve("log"), () -> {}));
-        Rounds rounds = new Rounds(volumes, outgoing, BufferStore.inMemory(), clock);
-        session.set(new HubSession(new MessageChannel(hub.heard()), volumes, outgoing, rounds, null));
+        ResyncRounds rounds = new ResyncRounds(volumes, outgoing, BufferStore.inMemory(), clock);
+        session.set(new HubSession(new MessageChannel(hub.readBack()), volumes, outgoing, rounds, null));
         assertThrows(IOException.class, session.get()::run);
         assertEquals(List.of(false), silent);
         assertTrue(session.get().isSilentFor(Duration.ZERO));

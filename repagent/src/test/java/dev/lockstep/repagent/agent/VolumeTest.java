@@ -19,7 +19,7 @@ class VolumeTest {
     @TempDir
     private Path folder;
 
-    /// The replica may have such a write before the disk has it for good.
+    /// Such a write may be durable on the replica before it is durable on the disk.
     @Test
     void the_log_keeps_the_mark_of_a_write_that_ends_while_the_disk_is_flushed() throws Exception {
         Deque<Hold> writing = new ArrayDeque<>();
@@ -35,12 +35,12 @@ class VolumeTest {
         outgoing.exclusively(volume::endReturn);
         writing.add(volume.ranges.exclusive(0, 512));
         volume.log.mark(0, 512);
-        volume.tidyLog(outgoing, true);
+        volume.clearSyncedMarks(outgoing, true);
         assertEquals(0, volume.log.nextMarked(0));
         writing.forEach(Hold::close);
 
         writing.add(volume.ranges.exclusive(Protocol.CLUSTER_BYTES, 0));
-        volume.tidyLog(outgoing, true);
+        volume.clearSyncedMarks(outgoing, true);
         assertEquals(volume.log.regions(), volume.log.nextMarked(0));
         volume.closeLog();
     }

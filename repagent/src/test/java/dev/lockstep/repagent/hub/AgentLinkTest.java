@@ -21,7 +21,7 @@ import org.junit.jupiter.api.Test;
 class AgentLinkTest {
     private static final int BYTES = 1 << 20;
 
-    /// Otherwise the machine would be synchronising for ever, and nobody would learn why.
+    /// Otherwise the machine would stay in `synchronising` with no error shown.
     @Test
     void a_replica_that_cannot_be_read_ends_the_connection_with_the_reason() throws Exception {
         Wire agent = new Wire();
@@ -30,13 +30,13 @@ class AgentLinkTest {
             sent.write(new Message.AgentShutdown());
             sent.flush();
         }
-        RecordedFolder folder = new RecordedFolder(List.of(new byte[BYTES], new byte[0]), file -> file);
+        RecordedDirectory folder = new RecordedDirectory(List.of(new byte[BYTES], new byte[0]), file -> file);
         Gate image = new Gate(folder.open("image-0"));
         Gate broken = new Gate(new FaultDevice(image, Fault.error(Kind.IO)));
         AgentLink link = new AgentLink(
                 "vm1",
-                new Progress("vm1", () -> {}),
-                new MessageChannel(agent.heard()),
+                new ReplicationProgress("vm1", () -> {}),
+                new MessageChannel(agent.readBack()),
                 new Replica(
                         Journal.open(folder), List.of(ReplicaHistory.image(broken, folder.open("image-1"))), _ -> {}),
                 List.of(new Volume("V1", BYTES)),
@@ -51,12 +51,12 @@ class AgentLinkTest {
             sent.write(new Message.AgentShutdown());
             sent.flush();
         }
-        RecordedFolder folder = new RecordedFolder(List.of(new byte[BYTES], new byte[0]), file -> file);
-        Progress progress = new Progress("vm1", () -> {});
+        RecordedDirectory folder = new RecordedDirectory(List.of(new byte[BYTES], new byte[0]), file -> file);
+        ReplicationProgress progress = new ReplicationProgress("vm1", () -> {});
         AgentLink link = new AgentLink(
                 "vm1",
                 progress,
-                new MessageChannel(agent.heard()),
+                new MessageChannel(agent.readBack()),
                 new Replica(
                         Journal.open(folder),
                         List.of(ReplicaHistory.image(folder.open("image-0"), folder.open("image-1"))),
@@ -65,6 +65,7 @@ class AgentLinkTest {
                 Set.of(0));
         link.run();
         IOException e = assertThrows(IOException.class, () -> progress.await("m", false, link, Duration.ofMinutes(1)));
-        assertEquals("the agent hung up before it answered; try again when it is protected", e.getMessage());
+        assertEquals(
+                "the agent disconnected before it replied. Try again when the machine is protected", e.getMessage());
     }
 }

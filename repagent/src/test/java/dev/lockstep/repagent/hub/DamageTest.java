@@ -68,7 +68,7 @@ class DamageTest {
     }
 
     private void open() throws IOException {
-        disks = MachineDisks.open(HostFolder.open(path), _ -> {});
+        disks = MachineDisks.open(LocalDirectory.open(path), _ -> {});
     }
 
     @AfterEach
@@ -102,15 +102,16 @@ class DamageTest {
         }
     }
 
-    private PastDisk view(String name) throws IOException {
-        return disks.replica().view(name, 0, When.find(disks.replica().journal(), name), false);
+    private PointInTimeView view(String name) throws IOException {
+        return disks.replica()
+                .view(name, 0, RecoveryPointSelector.find(disks.replica().journal(), name), false);
     }
 
     /// Reads as a copy does, skipping holes. Returns the points whose reads fail.
     private List<String> unreadablePoints() throws IOException {
         List<String> failed = new ArrayList<>();
         for (var point : points.entrySet()) {
-            try (PastDisk past = view(point.getKey())) {
+            try (PointInTimeView past = view(point.getKey())) {
                 byte[] found = new byte[SIZE];
                 ExtentCursor extents = new ExtentCursor(past::extents, SIZE);
                 for (int at = 0; at < SIZE; ) {
@@ -152,7 +153,7 @@ class DamageTest {
         String file = firstSegment().span().fileName();
         long index = 32 + "first".length() + 40L * (32 + CLUSTER + 32);
         // An open view keeps the file mapped.
-        try (PastDisk _ = view("first")) {
+        try (PointInTimeView _ = view("first")) {
             for (int count = 0; count < 40; count++) {
                 long position = count % 2 == 0 ? random.nextLong(index) : index + random.nextInt(32 + 40 * 24);
                 flip(file, position);

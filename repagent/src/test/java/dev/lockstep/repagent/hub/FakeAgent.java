@@ -20,21 +20,21 @@ import java.util.concurrent.atomic.LongAdder;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
-/// An agent with disks in memory, which says what it is told to.
+/// A scripted agent with disks in memory.
 final class FakeAgent implements Closeable {
     static final UUID NOBODY = new UUID(0, 0);
     private static final int CLUSTER = Protocol.CLUSTER_BYTES;
-    private static final Duration PATIENCE = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     private final MessageChannel channel;
     private final byte[][] disks;
 
-    /// Clusters that the hub lacks, and those of them that may be equal.
+    /// The stale clusters of each disk.
     private final BitSet[] stale;
 
     private final boolean suspects;
 
-    /// Guards: everything, and the order of what is sent.
+    /// Guards all state, and the order of the messages.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final UUID generation;
@@ -42,7 +42,7 @@ final class FakeAgent implements Closeable {
     private volatile long acknowledged;
     private final LongAdder readBytes = new LongAdder();
     private final LongAdder writtenBytes = new LongAdder();
-    private volatile @Nullable UUID home;
+    private volatile @Nullable UUID handover;
     private volatile @Nullable String refusal;
 
     private FakeAgent(MessageChannel channel, Message.Welcome welcome, byte[][] disks, boolean suspects) {
@@ -56,12 +56,12 @@ final class FakeAgent implements Closeable {
         Arrays.setAll(stale, _ -> new BitSet());
     }
 
-    /// Connects; if the hub gives it another generation, everything is stale.
+    /// Connects. If the hub assigns a new generation, everything is stale.
     ///
-    /// @throws IOException with the hub's reason if it is refused
+    /// @throws IOException with the hub's reason if the agent is rejected
     static FakeAgent connect(Address hub, String machine, UUID known, boolean suspects, byte[]... disks)
             throws IOException {
-        MessageChannel channel = new MessageChannel(Dialer.DEFAULT.connect(hub, PATIENCE));
+        MessageChannel channel = new MessageChannel(Dialer.DEFAULT.connect(hub, TIMEOUT));
         channel.write(new Message.Hello(Protocol.VERSION, known, 0, machine));
         channel.flush();
         Message answer = channel.read();
@@ -89,20 +89,20 @@ final class FakeAgent implements Closeable {
         return generation;
     }
 
-    /// How much the hub has read.
+    /// Returns the bytes that the hub has read.
     long readBytes() {
         return readBytes.sum();
     }
 
-    /// How much the hub has written.
+    /// Returns the bytes that the hub has written.
     long writtenBytes() {
         return writtenBytes.sum();
     }
 
-    /// The generation with which the machine came home, or null.
+    /// Returns the generation from the handover, or null.
     @Nullable
-    UUID home() {
-        return home;
+    UUID handover() {
+        return handover;
     }
 
     long acknowledged() {
@@ -113,13 +113,13 @@ final class FakeAgent implements Closeable {
         return sequence;
     }
 
-    /// Why the hub hung up, or null.
+    /// Returns why the hub closed the connection, or null.
     @Nullable
     String refusal() {
         return refusal;
     }
 
-    /// A guest's write.
+    /// Sends a guest's write.
     void write(int volume, int offset, byte... data) throws IOException {
         lock.lock();
         try {
@@ -131,7 +131,7 @@ final class FakeAgent implements Closeable {
         }
     }
 
-    /// A guest's write that the disk refused.
+    /// Reports a failed write.
     void fail(int volume) throws IOException {
         lock.lock();
         try {
@@ -141,7 +141,7 @@ final class FakeAgent implements Closeable {
         }
     }
 
-    /// A boundary, exact if nothing is stale.
+    /// Sends a point, which is exact if nothing is stale.
     void point(Instant time, String name) throws IOException {
         lock.lock();
         try {
@@ -153,7 +153,7 @@ final class FakeAgent implements Closeable {
         }
     }
 
-    boolean isWhole() {
+    boolean isInSync() {
         lock.lock();
         try {
             return Arrays.stream(stale).allMatch(BitSet::isEmpty);
@@ -196,7 +196,7 @@ final class FakeAgent implements Closeable {
                 writtenBytes.add(length);
                 send(new Message.RemoteIoRes(written.reqId(), 0, written.volumeId(), 0, Message.NOTHING));
             }
-            case Message.Handover(UUID fresh) -> home = fresh;
+            case Message.Handover(UUID fresh) -> handover = fresh;
             case Message.RemoteIoReq read -> {
                 int volume = (int) read.volumeId();
                 int from = (int) read.offsetSectors() * 512;

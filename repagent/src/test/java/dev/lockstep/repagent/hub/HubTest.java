@@ -35,10 +35,10 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// A hub and what people do with it, with an agent that does what the test says.
+/// Tests the hub's operations with a [FakeAgent].
 class HubTest {
     private static final int BYTES = 3 * Protocol.CLUSTER_BYTES + 512;
-    private static final Duration PATIENCE = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     @TempDir
     private Path folder;
@@ -73,20 +73,19 @@ class HubTest {
         return new Address.Unix(folder.resolve("agents"));
     }
 
-    /// An agent whose disk is at the hub, to the last byte.
+    /// Connects an agent and waits for the first sync.
     private FakeAgent protectedAgent() throws IOException {
         FakeAgent agent = FakeAgent.connect(agents(), "vm1", FakeAgent.NOBODY, false, disk, new byte[512]);
-        await().atMost(PATIENCE).until(agent::isWhole);
+        await().atMost(TIMEOUT).until(agent::isInSync);
         return agent;
     }
 
-    /// Tells of a boundary as agents do, again and again: the first ones may come before the hub
-    /// has compared what it has.
+    /// Sends points until one is stored. The first ones may arrive before the hub's initial comparison.
     private void reach(FakeAgent agent, Instant time) {
-        await().atMost(PATIENCE).until(() -> {
+        await().atMost(TIMEOUT).until(() -> {
             agent.point(time, "");
-            return hub.known("vm1").moments().stream()
-                    .anyMatch(moment -> moment.time().equals(time));
+            return hub.known("vm1").points().stream()
+                    .anyMatch(point -> point.time().equals(time));
         });
     }
 
@@ -113,14 +112,14 @@ class HubTest {
     }
 
     @Test
-    void every_moment_can_be_attached_while_protection_goes_on() throws Exception {
+    void every_recovery_point_can_be_read_while_replication_continues() throws Exception {
         try (FakeAgent agent = protectedAgent()) {
             reach(agent, second(30));
             agent.write(0, 4096, filled(2, 8192));
             reach(agent, second(20));
             byte[] then = disk.clone();
             agent.write(0, 0, filled(3, 512));
-            await().atMost(PATIENCE).until(() -> agent.acknowledged() == agent.sequence());
+            await().atMost(TIMEOUT).until(() -> agent.acknowledged() == agent.sequence());
 
             assertArrayEquals(filled(1, BYTES), read("vm1/V0@" + second(25)));
             assertArrayEquals(then, read("vm1/V0@" + second(19)));
@@ -129,21 +128,21 @@ class HubTest {
             assertThrows(IOException.class, () -> read("vm1/V2"));
             assertTrue(assertThrows(IOException.class, () -> read("vm1/V0@" + second(90)))
                     .toString()
-                    .contains("the oldest moment is of"));
+                    .contains("the oldest recovery point is from"));
         }
     }
 
-    /// An agent that leaves waits until the hub has everything.
+    /// An agent that is stopping waits until every sequence number is acknowledged.
     @Test
     void the_number_of_a_failed_write_is_confirmed_too() throws Exception {
         try (FakeAgent agent = protectedAgent()) {
             agent.fail(0);
-            await().atMost(PATIENCE).until(() -> agent.acknowledged() == agent.sequence());
+            await().atMost(TIMEOUT).until(() -> agent.acknowledged() == agent.sequence());
         }
     }
 
     @Test
-    void only_what_differs_travels_after_a_break() throws Exception {
+    void only_differing_clusters_are_sent_after_a_reconnect() throws Exception {
         FakeAgent first = protectedAgent();
         reach(first, second(10));
         first.close();
@@ -155,7 +154,7 @@ class HubTest {
         }
         disk[BYTES - 1] = 9;
         try (FakeAgent crashed = FakeAgent.connect(agents(), "vm1", first.generation(), true, disk, new byte[512])) {
-            await().atMost(PATIENCE).until(crashed::isWhole);
+            await().atMost(TIMEOUT).until(crashed::isInSync);
             reach(crashed, second(1));
             assertEquals(512, crashed.readBytes());
         }
@@ -163,7 +162,7 @@ class HubTest {
     }
 
     @Test
-    void a_disk_that_has_left_the_machine_keeps_the_others_from_nothing() throws Exception {
+    void a_removed_disk_does_not_block_the_resync_of_the_others() throws Exception {
         FakeAgent both = protectedAgent();
         reach(both, second(9));
         both.write(0, 0, filled(4, 512));
@@ -172,18 +171,18 @@ class HubTest {
         both.close();
         disk[BYTES - 1] = 9;
         try (FakeAgent one = FakeAgent.connect(agents(), "vm1", both.generation(), true, disk)) {
-            await().atMost(PATIENCE).until(one::isWhole);
+            await().atMost(TIMEOUT).until(one::isInSync);
             assertNull(one.refusal());
         }
         hub.known("vm1").recover(null);
-        hub.known("vm1").goHome();
+        hub.known("vm1").startFailback();
         try (FakeAgent one = FakeAgent.connect(agents(), "vm1", both.generation(), false, disk)) {
-            await().atMost(PATIENCE).until(() -> String.valueOf(one.refusal()).contains("volume V1 is missing"));
+            await().atMost(TIMEOUT).until(() -> String.valueOf(one.refusal()).contains("volume V1 is missing"));
         }
     }
 
     @Test
-    void a_recovery_is_tried_and_forgotten() throws Exception {
+    void a_recovery_test_discards_its_writes() throws Exception {
         try (FakeAgent agent = protectedAgent()) {
             reach(agent, second(5));
             hub.known("vm1").test(null);
@@ -204,7 +203,7 @@ class HubTest {
     }
 
     @Test
-    void a_recovered_machine_runs_here_and_its_old_side_is_refused() throws Exception {
+    void a_recovered_machine_is_writable_and_its_agent_is_rejected() throws Exception {
         FakeAgent agent = protectedAgent();
         reach(agent, second(5));
         byte[] then = disk.clone();
@@ -229,7 +228,7 @@ class HubTest {
 
     @Test
     @Slow
-    void a_recovered_machine_goes_home_with_what_differs() throws Exception {
+    void a_failback_sends_only_differing_clusters() throws Exception {
         FakeAgent agent = protectedAgent();
         reach(agent, second(5));
         agent.write(0, 0, filled(8, 4096));
@@ -237,37 +236,37 @@ class HubTest {
         hub.known("vm1").recover(second(4).toString());
         RemoteDevice recovered = open("vm1/V0");
         recovered.write(BYTES - 512, ByteBuffer.wrap(filled(7, 512)), WriteFlag.NONE);
-        hub.known("vm1").goHome();
+        hub.known("vm1").startFailback();
         byte[] expected = filled(1, BYTES);
         Arrays.fill(expected, BYTES - 512, BYTES, (byte) 7);
         try (FakeAgent returning = FakeAgent.connect(agents(), "vm1", agent.generation(), false, disk, new byte[512])) {
-            await().atMost(PATIENCE).until(() -> Arrays.equals(expected, disk));
+            await().atMost(TIMEOUT).until(() -> Arrays.equals(expected, disk));
             recovered.write(65536, ByteBuffer.wrap(filled(6, 512)), WriteFlag.NONE);
             Arrays.fill(expected, 65536, 65536 + 512, (byte) 6);
             recovered.close();
-            await().atMost(PATIENCE).until(() -> returning.home() != null);
+            await().atMost(TIMEOUT).until(() -> returning.handover() != null);
             assertArrayEquals(expected, disk);
             assertTrue(returning.writtenBytes() <= 3 * Protocol.CLUSTER_BYTES);
-            try (FakeAgent home = FakeAgent.connect(
-                    agents(), "vm1", Objects.requireNonNull(returning.home()), false, disk, new byte[512])) {
-                assertEquals(returning.home(), home.generation());
+            try (FakeAgent handover = FakeAgent.connect(
+                    agents(), "vm1", Objects.requireNonNull(returning.handover()), false, disk, new byte[512])) {
+                assertEquals(returning.handover(), handover.generation());
                 assertArrayEquals(expected, read("vm1/V0"));
-                home.write(0, 0, filled(5, 512));
-                reach(home, second(-1));
+                handover.write(0, 0, filled(5, 512));
+                reach(handover, second(-1));
                 assertArrayEquals(disk, read("vm1/V0@" + second(-1)));
             }
         }
     }
 
     @Test
-    void disks_that_another_hub_has_half_brought_home_are_refused() {
+    void an_unfinished_failback_from_another_hub_is_rejected() {
         IOException refused = assertThrows(
                 IOException.class, () -> FakeAgent.connect(agents(), "vm9", Protocol.RETURNING, false, disk));
-        assertTrue(refused.toString().contains("let the agent call that one"), refused.toString());
+        assertTrue(refused.toString().contains("Connect the agent to that hub"), refused.toString());
     }
 
     @Test
-    void a_moment_gets_a_name() throws Exception {
+    void a_named_recovery_point_can_be_read() throws Exception {
         try (FakeAgent agent = protectedAgent()) {
             hub.known("vm1").mark("before-upgrade", false);
             byte[] then = disk.clone();
@@ -279,20 +278,20 @@ class HubTest {
     }
 
     @Test
-    void an_agent_without_the_key_is_not_heard() throws Exception {
+    void an_agent_without_the_key_is_rejected() throws Exception {
         hub.close();
         Path keys = Files.writeString(folder.resolve("keys"), "qemu:00112233445566778899aabbccddeeff");
         PairTls tls = PairTls.preSharedKeys(keys, "qemu");
         start(Address.loopback(), tls);
         ClientTls client = Objects.requireNonNull(tls.client(hub.agentAddress()));
-        try (SocketChannel socket = Dialer.DEFAULT.connect(hub.agentAddress(), PATIENCE)) {
+        try (SocketChannel socket = Dialer.DEFAULT.connect(hub.agentAddress(), TIMEOUT)) {
             MessageChannel agent = new MessageChannel(
                     TlsChannel.handshake(socket, client.credentials().newEngine("127.0.0.1")));
             agent.write(new Message.Hello(1, FakeAgent.NOBODY, 0, "no name"));
             agent.flush();
-            assertTrue(agent.read().toString().contains("'no name' is no name for a machine"));
+            assertTrue(agent.read().toString().contains("invalid machine name 'no name'"));
         }
-        try (SocketChannel socket = Dialer.DEFAULT.connect(hub.agentAddress(), PATIENCE)) {
+        try (SocketChannel socket = Dialer.DEFAULT.connect(hub.agentAddress(), TIMEOUT)) {
             MessageChannel agent = new MessageChannel(socket);
             agent.write(new Message.Hello(1, FakeAgent.NOBODY, 0, "vm1"));
             agent.flush();
@@ -302,7 +301,7 @@ class HubTest {
     }
 
     @Test
-    void a_message_that_cannot_be_gets_one_sentence() throws Exception {
+    void an_invalid_message_is_rejected_with_a_reason() throws Exception {
         assertRefused(new Message.ProtectedWrite(9, 0, 1, 0, 1000, Message.NOTHING), "no volume 9");
         assertRefused(new Message.ProtectedWrite(0, BYTES / 512, 1, 0, 1000, Message.NOTHING), "beyond the end of V0");
         assertRefused(new Message.ProtectedWrite(0, 0, 1, 0, 0, Message.NOTHING), "number 0 came after");
@@ -312,7 +311,7 @@ class HubTest {
     private void assertRefused(Message wrong, String reason) throws IOException {
         try (FakeAgent agent = protectedAgent()) {
             agent.send(wrong);
-            await().atMost(PATIENCE).until(() -> String.valueOf(agent.refusal()).contains(reason));
+            await().atMost(TIMEOUT).until(() -> String.valueOf(agent.refusal()).contains(reason));
         }
     }
 }

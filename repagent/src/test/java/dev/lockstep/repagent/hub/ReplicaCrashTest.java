@@ -15,17 +15,17 @@ import java.util.Set;
 import java.util.function.UnaryOperator;
 import org.junit.jupiter.api.Test;
 
-/// The rule of continuous protection, at every disk that a power cut may leave.
+/// Checks the recovery points in the states that a power failure can leave.
 @Slow
 class ReplicaCrashTest {
     private static final int HISTORIES = Rounds.of(24);
     private static final int STEPS = 14;
 
-    /// Of each moment between two syncs.
+    /// The crash states tried between each two syncs.
     private static final int CRASHES = 6;
 
     @Test
-    void a_moment_is_the_writes_up_to_its_number_whatever_crashes() throws Exception {
+    void a_recovery_point_has_exactly_its_writes_after_any_crash() throws Exception {
         Random seeds = new Random(Seeds.next("ReplicaCrashTest"));
         for (int count = 0; count < HISTORIES; count++) {
             long seed = seeds.nextLong();
@@ -38,7 +38,7 @@ class ReplicaCrashTest {
     }
 
     @Test
-    void a_full_disk_costs_old_moments_alone() throws Exception {
+    void a_full_disk_costs_only_old_recovery_points() throws Exception {
         Random seeds = new Random(Seeds.next("ReplicaCrashTest"));
         for (int count = 0; count < HISTORIES / 2; count++) {
             long seed = seeds.nextLong();
@@ -51,17 +51,16 @@ class ReplicaCrashTest {
         }
     }
 
-    /// In this history there is no room for a confirmation at first, and the power fails while it
-    /// is written again.
+    /// With this seed a confirmation first fails for lack of space, and the power fails during the retry.
     @Test
     void a_torn_confirmation_that_was_repeated_is_no_damage() throws Exception {
         Random random = new Random(857496469830856309L);
         prove(random, device -> full(device, random));
     }
 
-    /// The proof is worth what it finds.
+    /// Shows that the test detects a missing sync.
     @Test
-    void a_journal_that_is_not_synced_is_found_out() {
+    void a_missing_journal_sync_is_detected() {
         assertThrows(AssertionError.class, () -> {
             for (long seed = 0; seed < HISTORIES; seed++) {
                 prove(new Random(seed), ReplicaCrashTest::unsynced);

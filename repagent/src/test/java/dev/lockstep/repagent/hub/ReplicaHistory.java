@@ -20,34 +20,33 @@ import java.util.Random;
 import java.util.TreeMap;
 import java.util.function.UnaryOperator;
 
-/// A random life of a replica, and what must be found of it at any moment: each moment of the
-/// journal is exactly the writes up to its number, and with what was not confirmed sent again the
-/// images are the newest state.
+/// Runs random operations on a replica and checks its crash states. Each recovery point must contain exactly the
+/// writes up to its sequence number, and resending the unconfirmed writes must restore the newest state.
 final class ReplicaHistory {
     private static final int VOLUMES = 2;
     private static final int SIZE = 9 * SavedRun.CLUSTER_BYTES + 512;
     private static final int SECTOR = 512;
 
     private final Random random;
-    private final RecordedFolder folder;
+    private final RecordedDirectory folder;
     private final Replica replica;
 
-    /// The disks after each number, of which the first is 0.
+    /// The disks after each sequence number, starting at 0.
     private final List<byte[][]> states = new ArrayList<>();
 
-    /// All changes, by their number.
+    /// All changes, by sequence number.
     private final List<VolumeChange> changes = new ArrayList<>();
 
-    /// Which number was confirmed at which instant.
+    /// The confirmed sequence number at each instant.
     private final TreeMap<Long, Long> confirmed = new TreeMap<>();
 
-    /// The newest moment that is surely durable from an instant on.
+    /// The newest recovery point that is certainly durable from each instant on.
     private final TreeMap<Long, Long> reached = new TreeMap<>();
 
     ReplicaHistory(Random random, UnaryOperator<BlockDevice> journalFault) throws IOException {
         this.random = random;
         byte[][] empty = new byte[VOLUMES][SIZE];
-        this.folder = new RecordedFolder(List.of(empty[0], empty[1], new byte[0], new byte[0]), journalFault);
+        this.folder = new RecordedDirectory(List.of(empty[0], empty[1], new byte[0], new byte[0]), journalFault);
         this.replica = open(folder);
         states.add(empty);
         changes.add(new VolumeChange(0, 0, 0, JournalEntry.NOTHING));
@@ -55,7 +54,7 @@ final class ReplicaHistory {
         reached.put(0L, 0L);
     }
 
-    private static Replica open(Folder folder) throws IOException {
+    private static Replica open(MachineDirectory folder) throws IOException {
         List<ReplicaImage> images = new ArrayList<>();
         for (int volume = 0; volume < VOLUMES; volume++) {
             images.add(image(folder.open("image-" + volume), folder.open("image-" + (VOLUMES + volume))));
@@ -97,9 +96,9 @@ final class ReplicaHistory {
         long sequence = states.size() - 1L;
         long before = folder.tick();
         replica.apply(batch, sequence);
-        reached.put(before, newestMoment(reached.lastEntry().getValue()));
+        reached.put(before, newestPoint(reached.lastEntry().getValue()));
         confirmed.put(folder.tick(), sequence);
-        reached.put(folder.tick(), newestMoment(Long.MAX_VALUE));
+        reached.put(folder.tick(), newestPoint(Long.MAX_VALUE));
     }
 
     private VolumeChange change() {
@@ -114,11 +113,11 @@ final class ReplicaHistory {
     private void reach() throws IOException {
         long sequence = states.size() - 1L;
         boolean quiesced = random.nextBoolean();
-        RecoveryPoint moment = new RecoveryPoint(sequence, Instant.ofEpochSecond(sequence), quiesced, named(sequence));
+        RecoveryPoint point = new RecoveryPoint(sequence, Instant.ofEpochSecond(sequence), quiesced, named(sequence));
         long before = folder.tick();
-        replica.reach(moment);
-        reached.put(before, newestMoment(reached.lastEntry().getValue()));
-        reached.put(folder.tick(), newestMoment(Long.MAX_VALUE));
+        replica.reach(point);
+        reached.put(before, newestPoint(reached.lastEntry().getValue()));
+        reached.put(folder.tick(), newestPoint(Long.MAX_VALUE));
     }
 
     private String named(long sequence) {
@@ -137,14 +136,14 @@ final class ReplicaHistory {
             try {
                 replica.journal().merge(all.subList(from, to));
             } catch (BlockException _) {
-                // There is no room, and everything is as it was.
+                // No space; nothing has changed.
             }
         }
-        reached.put(before, newestMoment(reached.lastEntry().getValue()));
+        reached.put(before, newestPoint(reached.lastEntry().getValue()));
     }
 
-    /// The newest one that the replica has, of those up to a number; 0 if there is none.
-    private long newestMoment(long most) {
+    /// Returns the sequence number of the newest recovery point up to `most`, or 0.
+    private long newestPoint(long most) {
         return replica.journal().segments().stream()
                 .map(Segment::start)
                 .filter(start -> start != null && start.sequence() <= most)
@@ -158,12 +157,12 @@ final class ReplicaHistory {
         try {
             long _ = replica.journal().dropOldest();
         } catch (BlockException _) {
-            // There is no room, and everything is as it was.
+            // No space; nothing has changed.
         }
-        reached.put(before, newestMoment(reached.lastEntry().getValue()));
+        reached.put(before, newestPoint(reached.lastEntry().getValue()));
     }
 
-    /// Checks what is there now, and what each crash would have left.
+    /// Checks the current state and the crash states.
     void judge(int most) throws Exception {
         check(replica);
         CrashStates crashes = folder.crashes();
@@ -171,20 +170,20 @@ final class ReplicaHistory {
     }
 
     private void judge(CrashStates.State crash) throws Exception {
-        Replica after = open(RecordedFolder.after(folder, crash, random));
+        Replica after = open(RecordedDirectory.after(folder, crash, random));
         long known = after.journal().confirmed();
         assertTrue(
                 known >= confirmed.floorEntry(crash.instant()).getValue(),
                 () -> "only %d is confirmed at %d".formatted(known, crash.instant()));
-        long moment = reached.floorEntry(crash.instant()).getValue();
+        long point = reached.floorEntry(crash.instant()).getValue();
         assertTrue(
-                moment == 0
+                point == 0
                         || after.journal().segments().stream()
                                 .map(Segment::start)
-                                .anyMatch(start -> start != null && start.sequence() >= moment),
-                () -> "moment %d is lost at %d".formatted(moment, crash.instant()));
+                                .anyMatch(start -> start != null && start.sequence() >= point),
+                () -> "moment %d is lost at %d".formatted(point, crash.instant()));
         check(after);
-        // The agent sends again what was not confirmed.
+        // The agent resends the unconfirmed writes.
         after.apply(changes.subList((int) known + 1, changes.size()), changes.size() - 1);
         check(after);
         for (ReplicaImage image : after.images()) {
@@ -194,7 +193,7 @@ final class ReplicaHistory {
         assertNewest(after, "from %d on, crashed at %s".formatted(known, crash));
     }
 
-    /// Each moment is exactly the writes up to its number.
+    /// Checks that each recovery point contains exactly the writes up to its sequence number.
     private void check(Replica of) throws IOException {
         for (Segment segment : of.journal().segments()) {
             RecoveryPoint start = segment.start();
@@ -202,7 +201,7 @@ final class ReplicaHistory {
                 continue;
             }
             for (int volume = 0; volume < VOLUMES; volume++) {
-                try (PastDisk past = of.view("past", volume, segment, false)) {
+                try (PointInTimeView past = of.view("past", volume, segment, false)) {
                     int at = random.nextInt(SIZE);
                     ByteBuffer found = ByteBuffer.allocate(SIZE);
                     past.read(at, found.limit(SIZE).position(at));

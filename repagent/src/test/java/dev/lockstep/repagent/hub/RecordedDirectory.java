@@ -14,43 +14,42 @@ import java.util.Map;
 import java.util.Random;
 import java.util.function.UnaryOperator;
 
-/// A folder in memory that loses power: what was not synced is there or not, and the files that
-/// were deleted last come back. A file system keeps the order of what happened in a folder, and
-/// making a file syncs it.
-final class RecordedFolder implements Folder {
-    /// A file that was there from one moment to another.
-    private record Lived(String name, long created, long deleted) {}
+/// An in-memory directory that simulates power failures: unsynced data may be lost, and the latest deletions may be
+/// undone. As in a real file system, directory operations stay in order, and creating a file syncs them.
+final class RecordedDirectory implements MachineDirectory {
+    /// A file with the instants of its creation and deletion.
+    private record FileLifetime(String name, long created, long deleted) {}
 
-    /// All files that ever were, in the order in which the crash has them.
-    private final List<Lived> lives = new ArrayList<>();
+    /// Every file ever created, in the order used by the crash states.
+    private final List<FileLifetime> lives = new ArrayList<>();
 
     private final List<RecordingDevice> devices = new ArrayList<>();
     private final Map<String, Integer> present = new LinkedHashMap<>();
     private final UnaryOperator<BlockDevice> journalFault;
 
-    /// @param images the newest states, `image-0` and so on
-    /// @param journalFault what lies between the journal and its files
-    RecordedFolder(List<byte[]> images, UnaryOperator<BlockDevice> journalFault) {
+    /// @param images the initial files, named `image-0` and so on
+    /// @param journalFault wraps the journal's files
+    RecordedDirectory(List<byte[]> images, UnaryOperator<BlockDevice> journalFault) {
         this.journalFault = journalFault;
         images.forEach(image -> add("image-" + devices.size(), image, 0));
     }
 
-    /// What a crash left.
-    static RecordedFolder after(RecordedFolder before, CrashStates.State crash, Random random) {
-        RecordedFolder after = new RecordedFolder(List.of(), device -> device);
+    /// Returns the directory as a crash left it.
+    static RecordedDirectory after(RecordedDirectory before, CrashStates.State crash, Random random) {
+        RecordedDirectory after = new RecordedDirectory(List.of(), device -> device);
         long synced = before.lives.stream()
-                .mapToLong(Lived::created)
+                .mapToLong(FileLifetime::created)
                 .filter(created -> created <= crash.instant())
                 .max()
                 .orElse(0);
         long[] deletions = before.lives.stream()
-                .mapToLong(Lived::deleted)
+                .mapToLong(FileLifetime::deleted)
                 .filter(deleted -> deleted > synced)
                 .distinct()
                 .toArray();
         long back = Math.min(crash.instant(), deletions[random.nextInt(deletions.length)]);
         for (int index = before.lives.size() - 1; index >= 0; index--) {
-            Lived file = before.lives.get(index);
+            FileLifetime file = before.lives.get(index);
             boolean isThere =
                     file.created <= crash.instant() && !after.present.containsKey(file.name) && file.deleted >= back;
             if (isThere) {
@@ -73,7 +72,7 @@ final class RecordedFolder implements Folder {
                 ? new RecordingDevice(contents)
                 : devices.getFirst().beside(contents);
         present.put(name, devices.size());
-        lives.add(new Lived(name, created, Long.MAX_VALUE));
+        lives.add(new FileLifetime(name, created, Long.MAX_VALUE));
         devices.add(device);
         return device;
     }
@@ -111,7 +110,7 @@ final class RecordedFolder implements Folder {
     public void delete(String name) {
         Integer index = present.remove(name);
         if (index != null) {
-            lives.set(index, new Lived(name, lives.get(index).created, tick()));
+            lives.set(index, new FileLifetime(name, lives.get(index).created, tick()));
         }
     }
 }

@@ -8,7 +8,7 @@ import java.util.List;
 import java.util.Random;
 import org.junit.jupiter.api.Test;
 
-class PlacesTest {
+class SegmentSummaryTest {
     private static final long CLUSTERS = 1L << 24;
 
     private final Random random = new Random(Seeds.next("PlacesTest"));
@@ -19,9 +19,9 @@ class PlacesTest {
     }
 
     @Test
-    void every_run_is_found_by_whoever_reads_a_part_of_it() {
+    void the_summary_matches_every_part_of_a_run() {
         for (int longest : new int[] {1, 300, 1 << 20}) {
-            Places places = new Places();
+            SegmentSummary places = new SegmentSummary();
             List<SavedRun> runs = new ArrayList<>();
             for (int count = 0; count < 100; count++) {
                 runs.add(run(longest));
@@ -37,8 +37,8 @@ class PlacesTest {
     }
 
     @Test
-    void hardly_a_file_is_opened_for_nothing() {
-        Places places = new Places();
+    void false_positives_are_rare() {
+        SegmentSummary places = new SegmentSummary();
         for (int count = 0; count < 100; count++) {
             places.add(run(1));
         }

@@ -13,14 +13,13 @@ import java.util.List;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// The rounds in which the hub reads what is stale. Each finds what was written too fast during the
-/// last one. Where that does not become less, the next round reads one [RoundSnapshot] of all disks: so
-/// the hub comes to a moment of the machine however fast guests write. Confined to who hears the
-/// hub.
-final class Rounds {
+/// The agent's side of a resync. In each round the hub reads what is stale, including what became stale during the
+/// previous round. If the rounds stop shrinking, the next one reads from a [RoundSnapshot] of all disks, so the hub
+/// reaches a recovery point however fast the guest writes. Used only by the session's thread.
+final class ResyncRounds {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.repagent");
 
-    /// What old bytes may take on the disk of the host during one round.
+    /// The limit for the before-images of one round, on the local file system.
     private static final long KEPT_BYTES_MAX = 16L << 30;
 
     private static final long NEVER = Long.MAX_VALUE;
@@ -29,37 +28,41 @@ final class Rounds {
     private final SendQueue outgoing;
     private final BufferStore store;
     private final InstantSource clock;
-    private final List<RoundSnapshot> moments = new ArrayList<>();
-    private long momentMillis;
+    private final List<RoundSnapshot> snapshots = new ArrayList<>();
+    private long snapshotMillis;
 
-    /// What there was to read in the last two rounds.
+    /// The stale bytes at the start of the last two rounds.
     private long last = NEVER;
 
     private long beforeLast = NEVER;
 
-    /// How many clusters of the moments were left when the hub asked last.
+    /// The clusters left in the snapshots at the hub's previous request.
     private long leftBefore;
 
-    /// @param store where moments keep old bytes
-    Rounds(List<Volume> volumes, SendQueue outgoing, BufferStore store, InstantSource clock) {
+    /// Creates the resync state of one session.
+    ///
+    /// @param store holds the before-images of snapshots
+    ResyncRounds(List<Volume> volumes, SendQueue outgoing, BufferStore store, InstantSource clock) {
         this.volumes = volumes;
         this.outgoing = outgoing;
         this.store = store;
         this.clock = clock;
     }
 
-    /// Begins a round, or goes on with one that had too many ranges.
+    /// Starts a round, or continues one that had too many ranges for one message.
     ///
-    /// @return what the hub is to read
+    /// @return the ranges that the hub is to read
     List<Range> next() {
         endIfBroken();
-        long left = moments.stream().mapToLong(moment -> moment.left().count()).sum();
+        long left = snapshots.stream()
+                .mapToLong(snapshot -> snapshot.left().count())
+                .sum();
         if (left == leftBefore) {
-            // What is left cannot be read.
+            // No progress: the rest is unreadable.
             end();
         }
-        leftBefore = moments.isEmpty() ? 0 : left;
-        if (moments.isEmpty()) {
+        leftBefore = snapshots.isEmpty() ? 0 : left;
+        if (snapshots.isEmpty()) {
             if (!new HoleSender(outgoing).send(volumes)) {
                 // The hub asks again at the next point.
                 return List.of();
@@ -69,7 +72,7 @@ final class Rounds {
             beforeLast = last;
             last = bytes == 0 ? NEVER : bytes;
             if (!shrinks) {
-                freeze();
+                takeSnapshots();
             }
         }
         List<Range> ranges = new ArrayList<>();
@@ -91,59 +94,62 @@ final class Rounds {
         }
     }
 
-    /// Makes this moment the one that is read. Guests wait until the writes in flight are done.
-    private void freeze() {
+    /// Snapshots all disks. Guests wait until the writes in flight have completed.
+    private void takeSnapshots() {
         ByteBudget budget = new ByteBudget(KEPT_BYTES_MAX, () -> {});
         try {
             for (Volume volume : volumes) {
-                moments.add(new RoundSnapshot(volume, store, budget));
+                snapshots.add(new RoundSnapshot(volume, store, budget));
             }
         } catch (BlockException e) {
-            LOG.warn("guests write faster than the hub reads, and {}", e.getMessage());
-            closeMoments();
+            LOG.warn(
+                    "the guest writes faster than the hub reads, and the resync cannot create a snapshot: {}",
+                    e.getMessage());
+            closeSnapshots();
             return;
         }
-        whileQuiet(() -> {
-            momentMillis = clock.millis();
-            moments.forEach(RoundSnapshot::begin);
+        whileDrained(() -> {
+            snapshotMillis = clock.millis();
+            snapshots.forEach(RoundSnapshot::begin);
         });
     }
 
-    /// Ends a round whose moment was read, or could not be kept.
+    /// Ends the round if its snapshots have been read completely or are broken.
     void endIfDone() {
         endIfBroken();
-        if (!moments.isEmpty() && moments.stream().allMatch(each -> each.left().count() == 0)) {
-            outgoing.pointOf(momentMillis);
+        if (!snapshots.isEmpty()
+                && snapshots.stream().allMatch(each -> each.left().count() == 0)) {
+            outgoing.pointOf(snapshotMillis);
             end();
         }
     }
 
     private void endIfBroken() {
-        if (moments.stream().anyMatch(RoundSnapshot::isBroken)) {
+        if (snapshots.stream().anyMatch(RoundSnapshot::isBroken)) {
             end();
         }
     }
 
-    /// Ends the round, whatever is left of it.
+    /// Ends the round. The unread clusters become stale again.
     void end() {
-        if (!moments.isEmpty()) {
-            whileQuiet(() -> moments.forEach(RoundSnapshot::end));
-            closeMoments();
+        if (!snapshots.isEmpty()) {
+            whileDrained(() -> snapshots.forEach(RoundSnapshot::end));
+            closeSnapshots();
         }
     }
 
-    private void closeMoments() {
-        for (RoundSnapshot moment : moments) {
+    private void closeSnapshots() {
+        for (RoundSnapshot snapshot : snapshots) {
             try {
-                moment.close();
+                snapshot.close();
             } catch (BlockException e) {
-                LOG.debug("closing a moment: {}", e.getMessage());
+                LOG.debug("cannot close a snapshot: {}", e.getMessage());
             }
         }
-        moments.clear();
+        snapshots.clear();
     }
 
-    private void whileQuiet(Runnable change) {
+    private void whileDrained(Runnable change) {
         List<Hold> holds = new ArrayList<>();
         try {
             for (Volume volume : volumes) {

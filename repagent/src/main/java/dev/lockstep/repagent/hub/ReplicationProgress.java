@@ -15,25 +15,25 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// What was last heard of a machine, for who asks. Any thread may use it.
-final class Progress implements Replica.RoomWait {
-    private static final Logger LOG = LoggerFactory.getLogger(Progress.class);
+/// The connection state of a machine's agent and its latest point. Thread-safe.
+final class ReplicationProgress implements Replica.SpaceHandler {
+    private static final Logger LOG = LoggerFactory.getLogger(ReplicationProgress.class);
     private static final long RETRY_NANOS = 1_000_000_000L;
 
-    /// How often who waits for a mark looks whether the agent is still there.
-    private static final long LOOK_MILLIS = 100;
+    /// How often a thread that waits for a named point checks that the agent is still connected.
+    private static final long POLL_MILLIS = 100;
 
-    /// So long a status tells that moments had to go.
-    private static final Duration SPARED_SHOWN = Duration.ofHours(1);
+    /// How long the status reports that recovery points were deleted for lack of space.
+    private static final Duration DROP_REPORTED = Duration.ofHours(1);
 
     private final String machine;
     private volatile Message.@Nullable Point last;
-    private volatile long heardNanos;
+    private volatile long lastPointNanos;
     private volatile @Nullable String pause;
-    /// When a moment had to go for want of room.
-    private volatile @Nullable Instant spared;
+    /// When a recovery point was last deleted for lack of space.
+    private volatile @Nullable Instant pointDropped;
 
-    private volatile boolean hurried;
+    private volatile boolean isAborting;
     private final Map<String, BlockingQueue<Message.Point>> marks = new ConcurrentHashMap<>();
 
     /// Why the agent is not connected.
@@ -48,7 +48,7 @@ final class Progress implements Replica.RoomWait {
     /// Creates the progress of a machine whose agent is not connected.
     ///
     /// @param onChange runs after each point, and when replication pauses or resumes
-    Progress(String machine, Runnable onChange) {
+    ReplicationProgress(String machine, Runnable onChange) {
         this.machine = machine;
         this.onChange = onChange;
     }
@@ -73,60 +73,62 @@ final class Progress implements Replica.RoomWait {
         isConnected = false;
     }
 
-    /// The last boundary that the agent told of, or null.
+    /// Returns the agent's latest point, or null.
     Message.@Nullable Point last() {
         return last;
     }
 
-    /// Why nothing is taken from the agent at the moment, or null.
+    /// Returns why replication is paused, or null.
     @Nullable
     String pause() {
         return pause;
     }
 
-    /// What is wrong although the agent is there, or null.
+    /// Describes a lack of space or unreadable source data, or returns null.
     @Nullable
     String problem() {
         Message.Point point = last;
-        Instant full = spared;
+        Instant full = pointDropped;
         if (pause != null) {
             return pause;
         }
-        if (full != null && full.isAfter(Instant.now().minus(SPARED_SHOWN))) {
-            return "there was no room at %s, so the oldest moments went before their time: make room on the hub's disk to go back further"
+        if (full != null && full.isAfter(Instant.now().minus(DROP_REPORTED))) {
+            return ("the hub's disk was full at %s, so the oldest recovery points were deleted early. Free some "
+                            + "space to keep the whole retention period")
                     .formatted(MachineStatus.time(full));
         }
         if (point == null || point.unreadableBytes() == 0) {
             return null;
         }
-        return "%d KiB of its disks cannot be read where it runs, and are here as they last were: `query-agent` of its agent says where"
+        return ("%d KiB of its disks cannot be read on the source host, so the replica has older data there. "
+                        + "Run `query-agent` on the agent for the location")
                 .formatted(point.unreadableBytes() >> 10);
     }
 
     @Override
-    public void spared() {
-        Instant before = spared;
-        spared = Instant.now();
-        if (before == null || before.isBefore(spared.minus(SPARED_SHOWN))) {
-            LOG.warn("the oldest moments of {} go, since the disk is full", machine);
+    public void pointDropped() {
+        Instant before = pointDropped;
+        pointDropped = Instant.now();
+        if (before == null || before.isBefore(pointDropped.minus(DROP_REPORTED))) {
+            LOG.warn("{}: deleting the oldest recovery points because the hub's disk is full", machine);
         }
     }
 
-    /// Waits for room on the disk: the agent waits too, and its guest does not.
+    /// Pauses replication for a second to wait for free space. The guest is not affected.
     @Override
-    public void await(BlockException noRoom) throws IOException {
-        pause = noRoom.getMessage();
+    public void await(BlockException noSpace) throws IOException {
+        pause = noSpace.getMessage();
         onChange.run();
-        if (hurried) {
-            throw noRoom;
+        if (isAborting) {
+            throw noSpace;
         }
-        // Nothing tells when there is room.
+        // There is no notification when space becomes free.
         LockSupport.parkNanos(RETRY_NANOS);
     }
 
-    /// Whether who waits for room is to give up, since the agent is leaving.
-    void hurry(boolean now) {
-        hurried = now;
+    /// Sets whether a wait for space is to fail instead, because the connection is being closed.
+    void setAborting(boolean now) {
+        isAborting = now;
     }
 
     void resumed() {
@@ -136,14 +138,14 @@ final class Progress implements Replica.RoomWait {
         }
     }
 
-    /// Whether no boundary came for so long. The agent's clock has no part in it.
+    /// Whether no point has arrived for `time`, by the hub's monotonic clock.
     boolean isSilentFor(Duration time) {
-        return System.nanoTime() - heardNanos > time.toNanos();
+        return System.nanoTime() - lastPointNanos > time.toNanos();
     }
 
     void reached(Message.Point point) {
         last = point;
-        heardNanos = System.nanoTime();
+        lastPointNanos = System.nanoTime();
         onChange.run();
         BlockingQueue<Message.Point> waiting = marks.remove(point.name());
         if (waiting != null) {
@@ -151,25 +153,26 @@ final class Progress implements Replica.RoomWait {
         }
     }
 
-    /// Has an agent mark a moment, and waits for it.
-    Message.Point await(String name, boolean quiesce, AgentLink link, Duration patience)
+    /// Requests a named point from the agent and waits for it.
+    Message.Point await(String name, boolean quiesce, AgentLink link, Duration timeout)
             throws IOException, InterruptedException {
         BlockingQueue<Message.Point> answer = new ArrayBlockingQueue<>(1);
         marks.put(name, answer);
         try {
             link.mark(name, quiesce);
-            for (long end = System.nanoTime() + patience.toNanos(); end - System.nanoTime() > 0; ) {
-                // What came before the end is told of by then.
+            for (long end = System.nanoTime() + timeout.toNanos(); end - System.nanoTime() > 0; ) {
+                // Checked before polling, so that a point received just before the end is not missed.
                 boolean ended = link.hasEnded();
-                Message.Point point = answer.poll(LOOK_MILLIS, TimeUnit.MILLISECONDS);
+                Message.Point point = answer.poll(POLL_MILLIS, TimeUnit.MILLISECONDS);
                 if (point != null) {
                     return point;
                 } else if (ended) {
-                    throw new IOException("the agent hung up before it answered; try again when it is protected");
+                    throw new IOException(
+                            "the agent disconnected before it replied. Try again when the machine is protected");
                 }
             }
-            throw new IOException("the agent did not answer within %d s; try again when it is protected"
-                    .formatted(patience.toSeconds()));
+            throw new IOException("the agent did not reply within %d s. Try again when the machine is protected"
+                    .formatted(timeout.toSeconds()));
         } finally {
             marks.remove(name);
         }

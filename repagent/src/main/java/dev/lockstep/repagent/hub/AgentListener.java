@@ -26,16 +26,16 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Where agents connect.
-final class AgentDoor implements AutoCloseable {
-    private static final Logger LOG = LoggerFactory.getLogger(AgentDoor.class);
+/// Accepts the connections of agents, and serves each on its own virtual thread.
+final class AgentListener implements AutoCloseable {
+    private static final Logger LOG = LoggerFactory.getLogger(AgentListener.class);
 
-    /// How long an agent may take to say who it is.
-    private static final Duration PATIENCE = Duration.ofSeconds(10);
+    /// The time-out for the TLS handshake and `HELLO`.
+    private static final Duration TIMEOUT = Duration.ofSeconds(10);
 
     private static final int IGNORED_BYTES = 64 << 10;
 
-    /// Each may hold a message that is read, one that waits and one that is applied.
+    /// Limits memory: each connection can hold one message being read, one queued and one being applied.
     private static final long CONNECTIONS_MAX =
             Math.max(2, Runtime.getRuntime().maxMemory() / (2L * Protocol.DATA_BYTES_MAX));
 
@@ -46,15 +46,15 @@ final class AgentDoor implements AutoCloseable {
     private final @Nullable ServerTls tls;
     private final Set<SocketChannel> connected = ConcurrentHashMap.newKeySet();
 
-    /// What was last said of whom: an agent that is refused comes again and again.
-    private final Map<String, String> told = Collections.synchronizedMap(new LinkedHashMap<>() {
+    /// The last error logged for each agent. A rejected agent keeps retrying, and the error is logged only once.
+    private final Map<String, String> lastErrors = Collections.synchronizedMap(new LinkedHashMap<>() {
         @Override
         protected boolean removeEldestEntry(Map.Entry<String, String> eldest) {
             return size() > CONNECTIONS_MAX;
         }
     });
 
-    AgentDoor(Hub hub, HubOptions options) throws IOException {
+    AgentListener(Hub hub, HubOptions options) throws IOException {
         this.hub = hub;
         this.address = options.agents();
         this.tls = options.tls().server(address);
@@ -77,7 +77,7 @@ final class AgentDoor implements AutoCloseable {
         }
     }
 
-    /// Where it listens, with the port that was taken.
+    /// Returns the listening address, with the actual port.
     Address address() {
         return address instanceof Address.Tcp(String host, var _)
                 ? new Address.Tcp(host, listener.socket().getLocalPort())
@@ -90,48 +90,48 @@ final class AgentDoor implements AutoCloseable {
                 SocketChannel socket = listener.accept();
                 if (connected.size() >= CONNECTIONS_MAX) {
                     LOG.warn(
-                            "an agent is turned away: {} are connected, and there is no memory for more",
+                            "rejected an agent: {} are connected, which is the limit for this heap size",
                             CONNECTIONS_MAX);
                     socket.close();
                     continue;
                 }
                 connected.add(socket);
-                Thread.ofVirtual().name("agent").start(() -> talk(socket));
+                Thread.ofVirtual().name("agent").start(() -> serve(socket));
             } catch (IOException e) {
                 if (listener.isOpen()) {
-                    // Out of file descriptors, most likely: trying again at once would only spin.
-                    LOG.warn("accepting an agent: {}", e.getMessage());
+                    // Probably out of file descriptors, so an immediate retry would only spin.
+                    LOG.warn("cannot accept an agent: {}", e.getMessage());
                     LockSupport.parkNanos(100_000_000);
                 }
             }
         }
     }
 
-    private void talk(SocketChannel socket) {
-        String who = "an agent";
+    private void serve(SocketChannel socket) {
+        String peer = "an agent";
         try (socket) {
             if (socket.getRemoteAddress() instanceof java.net.InetSocketAddress) {
                 socket.setOption(StandardSocketOptions.TCP_NODELAY, true);
                 KeepAlive.enable(socket);
             }
-            MessageChannel channel = new MessageChannel(tls == null ? socket : TlsChannel.of(socket, tls, PATIENCE));
+            MessageChannel channel = new MessageChannel(tls == null ? socket : TlsChannel.of(socket, tls, TIMEOUT));
             String failure;
             try {
                 Message.Hello hello = hello(socket, channel);
-                who = "the agent of " + hello.machine();
-                failure = hub.machine(hello.machine()).follow(hello, channel);
-                told.remove(who);
+                peer = "the agent of " + hello.machine();
+                failure = hub.machine(hello.machine()).serve(hello, channel);
+                lastErrors.remove(peer);
             } catch (IOException e) {
                 failure = Objects.requireNonNullElse(e.getMessage(), "the connection was closed");
-                if (listener.isOpen() && !failure.equals(told.put(who, failure))) {
-                    LOG.warn("{}: {}", who, failure);
+                if (listener.isOpen() && !failure.equals(lastErrors.put(peer, failure))) {
+                    LOG.warn("{}: {}", peer, failure);
                 }
             }
             if (failure != null) {
                 refuse(socket, channel, failure);
             }
         } catch (IOException e) {
-            LOG.debug("{} cannot be told: {}", who, e.getMessage());
+            LOG.debug("cannot send the reason to {}: {}", peer, e.getMessage());
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
         } finally {
@@ -139,26 +139,26 @@ final class AgentDoor implements AutoCloseable {
         }
     }
 
-    /// Hanging up on an agent that is still sending would take the reason away from it.
+    /// Sends the reason and drains the socket. Closing it while the agent is still sending would discard the reason.
     private static void refuse(SocketChannel socket, MessageChannel channel, String reason) throws IOException {
         channel.write(new Message.Refused(reason));
         channel.flush();
         socket.shutdownOutput();
         ByteBuffer ignored = ByteBuffer.allocate(IGNORED_BYTES);
-        try (Deadline _ = Deadline.closing(PATIENCE, socket)) {
+        try (Deadline _ = Deadline.closing(TIMEOUT, socket)) {
             while (socket.read(ignored.clear()) >= 0) {
-                // Until it has hung up.
+                // Wait for the agent to close the connection.
             }
         }
     }
 
     private static Message.Hello hello(SocketChannel socket, MessageChannel channel) throws IOException {
-        try (Deadline _ = Deadline.closing(PATIENCE, socket)) {
+        try (Deadline _ = Deadline.closing(TIMEOUT, socket)) {
             if (!(channel.read() instanceof Message.Hello hello)) {
-                throw new IOException("an agent says HELLO first");
+                throw new IOException("protocol error: the first message must be HELLO");
             }
             if (hello.version() != Protocol.VERSION) {
-                throw new IOException("the hub speaks version %d of the protocol, and the agent %d"
+                throw new IOException("the hub uses protocol version %d, but the agent uses version %d"
                         .formatted(Protocol.VERSION, hello.version()));
             }
             return hello;

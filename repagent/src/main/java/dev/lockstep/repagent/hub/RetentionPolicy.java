@@ -7,26 +7,26 @@ import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// Which moments are kept: each second of the last hour, a minute of the last day, an hour before
-/// that. The newest one is now, so that nothing is forgotten while the machine is away. Moments
-/// with a name stay as long as any.
+/// Decides which recovery points are kept: one a second for the last hour, one a minute for the last day, and one an
+/// hour before that. Ages are measured from the newest point, so nothing expires while the agent is disconnected.
+/// Named points are exempt from thinning, but not from the retention period.
 ///
-/// @param keep how far back one can go
-record Thinning(Duration keep) {
+/// @param keep the retention period
+record RetentionPolicy(Duration keep) {
     private static final Duration SECONDS_KEPT = Duration.ofHours(1);
     private static final Duration MINUTES_KEPT = Duration.ofDays(1);
 
-    /// Larger ones stay apart: the index of what is merged is in memory.
+    /// The limit for a merge, whose index is held in memory.
     private static final long RUNS_MAX = 1 << 20;
 
-    /// Forgets what need not be kept. It may take a while, and others go on meanwhile.
-    void thin(Journal journal) throws IOException {
+    /// Deletes and merges segments according to the policy. Replication and reads continue meanwhile.
+    void apply(Journal journal) throws IOException {
         Instant now = newest(journal);
         if (now == null) {
             return;
         }
         while (isOld(journal, now) && journal.dropOldest() > 0) {
-            // One after the other.
+            // The condition does the work.
         }
         List<Segment> group = new ArrayList<>();
         for (Segment segment : journal.segments()) {
@@ -60,14 +60,14 @@ record Thinning(Duration keep) {
                 .orElse(null);
     }
 
-    /// Whether the second moment alone reaches far enough back.
+    /// Whether the oldest point can go because the second one covers the retention period.
     private boolean isOld(Journal journal, Instant now) {
-        List<Segment> moments = journal.segments().stream()
+        List<Segment> points = journal.segments().stream()
                 .filter(segment -> segment.start() != null)
                 .toList();
-        return moments.size() > 1
-                && !journal.isPinned(moments.getFirst())
-                && !time(moments.get(1)).isAfter(now.minus(keep));
+        return points.size() > 1
+                && !journal.isPinned(points.getFirst())
+                && !time(points.get(1)).isAfter(now.minus(keep));
     }
 
     private static boolean joins(Journal journal, List<Segment> group, Segment next, Instant now) {
@@ -82,12 +82,12 @@ record Thinning(Duration keep) {
         Instant first = time(group.getFirst());
         return start.name().isEmpty()
                 && !journal.isPinned(next)
-                && (areTogether(first, start.time(), Duration.ofMinutes(1), SECONDS_KEPT, now)
-                        || areTogether(first, start.time(), Duration.ofHours(1), MINUTES_KEPT, now));
+                && (inSameUnit(first, start.time(), Duration.ofMinutes(1), SECONDS_KEPT, now)
+                        || inSameUnit(first, start.time(), Duration.ofHours(1), MINUTES_KEPT, now));
     }
 
-    /// Whether two moments are of the same minute or hour, and all of it is so old.
-    private static boolean areTogether(Instant one, Instant other, Duration unit, Duration age, Instant now) {
+    /// Whether two times are in the same minute or hour, and all of that unit is older than `age`.
+    private static boolean inSameUnit(Instant one, Instant other, Duration unit, Duration age, Instant now) {
         long number = one.getEpochSecond() / unit.toSeconds();
         return number == other.getEpochSecond() / unit.toSeconds()
                 && isPast(Instant.ofEpochSecond((number + 1) * unit.toSeconds()), age, now);

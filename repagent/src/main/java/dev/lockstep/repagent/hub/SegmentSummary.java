@@ -2,28 +2,28 @@ package dev.lockstep.repagent.hub;
 
 import java.util.BitSet;
 
-/// Roughly where a complete segment has runs, in 256 bytes: so who looks at the past opens none of
-/// the thousands of files that have nothing for it.
-final class Places {
+/// A 256-byte Bloom filter of the regions in which a sealed segment has runs. It lets a read skip thousands of
+/// segments without opening them.
+final class SegmentSummary {
     private static final int BITS_LOG2 = 11;
 
-    /// 256 KiB in clusters of a segment, as a power of two.
+    /// The size of a region, 256 KiB, as a power of two in journal clusters.
     private static final int REGION_SHIFT = 6;
 
-    /// A segment with more runs is nearly everywhere.
+    /// A segment with more runs would set nearly every bit.
     static final int RUNS_MAX = 4096;
 
     private final BitSet regions = new BitSet(1 << BITS_LOG2);
 
-    /// Of a segment that may have runs anywhere.
-    static Places everywhere() {
-        Places all = new Places();
+    /// Returns a summary that matches every range.
+    static SegmentSummary everywhere() {
+        SegmentSummary all = new SegmentSummary();
         all.regions.set(0, 1 << BITS_LOG2);
         return all;
     }
 
     private static int bit(long region) {
-        // Neighbours, and the same regions of other volumes, have other bits.
+        // The multiplication spreads adjacent regions, and the same region of other volumes.
         return (int) ((region * 0x9e37_79b9_7f4a_7c15L) >>> (Long.SIZE - BITS_LOG2));
     }
 
@@ -39,7 +39,7 @@ final class Places {
         }
     }
 
-    /// Whether there may be a run between two keys; false if there is none.
+    /// Returns false if there is certainly no run between two keys.
     boolean mayHave(long from, long to) {
         long last = (to - 1) >>> REGION_SHIFT;
         long region = from >>> REGION_SHIFT;

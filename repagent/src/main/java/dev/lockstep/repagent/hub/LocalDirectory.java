@@ -17,15 +17,15 @@ import java.nio.file.attribute.PosixFilePermissions;
 import java.util.List;
 import java.util.stream.Stream;
 
-/// A folder of this host.
-record HostFolder(Path path) implements Folder {
-    /// The disks of others are nobody's business.
-    private static final FileAttribute<?> OWNER_ALONE =
+/// A [MachineDirectory] in the local file system.
+record LocalDirectory(Path path) implements MachineDirectory {
+    /// The directory holds guests' data, so only its owner has access.
+    private static final FileAttribute<?> OWNER_ONLY =
             PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rwx------"));
 
-    /// Opens a folder, which is made if it is missing.
-    static HostFolder open(Path path) throws IOException {
-        return new HostFolder(Files.createDirectories(path, OWNER_ALONE));
+    /// Opens a directory, creating it if necessary.
+    static LocalDirectory open(Path path) throws IOException {
+        return new LocalDirectory(Files.createDirectories(path, OWNER_ONLY));
     }
 
     @Override
@@ -60,7 +60,7 @@ record HostFolder(Path path) implements Folder {
                 try {
                     return file.map(FileChannel.MapMode.READ_ONLY, 0, bytes, arena);
                 } catch (IOException e) {
-                    // One that was completed meanwhile is shorter.
+                    // The file may have been truncated meanwhile, because its segment was sealed.
                     if (file.size() >= bytes) {
                         throw e;
                     }
@@ -74,7 +74,7 @@ record HostFolder(Path path) implements Folder {
         Files.deleteIfExists(path.resolve(name));
     }
 
-    /// Replaces a small text, durably.
+    /// Replaces a small text file atomically and durably.
     void store(String name, String text) throws IOException {
         Path fresh = path.resolve(name + ".new");
         Files.writeString(fresh, text);

@@ -9,18 +9,18 @@ import dev.lockstep.repagent.Protocol;
 import java.nio.ByteBuffer;
 import java.util.Set;
 
-/// Remembers which clusters of [Protocol#CLUSTER_BYTES] were written to. One is marked when its
-/// write has ended: who takes the mark away before he reads it has the new bytes, or finds it
+/// A filter that tracks the written clusters of [Protocol#CLUSTER_BYTES]. A cluster is marked after its write
+/// completes. A thread that clears the mark before reading therefore either gets the new data or finds the mark set
 /// again.
-final class WrittenDisk extends FilterDevice {
+final class DirtyTrackingDisk extends FilterDevice {
     private final ClusterBitmap written;
 
-    WrittenDisk(BlockDevice child) {
+    DirtyTrackingDisk(BlockDevice child) {
         super(child);
         written = new ClusterBitmap(Math.ceilDiv(child.size(), (long) Protocol.CLUSTER_BYTES));
     }
 
-    /// What was written and nobody has dealt with.
+    /// Returns the dirty bitmap. The caller clears the clusters that it has copied.
     ClusterBitmap written() {
         return written;
     }

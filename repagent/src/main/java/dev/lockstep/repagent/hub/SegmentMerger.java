@@ -6,25 +6,25 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// Makes one segment of several. Clusters that lie next to each other become one run.
-final class Merging {
+/// Writes one segment from several. Adjacent clusters are combined into runs.
+final class SegmentMerger {
     private final OpenSegment merged;
-    private final ByteBuffer together = ByteBuffer.allocate(OpenSegment.SAVED_BYTES_MAX);
+    private final ByteBuffer pending = ByteBuffer.allocate(OpenSegment.SAVED_BYTES_MAX);
 
-    /// The first cluster of what is together.
+    /// The key of the first cluster in the buffer.
     private long key;
 
-    private Merging(OpenSegment merged) {
+    private SegmentMerger(OpenSegment merged) {
         this.merged = merged;
     }
 
-    /// @param some complete segments, oldest first
-    static SealedSegment merge(Folder folder, Span span, List<Segment> some) throws IOException {
+    /// Merges sealed segments, given oldest first.
+    static SealedSegment merge(MachineDirectory folder, Span span, List<Segment> some) throws IOException {
         Segment first = some.getFirst();
         long confirmed = ((SealedSegment) some.getLast()).confirmed();
         boolean done = false;
         try (OpenSegment merged = OpenSegment.create(folder, span, first.start(), confirmed)) {
-            Merging merging = new Merging(merged);
+            SegmentMerger merging = new SegmentMerger(merged);
             MergedSegments.walk(some, 0, Long.MAX_VALUE, merging::take);
             merging.flush();
             merged.confirm(confirmed);
@@ -47,30 +47,30 @@ final class Merging {
             merged.saveZeroes(from, (int) (to - from));
             return;
         }
-        if (from != key + together.position() / SavedRun.CLUSTER_BYTES) {
+        if (from != key + pending.position() / SavedRun.CLUSTER_BYTES) {
             flush();
         }
         long at = from;
         while (at < to) {
-            if (!together.hasRemaining()) {
+            if (!pending.hasRemaining()) {
                 flush();
             }
-            if (together.position() == 0) {
+            if (pending.position() == 0) {
                 key = at;
             }
-            int room = together.remaining() / SavedRun.CLUSTER_BYTES;
+            int room = pending.remaining() / SavedRun.CLUSTER_BYTES;
             int count = (int) Math.min(to - at, room);
-            int end = together.position() + count * SavedRun.CLUSTER_BYTES;
-            saved.read(at, 0, together.limit(end));
-            together.limit(together.capacity());
+            int end = pending.position() + count * SavedRun.CLUSTER_BYTES;
+            saved.read(at, 0, pending.limit(end));
+            pending.limit(pending.capacity());
             at += count;
         }
     }
 
     private void flush() throws IOException {
-        if (together.position() > 0) {
-            merged.save(key, together.flip());
-            together.clear();
+        if (pending.position() > 0) {
+            merged.save(key, pending.flip());
+            pending.clear();
         }
     }
 }

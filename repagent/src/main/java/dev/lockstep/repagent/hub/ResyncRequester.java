@@ -14,9 +14,9 @@ import java.util.List;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/// Has an agent send what the hub lacks, round after round, until nothing is stale. One thread uses
-/// it: the one that applies what the agent sends.
-final class SyncRounds {
+/// The hub's side of a resync: requests stale ranges in rounds until none are left. Used only by the thread that
+/// applies the agent's messages.
+final class ResyncRequester {
     private static final int READ_SECTORS = (1 << 20) / Protocol.SECTOR_BYTES;
     private static final int COMPARED_SECTORS = (16 << 20) / Protocol.SECTOR_BYTES;
     private static final int ASKED_SECTORS_MAX = Protocol.DATA_BYTES_MAX / Protocol.SECTOR_BYTES;
@@ -29,41 +29,40 @@ final class SyncRounds {
     private final Deque<Range> toCompare = new ArrayDeque<>();
     private final Deque<Range> toRead = new ArrayDeque<>();
 
-    /// What the agent was asked for and has not answered, by the request's number.
+    /// The unanswered requests, by request ID.
     private final Map<Integer, Range> asked = new HashMap<>();
 
     private long askedSectors;
     private int lastRequest;
 
-    /// Whether a round is to begin.
+    /// Whether another round is due.
     private boolean isWanted;
 
-    /// From the question what is stale to its answer.
+    /// Whether a `STALE_REQ` is unanswered.
     private boolean isAwaited;
 
-    /// Whether this round brought anything.
-    private boolean isOfUse;
+    /// Whether the current round has made progress.
+    private boolean madeProgress;
 
-    /// Whether a first round has begun, and with it everything was compared that [#check] was
-    /// given.
+    /// Whether the first round has started, which implies that the ranges given to [#check] have been compared.
     private boolean isChecked;
 
-    SyncRounds(MessageChannel channel, List<ReplicaImage> images) {
+    ResyncRequester(MessageChannel channel, List<ReplicaImage> images) {
         this.channel = channel;
         this.images = images;
     }
 
-    /// Has the agent compare what should be equal. If it is not, the agent finds everything stale.
+    /// Queues ranges that should be in sync for comparison. If one differs, the agent marks the whole disk stale.
     void check(List<Range> places) {
         toCompare.addAll(places);
     }
 
-    /// Whether that is done. Before, what the agent calls exact may not be.
+    /// Whether the comparison of [#check] is complete. Until then, exact points cannot be trusted.
     boolean isChecked() {
         return isChecked;
     }
 
-    /// Something is stale: a round begins, unless one is under way.
+    /// Requests another round, to start after the current one.
     void begin() {
         isWanted = true;
     }
@@ -89,10 +88,10 @@ final class SyncRounds {
         }
     }
 
-    /// The agent told what is stale.
+    /// Queues the stale ranges that the agent has reported.
     void take(Message.StaleRes answer) throws IOException {
         if (!isAwaited) {
-            throw new IOException("nobody asked what is stale");
+            throw new IOException("protocol error: unrequested list of stale ranges");
         }
         isAwaited = false;
         for (Range range : answer.ranges()) {
@@ -100,20 +99,20 @@ final class SyncRounds {
         }
     }
 
-    /// What a request asked for.
+    /// Marks a request as answered.
     ///
-    /// @return null if there was none of that number
+    /// @return its range, or null if there is no such request
     @Nullable
     Range answered(int request, boolean successful) {
         Range range = asked.remove(request);
         if (range != null) {
             askedSectors -= range.sizeSectors();
-            isOfUse |= successful;
+            madeProgress |= successful;
         }
         return range;
     }
 
-    /// The agent compared clusters: those that differ are read.
+    /// Queues the clusters that differ for reading.
     void take(Message.HashRes answer) {
         Range range = answered(answer.reqId(), true);
         if (range == null || !range.suspect()) {
@@ -131,8 +130,8 @@ final class SyncRounds {
         }
     }
 
-    /// Asks for more, if there is more and little enough is unanswered. After a round that was of
-    /// use comes the next; otherwise whoever is told of stale bytes begins it.
+    /// Sends further requests, up to the limit of unanswered data. A round that made progress is followed by
+    /// another. Otherwise the next round waits for [#begin].
     void ask() throws IOException {
         if (!toCompare.isEmpty() && asked.isEmpty()) {
             compare(next(toCompare, COMPARED_SECTORS));
@@ -147,9 +146,9 @@ final class SyncRounds {
                     true,
                     Message.NOTHING));
         }
-        if (!isAwaited && asked.isEmpty() && (isWanted || isOfUse)) {
+        if (!isAwaited && asked.isEmpty() && (isWanted || madeProgress)) {
             isWanted = false;
-            isOfUse = false;
+            madeProgress = false;
             isAwaited = true;
             isChecked = true;
             channel.write(new Message.StaleReq());
@@ -167,7 +166,7 @@ final class SyncRounds {
                 request(range), range.volumeId(), range.offsetSectors(), ClusterHashes.CLUSTER_SECTORS, hashes));
     }
 
-    /// Takes a piece of a list.
+    /// Removes at most `sectorsMax` from the start of a list.
     private static Range next(Deque<Range> list, int sectorsMax) {
         Range range = list.remove();
         long rest = range.sizeSectors() - sectorsMax;

@@ -13,13 +13,13 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
 
-/// A volume as it was at a moment, while its image goes on: what was overwritten since then is read
-/// from the journal, the rest from the image.
+/// A read-only view of a volume at a recovery point. Clusters overwritten since then come from the journal, and the
+/// others from the image.
 ///
-/// A cluster that is read from the image may be overwritten meanwhile. Its old bytes were in the
-/// journal before that began, so whoever has read the image looks there once more.
-final class PastDisk implements BlockDevice {
-    /// After this many extents the answer stops short.
+/// A cluster may be overwritten while it is being read from the image. Its before-image reaches the journal first,
+/// so the journal is checked again after every read of the image.
+final class PointInTimeView implements BlockDevice {
+    /// A block status reply is cut short after about this many extents.
     private static final int EXTENTS_MAX = 1024;
 
     private final String description;
@@ -28,16 +28,17 @@ final class PastDisk implements BlockDevice {
     private final ReplicaImage image;
     private final long size;
 
-    /// The number of the segment that began at the moment.
+    /// The number of the segment that starts at the recovery point.
     private final long first;
 
     private final boolean isNeeded;
 
-    /// A view that has to be closed, so that the journal can forget the moment.
+    /// Opens a view and pins its recovery point until [#close].
     ///
-    /// @param isNeeded whether the moment stays even where space is short
-    /// @throws BlockException if the moment is gone
-    PastDisk(String description, Journal journal, int volume, ReplicaImage image, Segment start, boolean isNeeded)
+    /// @param isNeeded whether the recovery point must stay even when space is short
+    /// @throws BlockException if the recovery point is gone
+    PointInTimeView(
+            String description, Journal journal, int volume, ReplicaImage image, Segment start, boolean isNeeded)
             throws BlockException {
         this.description = description;
         this.journal = journal;
@@ -67,7 +68,7 @@ final class PastDisk implements BlockDevice {
     @Override
     public void read(long offset, ByteBuffer target) throws BlockException {
         Range range = new Range(offset, target);
-        again(segments -> {
+        retryOnMerge(segments -> {
             MergedSegments.walk(segments, range.from(volume), range.to(volume), (from, to, saved) -> {
                 if (saved == null) {
                     readNewest(range, segments.getLast(), from, to);
@@ -98,7 +99,7 @@ final class PastDisk implements BlockDevice {
         return since;
     }
 
-    /// Bytes to be read, and the clusters that have them.
+    /// A read request, addressed by cluster keys.
     private record Range(long offset, ByteBuffer target) {
         long from(int volume) {
             return SavedRun.key(volume, offset / SavedRun.CLUSTER_BYTES);
@@ -109,7 +110,7 @@ final class PastDisk implements BlockDevice {
             return SavedRun.key(volume, Math.ceilDiv(end, (long) SavedRun.CLUSTER_BYTES));
         }
 
-        /// Where some of the clusters go.
+        /// Returns the part of the target that belongs to a range of clusters.
         ByteBuffer piece(long from, long to) {
             long start = Math.max(offset, SavedRun.offset(from));
             long end = Math.min(offset + target.remaining(), SavedRun.offset(to));
@@ -125,7 +126,7 @@ final class PastDisk implements BlockDevice {
     public List<Extent> extents(long offset, long length) throws BlockException {
         long from = SavedRun.key(volume, offset / SavedRun.CLUSTER_BYTES);
         long to = SavedRun.key(volume, Math.ceilDiv(offset + length, (long) SavedRun.CLUSTER_BYTES));
-        return again(segments -> {
+        return retryOnMerge(segments -> {
             List<Extent> found = new ArrayList<>();
             int max = ExtentLimit.of(EXTENTS_MAX);
             MergedSegments.walk(segments, from, to, max, (start, end, saved) -> {
@@ -167,17 +168,17 @@ final class PastDisk implements BlockDevice {
         return found;
     }
 
-    /// Looks again if a segment was merged with others meanwhile.
-    private <T> T again(Looking<T> looking) throws BlockException {
+    /// Runs a request, and repeats it if a segment was merged meanwhile.
+    private <T> T retryOnMerge(Lookup<T> lookup) throws BlockException {
         while (true) {
             List<Segment> segments = journal.since(first);
             if (segments.isEmpty()) {
                 throw new BlockException(
                         BlockException.Kind.GONE,
-                        description + " is no longer kept: the journal's space was needed for newer moments");
+                        description + " has been deleted to make space for newer recovery points");
             }
             try {
-                return looking.look(segments);
+                return lookup.run(segments);
             } catch (NoSuchFileException e) {
                 journal.checkWasRemoved(e);
             } catch (IllegalStateException _) {
@@ -188,7 +189,7 @@ final class PastDisk implements BlockDevice {
                         ? new BlockException(e.kind(), "cannot read %s: %s".formatted(description, e.getMessage()), e)
                         : e;
             } catch (IOException | InternalError e) {
-                // The JVM has an InternalError for a mapped file that cannot be read.
+                // The JVM throws InternalError for an I/O error in a mapped file.
                 throw new BlockException(
                         BlockException.Kind.IO,
                         "%s: the journal cannot be read: %s".formatted(description, e.getMessage()),
@@ -197,8 +198,8 @@ final class PastDisk implements BlockDevice {
         }
     }
 
-    private interface Looking<T> {
-        T look(List<Segment> segments) throws IOException;
+    private interface Lookup<T> {
+        T run(List<Segment> segments) throws IOException;
     }
 
     @Override

@@ -39,8 +39,8 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 
-/// Views of the past, on real files.
-class PastDiskTest {
+/// Tests views of recovery points, on real files.
+class PointInTimeViewTest {
     private static final int CLUSTERS = 64;
     private static final int SIZE = CLUSTERS * SavedRun.CLUSTER_BYTES;
     private static final ZoneId ZONE = ZoneId.of("Europe/Berlin");
@@ -56,7 +56,7 @@ class PastDiskTest {
 
     @BeforeEach
     void open() throws IOException {
-        HostFolder folder = HostFolder.open(path);
+        LocalDirectory folder = LocalDirectory.open(path);
         ReplicaImage image = ReplicaHistory.image(folder.create("V1.raw"), folder.create("V1.raw.crc"));
         image.grow(SIZE);
         replica = new Replica(Journal.open(folder), List.of(image), _ -> {});
@@ -74,7 +74,7 @@ class PastDiskTest {
         replica.reach(new RecoveryPoint(sequence, time, false, name));
     }
 
-    private byte[] read(PastDisk past) throws IOException {
+    private byte[] read(PointInTimeView past) throws IOException {
         ByteBuffer found = ByteBuffer.allocate(SIZE);
         past.read(0, found);
         return found.array();
@@ -82,13 +82,13 @@ class PastDiskTest {
 
     @Test
     void a_view_stays_as_it_is_while_everything_changes() throws Exception {
-        Random random = new Random(Seeds.next("PastDiskTest"));
+        Random random = new Random(Seeds.next("PointInTimeViewTest"));
         write(0, CLUSTERS, 1);
         reach(NOON, "");
         write(3, 5, 2);
         reach(NOON.plusSeconds(1), "");
         AtomicBoolean done = new AtomicBoolean();
-        try (PastDisk past =
+        try (PointInTimeView past =
                         replica.view("past", 0, replica.journal().segments().getLast(), false);
                 ExecutorService readers = Executors.newVirtualThreadPerTaskExecutor()) {
             byte[] expected = read(past);
@@ -116,7 +116,7 @@ class PastDiskTest {
     }
 
     @Test
-    void old_moments_are_thinned_and_named_ones_stay() throws Exception {
+    void old_recovery_points_are_thinned_and_named_ones_stay() throws Exception {
         Instant start = NOON.minus(Duration.ofHours(30));
         for (int minute = 0; minute <= 30 * 60; minute += 15) {
             write(minute % CLUSTERS, 1, minute / 15);
@@ -127,36 +127,36 @@ class PastDiskTest {
             }
         }
         byte[] then = named("upgrade");
-        new Thinning(Duration.ofDays(7)).thin(replica.journal());
+        new RetentionPolicy(Duration.ofDays(7)).apply(replica.journal());
         List<Instant> left = times();
         assertArrayEquals(then, named("upgrade"));
-        // The first six hours have a moment each, and the named one; then there are four an hour;
-        // in the last hour both of a minute are left.
+        // One point for each of the first six hours, plus the named one; then four an hour; in the last hour both
+        // points of each minute remain.
         assertEquals(6 + 1 + 24 * 4 + 1 + 5, left.size(), left.toString());
-        new Thinning(Duration.ofHours(2)).thin(replica.journal());
+        new RetentionPolicy(Duration.ofHours(2)).apply(replica.journal());
         assertEquals(NOON.minus(Duration.ofHours(2)), times().getFirst());
     }
 
     private List<Instant> times() {
         return replica.journal().segments().stream()
                 .map(Segment::start)
-                .filter(moment -> moment != null)
+                .filter(point -> point != null)
                 .map(RecoveryPoint::time)
                 .toList();
     }
 
     private byte[] named(String name) throws IOException {
-        try (PastDisk past = replica.view(name, 0, find(name), false)) {
+        try (PointInTimeView past = replica.view(name, 0, find(name), false)) {
             return read(past);
         }
     }
 
     private Segment find(String text) throws IOException {
-        return When.find(replica.journal(), text, ZonedDateTime.ofInstant(NOON, ZONE));
+        return RecoveryPointSelector.find(replica.journal(), text, ZonedDateTime.ofInstant(NOON, ZONE));
     }
 
     @Test
-    void a_moment_is_found_by_what_people_write() throws Exception {
+    void a_recovery_point_is_selected_by_time() throws Exception {
         write(0, 1, 1);
         for (int second = 0; second < 3; second++) {
             reach(NOON.minusSeconds(10).plusMillis(second * 1000L + 300), "");
@@ -167,28 +167,28 @@ class PastDiskTest {
         assertEquals(12, at("2026-12-20 11:59:59"));
         assertEquals(10, at("2026-12-20T10:59:50.500Z"));
         assertEquals(11, at("2026-12-20T10:59:51Z"));
-        assertEquals("2026-12-20T11:00:00", When.local(NOON, ZoneId.of("UTC")));
+        assertEquals("2026-12-20T11:00:00", RecoveryPointSelector.local(NOON, ZoneId.of("UTC")));
         assertTrue(String.valueOf(
                         assertThrows(IOException.class, () -> find("12:00:01")).getMessage())
-                .contains("the oldest moment is of 2026-12-20T11:59:50"));
+                .contains("the oldest recovery point is from 2026-12-20T11:59:50"));
         assertTrue(String.valueOf(
                         assertThrows(IOException.class, () -> find("soon")).getMessage())
                 .contains("'soon' is neither a time"));
     }
 
-    /// How many seconds the moment is after ten to noon.
+    /// Returns the seconds from 11:59:40 to the selected recovery point.
     private long at(String text) throws IOException {
-        RecoveryPoint moment = java.util.Objects.requireNonNull(find(text).start());
-        return Duration.between(NOON.minusSeconds(20), moment.time()).toSeconds();
+        RecoveryPoint point = java.util.Objects.requireNonNull(find(text).start());
+        return Duration.between(NOON.minusSeconds(20), point.time()).toSeconds();
     }
 
     @Test
-    void a_view_of_a_forgotten_moment_says_so() throws Exception {
+    void a_view_of_a_deleted_recovery_point_fails() throws Exception {
         write(0, 1, 1);
         reach(NOON, "");
         write(0, 1, 2);
         reach(NOON.plusSeconds(1), "");
-        try (PastDisk past =
+        try (PointInTimeView past =
                 replica.view("past", 0, replica.journal().segments().getFirst(), false)) {
             assertTrue(replica.journal().dropOldest() > 0);
             BlockException gone = assertThrows(BlockException.class, () -> read(past));
@@ -197,7 +197,7 @@ class PastDiskTest {
     }
 
     @Test
-    void places_that_cannot_be_looked_up_are_left_out() throws Exception {
+    void unreadable_segments_are_skipped_when_sampling() throws Exception {
         for (int second = 0; second < 3; second++) {
             reach(NOON.plusSeconds(second), "");
             write(0, 1, second);
@@ -206,52 +206,54 @@ class PastDiskTest {
         Files.delete(lost);
         Path _ = Files.createDirectory(lost);
         List<MachineRecord.Volume> volumes = List.of(new MachineRecord.Volume("V1", SIZE));
-        assertEquals(1, LastPlaces.of(replica.journal(), volumes, Set.of(0)).size());
-        assertEquals(0, LastPlaces.of(replica.journal(), volumes, Set.of()).size());
+        assertEquals(
+                1, RecentWriteSamples.of(replica.journal(), volumes, Set.of(0)).size());
+        assertEquals(
+                0, RecentWriteSamples.of(replica.journal(), volumes, Set.of()).size());
     }
 
-    /// Somebody who uses exports, or not.
+    /// An NBD client that is connected or not.
     private record Client(AtomicBoolean isThere) implements ProtectedMachine.Clients {
         @Override
-        public void leave(Export export) {}
+        public void disconnect(Export export) {}
 
         @Override
-        public boolean use(Export export) {
+        public boolean hasClients(Export export) {
             return isThere.get();
         }
     }
 
     @Test
-    void who_asks_for_the_newest_moment_again_gets_a_newer_one() throws Exception {
+    void a_later_client_gets_a_newer_recovery_point() throws Exception {
         reach(NOON, "");
         AtomicReference<Instant> now = new AtomicReference<>(NOON);
         Client client = new Client(new AtomicBoolean(true));
-        Views views = new Views(now::get);
-        Views.Making making =
+        ViewCache views = new ViewCache(now::get);
+        ViewCache.ViewFactory factory =
                 () -> replica.view("past", 0, replica.journal().segments().getLast(), false);
-        Export first = views.get("vm1/V1", client, making);
+        Export first = views.get("vm1/V1", client, factory);
         for (int second = 0; second < 20; second++) {
             now.set(NOON.plusSeconds(second));
-            assertSame(first, views.get("vm1/V1", client, making));
+            assertSame(first, views.get("vm1/V1", client, factory));
         }
         now.set(NOON.plusSeconds(600));
         views.sweep(Set.of("vm1/V1"));
-        // Its connection is cut for a while, and it goes on reading.
+        // The connection is cut, and the client reconnects later.
         client.isThere.set(false);
         views.connectionCut(first);
         now.set(NOON.plusSeconds(615));
         views.sweep(Set.of());
-        assertSame(first, views.get("vm1/V1", client, making));
+        assertSame(first, views.get("vm1/V1", client, factory));
         now.set(NOON.plusSeconds(640));
-        Export second = views.get("vm1/V1", client, making);
+        Export second = views.get("vm1/V1", client, factory);
         assertNotSame(first, second);
         // After an orderly disconnect the next client gets a new view.
         views.sweep(Set.of("vm1/V1"));
         now.set(NOON.plusSeconds(643));
-        assertNotSame(second, views.get("vm1/V1", client, making));
+        assertNotSame(second, views.get("vm1/V1", client, factory));
     }
 
-    /// Whatever sector of a complete segment is lost, nothing is deleted and no moment is wrong.
+    /// Losing the first or last sector of a sealed segment must name the file and delete nothing.
     @ParameterizedTest
     @CsvSource({"1, true", "1, false", "3, true", "3, false", "6, true"})
     void a_damaged_segment_is_named(int index, boolean isBeginning) throws Exception {
@@ -266,11 +268,10 @@ class PastDiskTest {
         damage(damaged, isBeginning ? 0 : damaged.bytes() - 512);
     }
 
-    /// A crash takes away what was not confirmed. Other bytes of the newest segment that are
-    /// missing are no crash's doing.
+    /// A crash can lose only unconfirmed entries. Other missing bytes of the newest segment are damage.
     @ParameterizedTest
     @CsvSource({"0", "512", "8192"})
-    void what_was_confirmed_is_missed(long position) throws Exception {
+    void the_loss_of_confirmed_entries_is_damage(long position) throws Exception {
         write(0, 8, 1);
         reach(NOON, "");
         write(0, 4, 2);
@@ -283,7 +284,7 @@ class PastDiskTest {
         try (FileChannel file = FileChannel.open(path.resolve(name), StandardOpenOption.WRITE)) {
             int _ = file.write(ByteBuffer.allocate(512), position);
         }
-        HostFolder folder = HostFolder.open(path);
+        LocalDirectory folder = LocalDirectory.open(path);
         Set<String> before = Set.copyOf(folder.names());
         String why = String.valueOf(
                 assertThrows(IOException.class, () -> Journal.open(folder)).getMessage());
@@ -291,13 +292,12 @@ class PastDiskTest {
         assertEquals(before, Set.copyOf(folder.names()));
     }
 
-    /// As where a disk has a bad sector.
     @Test
-    void who_asks_is_told_that_moments_had_to_go() throws IOException {
-        Progress progress = new Progress("vm1", () -> {});
+    void the_status_reports_recovery_points_deleted_for_space() throws IOException {
+        ReplicationProgress progress = new ReplicationProgress("vm1", () -> {});
         AtomicBoolean full = new AtomicBoolean();
-        RecordedFolder folder =
-                new RecordedFolder(List.of(new byte[SIZE], new byte[0]), file -> new ResizableFilter(file) {
+        RecordedDirectory folder =
+                new RecordedDirectory(List.of(new byte[SIZE], new byte[0]), file -> new ResizableFilter(file) {
                     @Override
                     public void flush() throws BlockException {
                         if (full.getAndSet(false)) {
@@ -315,15 +315,15 @@ class PastDiskTest {
         assertNull(progress.problem());
         full.set(true);
         write(5, 1, 1);
-        assertEquals(2, replica.journal().moments().size());
-        assertTrue(String.valueOf(progress.problem()).contains("oldest moments went"));
+        assertEquals(2, replica.journal().points().size());
+        assertTrue(String.valueOf(progress.problem()).contains("oldest recovery points were deleted"));
     }
 
     @Test
-    void what_cannot_be_read_ends_no_process() throws Exception {
+    void an_error_in_a_mapped_file_does_not_crash_the_jvm() throws Exception {
         Path file = Files.write(path.resolve("short"), new byte[1 << 20]);
         try (Arena arena = Arena.ofConfined()) {
-            MemorySegment map = HostFolder.open(path).map("short", arena);
+            MemorySegment map = LocalDirectory.open(path).map("short", arena);
             try (FileChannel cut = FileChannel.open(file, StandardOpenOption.WRITE)) {
                 cut.truncate(0);
             }

@@ -12,19 +12,19 @@ import java.util.concurrent.locks.ReentrantLock;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Moments at which clients look, each made when it is first asked for. All connections that ask
-/// for a name meanwhile see the same moment.
-final class Views {
-    private static final Logger LOG = LoggerFactory.getLogger(Views.class);
+/// The open views of a machine's recovery points, created on demand. Clients that request the same export name at
+/// about the same time get the same recovery point.
+final class ViewCache {
+    private static final Logger LOG = LoggerFactory.getLogger(ViewCache.class);
 
-    /// How long one stays that nobody uses: a client connects more than once, and again if its
-    /// connection was cut. It then goes on with the moment that it has read in part.
+    /// How long an unused view stays open. A client whose connection was cut can reconnect within this time and
+    /// continue to read the same recovery point.
     private static final Duration UNUSED_MAX = Duration.ofSeconds(30);
 
-    /// Makes a view that is not there.
+    /// Opens a new view.
     @FunctionalInterface
-    interface Making {
-        PastDisk make() throws IOException;
+    interface ViewFactory {
+        PointInTimeView make() throws IOException;
     }
 
     /// After this time a new client gets a new view, unless the old one is in use or a client of it may
@@ -35,7 +35,7 @@ final class Views {
     ///
     /// @param used when a client was last seen; `Instant.MIN` if there was none
     /// @param cut when a connection last ended without `NBD_CMD_DISC`; `Instant.MIN` if none did
-    private record View(PastDisk disk, Export export, Instant made, Instant asked, Instant used, Instant cut) {
+    private record View(PointInTimeView disk, Export export, Instant made, Instant asked, Instant used, Instant cut) {
         private View seen(Instant now) {
             return new View(disk, export, made, asked, now, cut);
         }
@@ -45,18 +45,18 @@ final class Views {
         }
     }
 
-    /// Guards: views.
+    /// Guards `views`.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final Map<String, View> views = new HashMap<>();
     private final InstantSource clock;
 
-    Views(InstantSource clock) {
+    ViewCache(InstantSource clock) {
         this.clock = clock;
     }
 
-    /// The export of a name.
-    Export get(String name, ProtectedMachine.Clients clients, Making making) throws IOException {
+    /// Returns the export for a name, opening a view if necessary.
+    Export get(String name, ProtectedMachine.Clients clients, ViewFactory factory) throws IOException {
         lock.lock();
         try {
             Instant now = clock.instant();
@@ -64,14 +64,14 @@ final class Views {
             if (known != null
                     && known.made.isBefore(now.minus(SHARED_MAX))
                     && known.cut.isBefore(now.minus(UNUSED_MAX))
-                    && !clients.use(known.export)) {
-                // Somebody may be about to use it, so it stays for a while.
+                    && !clients.hasClients(known.export)) {
+                // A client may be about to use the old view, so it stays open for a while.
                 views.remove(name);
                 views.put("%s of %s".formatted(name, known.made), known);
                 known = null;
             }
             if (known == null) {
-                PastDisk disk = making.make();
+                PointInTimeView disk = factory.make();
                 known = new View(disk, new Export(name, disk), now, now, Instant.MIN, Instant.MIN);
             }
             views.put(name, new View(known.disk, known.export, known.made, now, known.used, known.cut));
@@ -93,9 +93,9 @@ final class Views {
         }
     }
 
-    /// Closes those that nobody uses any more.
+    /// Closes the views that are no longer used.
     ///
-    /// @param used the names of exports that have clients
+    /// @param used the names of the exports that have clients
     void sweep(Set<String> used) {
         Instant now = clock.instant();
         Instant limit = now.minus(UNUSED_MAX);

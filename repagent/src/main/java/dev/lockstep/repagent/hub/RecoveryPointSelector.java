@@ -11,51 +11,52 @@ import java.time.format.DateTimeFormatter;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// How operators write a moment: `14:03:20` is the last time that it was so late,
-/// `2026-12-20T14:03:20` is that time here, `2026-12-20T13:03:20Z` is that time everywhere, and
-/// anything else is a mark's name.
-final class When {
-    private When() {}
+/// Finds the recovery point that an operator specifies. `14:03:20` is the most recent occurrence of that local time,
+/// `2026-12-20T14:03:20` is a local date and time, and `2026-12-20T13:03:20Z` is in UTC. Anything else is the name
+/// of a recovery point.
+final class RecoveryPointSelector {
+    private RecoveryPointSelector() {}
 
-    /// The newest moment that is not after a time, or that has a name.
+    /// Returns the segment of the point with that name, or of the newest point that is not after that time.
     ///
-    /// @param text null is the newest of all
-    /// @throws IOException with one sentence if there is none
+    /// @param text null for the newest point
+    /// @throws IOException if there is no such point
     static Segment find(Journal journal, @Nullable String text, ZonedDateTime now) throws IOException {
-        List<Segment> moments = journal.segments().stream()
+        List<Segment> points = journal.segments().stream()
                 .filter(segment -> segment.start() != null)
                 .toList();
-        if (moments.isEmpty()) {
-            throw new IOException("there is no moment yet: its first copy is not complete");
+        if (points.isEmpty()) {
+            throw new IOException("there is no recovery point yet, because the first sync has not completed");
         }
         if (text == null) {
-            return moments.getLast();
+            return points.getLast();
         }
-        for (Segment moment : moments.reversed()) {
-            if (start(moment).name().equals(text)) {
-                return moment;
+        for (Segment point : points.reversed()) {
+            if (start(point).name().equals(text)) {
+                return point;
             }
         }
         Instant time = time(text, now);
         if (time == null) {
-            throw new IOException("'%s' is neither a time, as 14:03:20 or 2026-12-20T14:03:20, nor the name of a moment"
-                    .formatted(text));
+            throw new IOException(
+                    "'%s' is neither a time, such as 14:03:20 or 2026-12-20T14:03:20, nor the name of a recovery point"
+                            .formatted(text));
         }
-        for (Segment moment : moments.reversed()) {
-            if (!start(moment).time().isAfter(time)) {
-                return moment;
+        for (Segment point : points.reversed()) {
+            if (!start(point).time().isAfter(time)) {
+                return point;
             }
         }
-        throw new IOException("the oldest moment is of %s"
-                .formatted(local(start(moments.getFirst()).time(), now.getZone())));
+        throw new IOException("the oldest recovery point is from %s"
+                .formatted(local(start(points.getFirst()).time(), now.getZone())));
     }
 
-    /// The same, said at this moment and in the time zone of this host.
+    /// Finds a recovery point, using the current time and the time zone of this host.
     static Segment find(Journal journal, @Nullable String when) throws IOException {
         return find(journal, when, ZonedDateTime.now(ZoneId.systemDefault()));
     }
 
-    /// A time as people here read it, to the second.
+    /// Formats a time as local time, to the second.
     static String local(Instant time, ZoneId zone) {
         return LocalDateTime.ofInstant(time, zone).withNano(0).format(DateTimeFormatter.ISO_LOCAL_DATE_TIME);
     }
@@ -75,7 +76,7 @@ final class When {
         }
     }
 
-    /// Who names a second means all of it.
+    /// A time given to the second includes that whole second.
     private static Instant endOfSecond(ZonedDateTime time) {
         return time.getNano() == 0 ? time.plusNanos(999_999_999).toInstant() : time.toInstant();
     }

@@ -19,9 +19,9 @@ import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
 
-/// A machine's disks as they were at a moment, to be written to from there on. What is written lies
-/// in overlays; the journal and the images never learn of it.
-final class Branch implements Closeable {
+/// Writable disks based on a recovery point, for a recovery or a recovery test. Writes go to overlays and do not
+/// affect the journal or the images.
+final class WritableClone implements Closeable {
     private static final int CLUSTER_BYTES = 64 << 10;
     private static final int COPY_BYTES = 16 << 20;
 
@@ -32,38 +32,39 @@ final class Branch implements Closeable {
     private final Closing opened;
     private final List<Disk> disks;
 
-    private Branch(Segment start, Closing opened, List<Disk> disks) {
+    private WritableClone(Segment start, Closing opened, List<Disk> disks) {
         this.start = start;
         this.opened = opened;
         this.disks = disks;
     }
 
-    /// One of the disks.
-    private record Disk(BufferOverlay overlay, WrittenDisk written, Export export) {}
+    /// One volume of the clone.
+    private record Disk(BufferOverlay overlay, DirtyTrackingDisk written, Export export) {}
 
-    /// Makes the overlay of a volume.
-    private interface Layering {
+    /// Creates the overlay of a volume.
+    private interface OverlayFactory {
         BufferOverlay over(Volume volume, Gate past, Closing opened) throws IOException;
     }
 
-    /// Disks that are forgotten when they are closed, called `MACHINE/VOLUME@test`.
-    static Branch forTest(String machine, MachineDisks disks, Segment start) throws IOException {
+    /// Creates temporary disks, exported as `MACHINE/VOLUME@test`. Closing them discards their writes.
+    static WritableClone forTest(String machine, MachineDisks disks, Segment start) throws IOException {
         return open(machine, "@test", disks, start, (volume, past, opened) -> {
             String name = volume.name() + ".test";
             BlockDevice store = disks.folder().create(name);
             Gate gate = new Gate(store);
             gate.resize(past.size());
-            // It lives as long as it is open.
+            // The file disappears when it is closed.
             disks.folder().delete(name);
             return new BufferOverlay(name, past, store, CLUSTER_BYTES, ByteBudget.unlimited());
         });
     }
 
-    /// The disks of a machine that was recovered, called `MACHINE/VOLUME`, which are found again.
+    /// Opens the persistent disks of a recovered machine, exported as `MACHINE/VOLUME`.
     ///
-    /// @param isNew whether nothing was written to them yet
-    /// @throws IOException also if what was written is missing
-    static Branch recovered(String machine, MachineDisks disks, Segment start, boolean isNew) throws IOException {
+    /// @param isNew whether to create the overlays
+    /// @throws IOException also if an existing overlay is missing
+    static WritableClone recovered(String machine, MachineDisks disks, Segment start, boolean isNew)
+            throws IOException {
         return open(machine, "", disks, start, (volume, past, opened) -> {
             String name = volume.name() + ".recovered";
             Gate map = file(disks, opened, name + ".map", isNew);
@@ -75,7 +76,7 @@ final class Branch implements Closeable {
         });
     }
 
-    /// Forgets what was written to recovered disks.
+    /// Deletes the overlays of a recovered machine.
     static void forget(MachineDisks disks) throws IOException {
         for (Volume volume : disks.record().volumes()) {
             disks.folder().delete(volume.name() + ".recovered.map");
@@ -88,7 +89,8 @@ final class Branch implements Closeable {
                 opened.add(isNew ? disks.folder().create(name) : disks.folder().open(name)));
     }
 
-    private static Branch open(String machine, String suffix, MachineDisks disks, Segment start, Layering layering)
+    private static WritableClone open(
+            String machine, String suffix, MachineDisks disks, Segment start, OverlayFactory overlays)
             throws IOException {
         Closing opened = new Closing();
         List<Disk> made = new ArrayList<>();
@@ -98,13 +100,13 @@ final class Branch implements Closeable {
             for (int number = 0; number < volumes.size(); number++) {
                 Volume volume = volumes.get(number);
                 String name = "%s/%s%s".formatted(machine, volume.name(), suffix);
-                PastDisk past = opened.add(disks.replica().view(name, number, start, true));
-                BufferOverlay overlay = opened.add(layering.over(volume, new Gate(past), opened));
-                WrittenDisk written = new WrittenDisk(new Gate(overlay));
+                PointInTimeView past = opened.add(disks.replica().view(name, number, start, true));
+                BufferOverlay overlay = opened.add(overlays.over(volume, new Gate(past), opened));
+                DirtyTrackingDisk written = new DirtyTrackingDisk(new Gate(overlay));
                 made.add(new Disk(overlay, written, new Export(name, written)));
             }
             done = true;
-            return new Branch(start, opened, made);
+            return new WritableClone(start, opened, made);
         } finally {
             if (!done) {
                 opened.close();
@@ -112,23 +114,23 @@ final class Branch implements Closeable {
         }
     }
 
-    /// The segment that began at the moment.
+    /// Returns the segment that starts at the recovery point.
     Segment start() {
         return start;
     }
 
-    /// By the volumes' numbers.
+    /// Returns the exports, by volume number.
     List<Export> exports() {
         return disks.stream().map(Disk::export).toList();
     }
 
-    /// The disks with what was written to them, by the volumes' numbers.
-    List<WrittenDisk> written() {
+    /// Returns the disks with their dirty bitmaps, by volume number.
+    List<DirtyTrackingDisk> written() {
         return disks.stream().map(Disk::written).toList();
     }
 
-    /// Makes the images what these disks are, to which nobody writes any more.
-    void fold(Replica replica) throws IOException {
+    /// Makes the images equal to these disks and adds a recovery point. No client may write to the disks.
+    void commitTo(Replica replica) throws IOException {
         Journal journal = replica.journal();
         for (int number = 0; number < disks.size(); number++) {
             Disk disk = disks.get(number);
@@ -168,7 +170,7 @@ final class Branch implements Closeable {
         }
     }
 
-    /// Nobody uses the exports any more.
+    /// Flushes and closes the disks. The exports must have no clients.
     @Override
     public void close() throws IOException {
         try {

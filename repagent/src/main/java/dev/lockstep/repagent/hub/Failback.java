@@ -18,17 +18,17 @@ import java.util.function.BooleanSupplier;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Brings the disks of an agent up to date with those on which the machine runs here: hashes tell
-/// what differs, and what the guest writes meanwhile follows.
-final class Homecoming {
+/// Copies the disks of a recovered machine back to its source host. It first sends the clusters whose hashes differ,
+/// and then the writes that the guest keeps making on the hub.
+final class Failback {
     private static final int CLUSTER_BYTES = Protocol.CLUSTER_BYTES;
 
-    private static final Logger LOG = LoggerFactory.getLogger(Homecoming.class);
+    private static final Logger LOG = LoggerFactory.getLogger(Failback.class);
 
-    /// Clusters compared with one request.
+    /// The clusters compared in one request.
     private static final int COMPARED = 256;
 
-    /// Clusters sent with one: a MiB.
+    /// The most clusters of data in one request: 1 MiB.
     private static final int SENT = 16;
 
     /// How long the disks must be unused before the handover. A guest may just be restarting.
@@ -38,21 +38,23 @@ final class Homecoming {
     private static final int ZEROED = Protocol.DATA_BYTES_MAX / CLUSTER_BYTES;
 
     private final MessageChannel channel;
-    private final List<WrittenDisk> disks;
+    private final List<DirtyTrackingDisk> disks;
     private final boolean isSameLayout;
     private final CountDownLatch ended = new CountDownLatch(1);
     private int lastRequest;
     private volatile long uncomparedBytes;
 
-    /// @param disks by the volumes' numbers
+    /// Creates a failback over a connection whose handshake is complete.
+    ///
+    /// @param disks the recovered disks, by volume number
     /// @param isSameLayout whether the agent has exactly these volumes, with the same sizes
-    Homecoming(MessageChannel channel, List<WrittenDisk> disks, boolean isSameLayout) {
+    Failback(MessageChannel channel, List<DirtyTrackingDisk> disks, boolean isSameLayout) {
         this.isSameLayout = isSameLayout;
         this.channel = channel;
         this.disks = disks;
     }
 
-    /// What is left to be compared or sent, at most.
+    /// Returns an upper bound for the amount still to be compared or sent.
     long leftBytes() {
         long written = disks.stream().mapToLong(disk -> disk.written().count()).sum();
         return uncomparedBytes + written * CLUSTER_BYTES;
@@ -69,16 +71,16 @@ final class Homecoming {
         compare();
         int idleSeconds = 0;
         while (idleSeconds < IDLE_SECONDS) {
-            idleSeconds = follow() || hasClients.getAsBoolean() ? 0 : idleSeconds + 1;
-            ask();
+            idleSeconds = sendDirty() || hasClients.getAsBoolean() ? 0 : idleSeconds + 1;
+            ping();
             LockSupport.parkNanos(TimeUnit.SECONDS.toNanos(1));
         }
     }
 
-    /// Compares everything, and sends what differs.
+    /// Compares all disks and sends the clusters that differ.
     private void compare() throws IOException {
-        Thread.ofVirtual().name("heartbeat of a return").start(this::keepAlive);
-        uncomparedBytes = disks.stream().mapToLong(WrittenDisk::size).sum();
+        Thread.ofVirtual().name("failback-heartbeat").start(this::keepAlive);
+        uncomparedBytes = disks.stream().mapToLong(DirtyTrackingDisk::size).sum();
         for (int volume = 0; volume < disks.size(); volume++) {
             long clusters = disks.get(volume).written().size();
             for (long at = 0; at < clusters; ) {
@@ -94,7 +96,7 @@ final class Homecoming {
     ///
     /// @return `count`, plus the number of following clusters that are holes on both hosts
     private long compare(int volume, long first, long count) throws IOException {
-        WrittenDisk disk = disks.get(volume);
+        DirtyTrackingDisk disk = disks.get(volume);
         Gate gate = new Gate(disk);
         long offset = first * CLUSTER_BYTES;
         long _ = disk.written().clear(first, first + count);
@@ -105,8 +107,8 @@ final class Homecoming {
                 ClusterHashes.CLUSTER_SECTORS,
                 ClusterHashes.of(
                         gate::read, gate::extents, offset, Math.min(count * CLUSTER_BYTES, disk.size() - offset))));
-        if (!(answer() instanceof Message.HashRes(var _, var _, ByteBuffer differs))) {
-            throw outOfTurn();
+        if (!(awaitReply() instanceof Message.HashRes(var _, var _, ByteBuffer differs))) {
+            throw unexpectedMessage();
         }
         for (int index = 0; index < count; index++) {
             int from = index;
@@ -123,10 +125,10 @@ final class Homecoming {
         return count + new ExtentCursor(gate::extents, end + zeroThere).zeroBytes(end) / CLUSTER_BYTES;
     }
 
-    /// Sends what the guest has written since the last time.
+    /// Sends the clusters written since the previous call.
     ///
-    /// @return whether there was anything
-    boolean follow() throws IOException {
+    /// @return whether there were any
+    boolean sendDirty() throws IOException {
         boolean any = false;
         for (int volume = 0; volume < disks.size(); volume++) {
             ClusterBitmap written = disks.get(volume).written();
@@ -172,8 +174,8 @@ final class Homecoming {
     private void write(int volume, long offset, int length, ByteBuffer data) throws IOException {
         channel.write(new Message.RemoteIoReq(
                 ++lastRequest, length / Protocol.SECTOR_BYTES, volume, offset / Protocol.SECTOR_BYTES, false, data));
-        if (!(answer() instanceof Message.RemoteIoRes written)) {
-            throw outOfTurn();
+        if (!(awaitReply() instanceof Message.RemoteIoRes written)) {
+            throw unexpectedMessage();
         }
         if (written.ioStatus() != 0) {
             throw new IOException(
@@ -181,7 +183,7 @@ final class Homecoming {
         }
     }
 
-    /// Lets the agent hear the hub, however long a disk here takes.
+    /// Sends heartbeats, so that a slow disk on the hub does not make the agent time out.
     private void keepAlive() {
         try {
             while (!ended.await(Protocol.HEARTBEAT.toMillis(), TimeUnit.MILLISECONDS)) {
@@ -189,14 +191,14 @@ final class Homecoming {
                 channel.flush();
             }
         } catch (IOException _) {
-            // Who compares says why.
+            // The copying thread reports the cause.
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();
         }
     }
 
-    /// Hears whether the agent is there.
-    private void ask() throws IOException {
+    /// Checks that the agent is still responding.
+    private void ping() throws IOException {
         Gate first = new Gate(disks.getFirst());
         long length = Math.min(CLUSTER_BYTES, first.size());
         channel.write(new Message.HashReq(
@@ -205,53 +207,53 @@ final class Homecoming {
                 0,
                 ClusterHashes.CLUSTER_SECTORS,
                 ClusterHashes.of(first::read, first::extents, 0, length)));
-        Message _ = answer();
+        Message _ = awaitReply();
     }
 
-    /// Ends it: the agent's disks are the newest. If the agent does not hear that, it learns so
-    /// when it connects again, and is compared.
+    /// Sends the handover. If it is lost, the agent reconnects with an unknown generation, and its disks are
+    /// compared.
     void handOver(Message.Handover handover) {
         try {
             channel.write(handover);
             channel.flush();
         } catch (IOException e) {
-            LOG.info("an agent did not hear that its machine is home: {}", e.getMessage());
+            LOG.info("cannot send the handover to the agent: {}", e.getMessage());
         }
     }
 
-    /// Points only tell that the agent is there, however long its disk takes.
-    private Message answer() throws IOException {
+    /// Waits for the next reply. Points serve only as heartbeats here.
+    private Message awaitReply() throws IOException {
         channel.flush();
         while (true) {
-            try (Deadline _ = new Deadline(Protocol.SILENCE_MAX, this::hangUp)) {
-                Message answer = channel.read();
-                if (!(answer instanceof Message.Point)) {
-                    return answer;
+            try (Deadline _ = new Deadline(Protocol.SILENCE_MAX, this::disconnect)) {
+                Message awaitReply = channel.read();
+                if (!(awaitReply instanceof Message.Point)) {
+                    return awaitReply;
                 }
             }
         }
     }
 
-    /// Hangs up, and waits until nothing is sent any more: another connection takes its place.
+    /// Closes the connection and waits for the failback to stop, so that a new connection can take over.
     void end() throws InterruptedException {
-        hangUp();
+        disconnect();
         ended.await();
     }
 
-    /// Nothing is sent any more.
+    /// Signals that the failback has stopped.
     void ended() {
         ended.countDown();
     }
 
-    private void hangUp() {
+    private void disconnect() {
         try {
             channel.close();
         } catch (IOException _) {
-            // It is given up either way.
+            // The connection is being abandoned anyway.
         }
     }
 
-    private static IOException outOfTurn() {
-        return new IOException("the agent said something that makes no sense during a return");
+    private static IOException unexpectedMessage() {
+        return new IOException("protocol error: unexpected message from the agent during a failback");
     }
 }

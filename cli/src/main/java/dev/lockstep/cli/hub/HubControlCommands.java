@@ -1,0 +1,196 @@
+package dev.lockstep.cli.hub;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.cli.common.AnswerTable;
+import dev.lockstep.cli.server.Reachable;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.util.concurrent.Callable;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Command;
+import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Option;
+import picocli.CommandLine.Parameters;
+
+/// The control commands of a running hub. Each sends one QMP command.
+final class HubControlCommands {
+    private HubControlCommands() {}
+
+    /// A command that connects to the hub's monitor.
+    abstract static class ControlCommand implements Callable<Integer> {
+        @Mixin
+        private HubClientOptions monitor = new HubClientOptions();
+
+        /// Sends the command and prints the result.
+        abstract void run() throws IOException, InterruptedException;
+
+        JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException {
+            return monitor.execute(command, arguments);
+        }
+
+        @Override
+        public final Integer call() throws IOException, InterruptedException {
+            run();
+            return 0;
+        }
+    }
+
+    /// A command for one machine.
+    abstract static class MachineCommand extends ControlCommand {
+        @Parameters(index = "0", paramLabel = "MACHINE", description = "The name of the machine.")
+        @SuppressWarnings("NullAway.Init")
+        private String machine;
+
+        ObjectNode machine() {
+            return Json.object().put("machine", machine);
+        }
+    }
+
+    /// A command for one recovery point of a machine.
+    abstract static class PointCommand extends MachineCommand {
+        @Option(
+                names = "--at",
+                paramLabel = "TIME",
+                description = "The recovery point: 14:03:20, 2026-12-20T14:03:20 or a name. Default: the newest.")
+        private @Nullable String at;
+
+        ObjectNode point() {
+            return at == null ? machine() : machine().put("at", at);
+        }
+
+        static void print(JsonNode answer) {
+            if (answer.has("point")) {
+                System.out.println(
+                        "recovery point: " + answer.path("point").path("time").asText());
+            }
+            for (JsonNode disk : answer.path("disks")) {
+                NbdUri uri = NbdUri.parse(disk.asText());
+                System.out.println(new NbdUri(Reachable.from(uri.address()), uri.export(), uri.tls()).format());
+            }
+        }
+    }
+
+    @Command(
+            name = "status",
+            footer = {"", "Example:", "  lockstep hub status --json | jq -r .[].state"},
+            description = {
+                "Show the state, replication lag and recommended action for each machine.",
+                "",
+                "--json prints a list of objects with name, state (empty, synchronising, protected, behind, "
+                        + "paused, testing, recovered, returning or failed), lagSeconds, waitingBytes, staleBytes, "
+                        + "oldest, newest, moments (the number of recovery points), journalBytes, damagedFiles and "
+                        + "uncheckedBytes."
+            })
+    static final class Status extends ControlCommand {
+        @Option(names = "--json", description = "Print JSON.")
+        private boolean json;
+
+        @Parameters(arity = "0..1", paramLabel = "MACHINE", description = "Show only this machine.")
+        private @Nullable String machine;
+
+        @Override
+        void run() throws IOException, InterruptedException {
+            ObjectNode which = Json.object();
+            JsonNode all = execute("hub-status", machine == null ? which : which.put("machine", machine));
+            if (json) {
+                System.out.println(Json.text(all));
+            } else if (all.isEmpty()) {
+                System.out.println("no agent has connected yet. See: lockstep agent --help");
+            } else {
+                all.forEach(each -> System.out.print(HubReport.of(each)));
+            }
+        }
+    }
+
+    @Command(
+            name = "points",
+            footer = {"", "Example:", "  lockstep hub points vm1"},
+            description = "List a machine's recovery points, oldest first.")
+    static final class Points extends MachineCommand {
+        @Option(names = "--json", description = "Print JSON.")
+        private boolean json;
+
+        @Override
+        void run() throws IOException, InterruptedException {
+            JsonNode all = execute("hub-points", machine());
+            System.out.println(json ? Json.text(all) : AnswerTable.of(all));
+        }
+    }
+
+    @Command(
+            name = "mark",
+            footer = {"", "Example:", "  lockstep hub mark vm1 before-upgrade"},
+            description = "Create a named recovery point. It is kept for the whole retention period, and its name can "
+                    + "be used in place of a time.")
+    static final class Mark extends MachineCommand {
+        @Option(
+                names = "--quiesce",
+                description = "Freeze the guest's file systems first. The agent needs --freeze-hook for this.")
+        private boolean quiesce;
+
+        @Parameters(index = "1", paramLabel = "NAME", description = "The name of the recovery point.")
+        @SuppressWarnings("NullAway.Init")
+        private String name;
+
+        @Override
+        void run() throws IOException, InterruptedException {
+            JsonNode point = execute("hub-mark", machine().put("name", name).put("quiesce", quiesce));
+            String how = point.path("quiesced").asBoolean() ? ", quiesced" : "";
+            System.out.printf("%s is %s%s%n", name, point.path("time").asText(), how);
+        }
+    }
+
+    @Command(
+            name = "test",
+            footer = {"", "Example:", "  lockstep hub test vm1 --at 14:03:20"},
+            description = {
+                "Test a recovery: serve writable disks based on a recovery point.",
+                "",
+                "Replication continues during the test. --end discards everything written to the test disks."
+            })
+    static final class Test extends PointCommand {
+        @Option(names = "--end", description = "End the test and discard its writes.")
+        private boolean end;
+
+        @Override
+        void run() throws IOException, InterruptedException {
+            print(execute("hub-test", point().put("end", end)));
+        }
+    }
+
+    @Command(
+            name = "return",
+            footer = {"", "Example:", "  lockstep hub return vm1"},
+            description = {
+                "Fail back: copy the disks of a recovered machine to its source host while the guest keeps running.",
+                "",
+                "This overwrites the disks on the source host. Start the agent there; it blocks access to "
+                        + "them until the failback completes. When `hub status` shows that little is left, stop the "
+                        + "guest on the hub. After its disks have been unused for 5 seconds, the agent serves them and "
+                        + "replication resumes."
+            })
+    static final class Return extends MachineCommand {
+        @Override
+        void run() throws IOException, InterruptedException {
+            JsonNode _ = execute("hub-return", machine());
+        }
+    }
+
+    @Command(
+            name = "recover",
+            footer = {"", "Example:", "  lockstep hub recover vm1 --at before-upgrade"},
+            description = {
+                "Fail over to the hub: serve writable disks based on a recovery point.",
+                "",
+                "From then on the hub rejects the agent on the source host. Make sure that the guest there is"
+                        + " stopped or isolated, so that the machine does not run twice."
+            })
+    static final class Recover extends PointCommand {
+        @Override
+        void run() throws IOException, InterruptedException {
+            print(execute("hub-recover", point()));
+        }
+    }
+}

@@ -1,0 +1,28 @@
+package dev.lockstep.repagent.hub;
+
+import dev.lockstep.block.BlockDevice;
+import java.io.IOException;
+import java.lang.foreign.Arena;
+import java.lang.foreign.MemorySegment;
+import java.util.List;
+
+/// The directory that holds a machine's files. Tests substitute one that simulates power failures.
+interface MachineDirectory {
+    /// Returns the names of the files.
+    List<String> names() throws IOException;
+
+    /// Opens a file for reading and writing.
+    BlockDevice open(String name) throws IOException;
+
+    /// Creates an empty file durably, and opens it.
+    BlockDevice create(String name) throws IOException;
+
+    /// Maps the current contents of a file for reading. If the file is deleted, it stays readable and keeps its
+    /// space until the arena is closed.
+    ///
+    /// @throws java.nio.file.NoSuchFileException if the file does not exist
+    MemorySegment map(String name, Arena arena) throws IOException;
+
+    /// Deletes a file if it exists. The deletion is not synced, so a power failure may undo it.
+    void delete(String name) throws IOException;
+}
