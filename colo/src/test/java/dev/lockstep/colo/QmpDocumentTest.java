@@ -138,7 +138,7 @@ class QmpDocumentTest {
             }
         }
         if (structure.open()) {
-            document.append("| `%s...` | | What its kind takes besides. |\n".formatted(prefix));
+            document.append("| `%s...` | | Further arguments, depending on the driver or type. |\n".formatted(prefix));
         }
     }
 }

@@ -135,8 +135,8 @@ public final class Daemon implements Closeable {
     private Command<Command.Nothing> quitting(QmpServer monitor) {
         return Command.action(
                 "quit",
-                "Ends the daemon: exports first, then nodes. The answer comes when other programs can"
-                        + " use its disks, unless that takes longer than 10 seconds.",
+                "Shuts the daemon down: removes the exports, then closes the nodes. Replies once other "
+                        + "programs can open the images, or after 10 seconds.",
                 Command.Nothing.class,
                 _ -> quit(monitor));
     }

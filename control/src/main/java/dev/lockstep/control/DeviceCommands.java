@@ -34,19 +34,19 @@ final class DeviceCommands {
     /// @param all with `drive`: the name of a node or of another device, whose disk it then shares,
     ///     or the description of a node that goes with the device
     record Addition(
-            @Argument("What it is to a guest: `virtio-blk`. Any name will do.")
+            @Argument("The device model, such as `virtio-blk`. Any name is accepted.")
             String driver,
 
-            @Argument("What other commands call it as `device`.") @Nullable
+            @Argument("The device ID, which other commands take as `device`.") @Nullable
             String id,
 
-            @Argument(value = "Whether others may write to the node too.", otherwise = "false")
+            @Argument(value = "Whether other users may also write to the node.", otherwise = "false")
             boolean shareRw,
 
             Options all) {}
 
     /// Arguments of `device_del`.
-    record Removal(@Argument("The device.") String id) {}
+    record Removal(@Argument("The device ID.") String id) {}
 
     DeviceCommands(Names names, NodeCommands nodes, BiConsumer<String, ObjectNode> events) {
         this.names = names;
@@ -60,30 +60,25 @@ final class DeviceCommands {
         return List.of(
                 Command.action(
                         "device_add",
-                        "Holds a disk as a guest's device does: `drive` is a node, or describes"
-                                + " one. The device's name stays with the disk when a snapshot or"
-                                + " a filter is put above it.",
+                        "Attaches a disk to a device, as a guest's device would. `drive` is a node name or a node"
+                                + " definition. The device ID follows the disk when a snapshot or filter is added above it.",
                         Addition.class,
                         this::add),
                 Command.action(
                         "device_del",
-                        "Lets go of a device's disk. DEVICE_DELETED tells when it is gone.",
+                        "Removes a device and releases its disk. Emits DEVICE_DELETED.",
                         Removal.class,
                         this::delete),
                 Command.action(
                         "stop",
-                        "Makes durable what devices have written. There is no machine to stop: jobs"
-                                + " and the clients of exports go on.",
+                        "Flushes all devices. There is no guest to stop: jobs and NBD clients continue.",
                         Command.Nothing.class,
                         _ -> flush()),
                 Command.action(
-                        "cont",
-                        "Does nothing, for the sake of scripts: `stop` stops nothing.",
-                        Command.Nothing.class,
-                        _ -> {}),
+                        "cont", "Does nothing. Accepted for compatibility with QEMU.", Command.Nothing.class, _ -> {}),
                 Command.action(
                         "system_reset",
-                        "Does nothing, for the sake of scripts: there is no machine.",
+                        "Does nothing. Accepted for compatibility with QEMU.",
                         Command.Nothing.class,
                         _ -> {}));
     }

@@ -47,72 +47,70 @@ final class ExportCommands {
 
     /// Arguments of `block-export-add`.
     record Addition(
-            @Argument("The kind of export.") ExportType type,
+            @Argument("The export type.") ExportType type,
 
-            @Argument("What the export is called in other commands.")
+            @Argument("The export ID, which other commands use.")
             String id,
 
-            @Argument("The node that clients see.") String nodeName,
+            @Argument("The node to export.") String nodeName,
 
             @Argument(value = "Whether clients may write.", otherwise = "false")
             boolean writable,
 
-            @Argument(value = "Whether a write is durable once it is answered.", otherwise = "false")
+            @Argument(value = "Whether every write is flushed before it is acknowledged.", otherwise = "false")
             boolean writethrough,
 
-            @Argument("What clients ask for; the node's name unless it is given.") @Nullable
+            @Argument("The NBD export name. Default: the node name.") @Nullable
             String name,
 
-            @Argument("Words for people who list the exports.") @Nullable
+            @Argument("A description for clients that list the exports.") @Nullable
             String description,
 
-            @Argument("Dirty bitmaps that clients may ask for: of the node, or of images below it, or"
-                    + " of the node that is named with them.")
+            @Argument("Dirty bitmaps to offer as metadata contexts. Each is looked up in the node and its "
+                    + "backing chain, or in the node given with it.")
             @Nullable
             List<BitmapName> bitmaps,
 
-            @Argument(value = "Whether clients may ask how deep in a chain each byte lies.", otherwise = "false")
+            @Argument(value = "Whether to offer the `qemu:allocation-depth` metadata context.", otherwise = "false")
             boolean allocationDepth,
 
-            @Argument("An iothread. Which threads do the work is not chosen here.") @Nullable
+            @Argument("An iothread object. It does not affect which threads do the work.") @Nullable
             String iothread,
 
-            @Argument(
-                    value = "Whether the node is refused to users who insist on another iothread.",
-                    otherwise = "false")
+            @Argument(value = "Whether users that require a different iothread are rejected.", otherwise = "false")
             boolean fixedIothread) {}
 
     /// Arguments of `block-export-del`.
     record Removal(
-            @Argument("The export.") String id,
+            @Argument("The export ID.") String id,
 
             @Argument(
-                    value = "`safe` refuses while there are clients, `hard` hangs up on them.",
+                    value = "`safe` fails while clients are connected; `hard` disconnects them.",
                     otherwise = "\"safe\"")
             RemoveMode mode) {}
 
     /// Arguments of `nbd-server-add`.
     record NbdAddition(
-            @Argument("The node that clients see.") String device,
+            @Argument("The device or node to export.") String device,
 
-            @Argument("What clients ask for; the node's name unless it is given.") @Nullable
+            @Argument("The NBD export name. Default: the value of `device`.") @Nullable
             String name,
 
-            @Argument("Words for people who list the exports.") @Nullable
+            @Argument("A description for clients that list the exports.") @Nullable
             String description,
 
             @Argument(value = "Whether clients may write.", otherwise = "false")
             boolean writable,
 
-            @Argument("A dirty bitmap that clients may ask for.") @Nullable
+            @Argument("A dirty bitmap to offer as a metadata context.") @Nullable
             String bitmap) {}
 
     /// Arguments of `nbd-server-remove`.
     record NbdRemoval(
-            @Argument("What clients ask for.") String name,
+            @Argument("The NBD export name.") String name,
 
             @Argument(
-                    value = "`safe` refuses while there are clients, `hard` hangs up on them.",
+                    value = "`safe` fails while clients are connected; `hard` disconnects them.",
                     otherwise = "\"safe\"")
             RemoveMode mode) {}
 
@@ -127,35 +125,35 @@ final class ExportCommands {
         return List.of(
                 Command.action(
                         "nbd-server-start",
-                        "Listens for NBD clients.",
+                        "Starts the NBD server.",
                         ServerDescription.Legacy.class,
                         legacy -> start(legacy.description())),
                 Command.action(
                         "nbd-server-stop",
-                        "Removes all exports, hangs up on their clients and stops listening.",
+                        "Removes all exports, disconnects their clients and stops the NBD server.",
                         Command.Nothing.class,
                         _ -> server.stop()),
                 Command.action(
                         "nbd-server-add",
-                        "Exports a node, as block-export-add does; its id is the export's name.",
+                        "Exports a node like block-export-add, with the export name as its ID.",
                         NbdAddition.class,
                         this::add),
                 Command.action(
                         "nbd-server-remove",
-                        "Removes an export that nbd-server-add made.",
+                        "Removes an export that nbd-server-add created.",
                         NbdRemoval.class,
                         asked -> server.remove(asked.name(), asked.mode() == RemoveMode.HARD)),
                 Command.action(
                         "block-export-add",
-                        "Exports a node over NBD. The server has to run.",
+                        "Exports a node over NBD. The NBD server must be running.",
                         Addition.class,
                         this::add),
                 Command.action(
                         "block-export-del",
-                        "Removes an export. BLOCK_EXPORT_DELETED tells when it is gone.",
+                        "Removes an export. BLOCK_EXPORT_DELETED is emitted when it is gone.",
                         Removal.class,
                         asked -> server.remove(asked.id(), asked.mode() == RemoveMode.HARD)),
-                Command.query("query-block-exports", "Tells of all exports.", _ -> exports()));
+                Command.query("query-block-exports", "Lists all exports.", _ -> exports()));
     }
 
     /// Listens for NBD clients.

@@ -244,7 +244,8 @@ final class ExportServer implements Exports {
             throw new QmpException("Export '%s' is not found".formatted(id));
         }
         if (foreign.contains(entry)) {
-            throw new QmpException("Export '%s' is not one of the daemon's NBD server, so it stays".formatted(id));
+            throw new QmpException(
+                    "Export '%s' cannot be removed: it does not belong to the daemon's NBD server".formatted(id));
         }
         return entry;
     }

@@ -20,42 +20,42 @@ final class FdCommands {
 
     /// Arguments of `add-fd`.
     record Addition(
-            @Argument("The set; a new one unless it is given.") @Nullable
+            @Argument("The fd set. Default: a new one.") @Nullable
             Long fdsetId,
 
-            @Argument("What query-fdsets tells of the file.") @Nullable
+            @Argument("A label that query-fdsets reports.") @Nullable
             String opaque) {}
 
     /// Arguments of `remove-fd`.
     record Removal(
-            @Argument("The set.") long fdsetId,
+            @Argument("The fd set.") long fdsetId,
 
-            @Argument("The file; all of the set unless it is given.") @Nullable
+            @Argument("The descriptor. Default: the whole set.") @Nullable
             Long fd) {}
 
     /// Arguments of `getfd` and `closefd`.
-    record Name(@Argument("What the socket is called.") String fdname) {}
+    record Name(@Argument("The name of the descriptor.") String fdname) {}
 
     List<Command<?>> commands() {
         return List.of(
                 new Command<>(
                         "add-fd",
-                        "Takes an open file that comes with the command: `/dev/fdset/N` is its name"
-                                + " from now on, wherever a file is named.",
+                        "Adds the descriptor sent with this command to an fd set. The file can then be opened as "
+                                + "`/dev/fdset/N`.",
                         Addition.class,
                         this::add),
                 Command.action(
                         "remove-fd",
-                        "Removes files from a set. Nodes that have them open keep them.",
+                        "Removes descriptors from an fd set. Nodes that have opened them are not affected.",
                         Removal.class,
                         this::remove),
-                Command.query("query-fdsets", "Tells of all sets.", _ -> sets()),
+                Command.query("query-fdsets", "Lists all fd sets.", _ -> sets()),
                 new Command<>(
                         "getfd",
-                        "Takes a socket that comes with the command: an address of the type `fd` names it.",
+                        "Names the socket sent with this command, for use in an address of type `fd`.",
                         Name.class,
                         this::get),
-                Command.action("closefd", "Closes what getfd took.", Name.class, this::close));
+                Command.action("closefd", "Closes a descriptor that getfd received.", Name.class, this::close));
     }
 
     /// The number of a socket that `getfd` took, which belongs to the caller from now on; -1 if

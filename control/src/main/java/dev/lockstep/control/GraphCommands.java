@@ -23,16 +23,16 @@ final class GraphCommands {
 
     /// Arguments of `x-blockdev-change`.
     record ChildChange(
-            @Argument("The quorum.") String parent,
+            @Argument("The quorum node.") String parent,
 
-            @Argument("The child to remove: `children.1`.") @Nullable
+            @Argument("The child to remove, such as `children.1`.") @Nullable
             String child,
 
             @Argument("The node to add.") @Nullable String node) {}
 
     /// Arguments of `query-named-block-nodes`.
     record NodesQuery(
-            @Argument(value = "Leave out the images below each.", otherwise = "false")
+            @Argument(value = "Whether to omit each node's backing images.", otherwise = "false")
             boolean flat) {}
 
     GraphCommands(Names names, NodeCommands nodes) {
@@ -44,17 +44,14 @@ final class GraphCommands {
     List<Command<?>> commands() {
         return List.of(
                 new Command<>(
-                        "query-named-block-nodes",
-                        "Tells of all nodes.",
-                        NodesQuery.class,
-                        query -> nodes(query.flat())),
+                        "query-named-block-nodes", "Lists all nodes.", NodesQuery.class, query -> nodes(query.flat())),
                 Command.query(
                         "x-debug-query-block-graph",
-                        "Tells of nodes, who uses them, and how.",
+                        "Lists the nodes, their users and the permissions of each edge.",
                         _ -> GraphReport.of(graph)),
                 Command.action(
                         "x-blockdev-change",
-                        "Adds a child to a quorum, or removes one, while it is in use.",
+                        "Adds a child to a quorum or removes one, while the quorum is in use.",
                         ChildChange.class,
                         this::changeChild));
     }

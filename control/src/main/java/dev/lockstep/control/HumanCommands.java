@@ -29,7 +29,7 @@ final class HumanCommands {
             @Argument("`qemu-io NODE \"COMMAND\"`, with a node, device or export.")
             String commandLine,
 
-            @Argument("Taken and without effect.") @Nullable Long cpuIndex) {}
+            @Argument("Ignored.") @Nullable Long cpuIndex) {}
 
     HumanCommands(Names names, NodeCommands nodes) {
         this.names = names;
@@ -39,8 +39,8 @@ final class HumanCommands {
     List<Command<?>> commands() {
         return List.of(new Command<>(
                 "human-monitor-command",
-                "Reads and writes a disk as `lockstep io` does. What that prints goes to the"
-                        + " daemon's standard output; the answer is what kept it from it.",
+                "Runs a `lockstep io` command on a disk. Its output goes to the daemon's standard output."
+                        + " The reply is an error message if the command could not be run, and otherwise empty.",
                 Line.class,
                 line -> TextNode.valueOf(run(line.commandLine()))));
     }

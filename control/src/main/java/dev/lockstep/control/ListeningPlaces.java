@@ -38,7 +38,8 @@ record ListeningPlaces(List<Address> addresses) {
                     "Parameter 'to' is %d: write a port from %d to %d".formatted(last, port, PORT_MAX));
         }
         if (numeric && !isLiteral(host)) {
-            throw new IllegalArgumentException("'%s' is a name, and numeric takes addresses".formatted(host));
+            throw new IllegalArgumentException(
+                    "'%s' is a host name, but numeric=on requires an IP address".formatted(host));
         }
         boolean four = ipv4 == null ? !Boolean.TRUE.equals(ipv6) : ipv4;
         boolean six = ipv6 == null ? !Boolean.TRUE.equals(ipv4) : ipv6;

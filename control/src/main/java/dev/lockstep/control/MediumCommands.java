@@ -29,12 +29,12 @@ final class MediumCommands {
 
     /// Arguments of the commands that may move a tray.
     record Drive(
-            @Argument("The drive; one of the two has to be given.") @Nullable
+            @Argument("The drive. Give either `device` or `id`.") @Nullable
             String device,
 
             @Argument("The drive.") @Nullable String id,
 
-            @Argument(value = "Taken and without effect: no guest holds a tray.", otherwise = "false")
+            @Argument(value = "Ignored: no guest can lock the tray.", otherwise = "false")
             boolean force) {}
 
     /// Arguments of `blockdev-remove-medium`.
@@ -43,7 +43,7 @@ final class MediumCommands {
     /// Arguments of `blockdev-insert-medium`.
     record Insertion(
             @Argument("The drive.") String id,
-            @Argument("The disk.") String nodeName) {}
+            @Argument("The node to insert.") String nodeName) {}
 
     MediumCommands(
             Names names,
@@ -62,7 +62,7 @@ final class MediumCommands {
         return List.of(
                 Command.action(
                         "eject",
-                        "Opens a drive's tray and takes its disk out; exports of the drive end.",
+                        "Opens a drive's tray and removes its medium. Exports of the drive are removed.",
                         Drive.class,
                         this::eject),
                 Command.action(
@@ -74,12 +74,12 @@ final class MediumCommands {
                         asked -> move(drive(asked), false)),
                 Command.action(
                         "blockdev-remove-medium",
-                        "Takes the disk out of a drive whose tray is open.",
+                        "Removes the medium from a drive whose tray is open.",
                         Removal.class,
                         asked -> remove(drive(asked.id()))),
                 Command.action(
                         "blockdev-insert-medium",
-                        "Puts a disk into a drive that has none and whose tray is open.",
+                        "Inserts a medium into an empty drive whose tray is open.",
                         Insertion.class,
                         this::insert));
     }

@@ -73,9 +73,9 @@ public final class Monitors {
         return List.of(
                 Command.query(
                         "query-chardev",
-                        "Tells where monitors can be.",
+                        "Lists the character devices.",
                         _ -> Json.array().addAll(told.values())),
-                Command.query("query-chardev-backends", "Tells which kinds of such places there are.", _ -> {
+                Command.query("query-chardev-backends", "Lists the supported character device backends.", _ -> {
                     ArrayNode all = Json.array();
                     for (Backend backend : Backend.values()) {
                         all.addObject().put("name", JobCommands.name(backend));
@@ -142,9 +142,10 @@ public final class Monitors {
         }
         if (credentials == null) {
             if (!address.isLoopback() && !insecure) {
-                throw options.invalid(("a monitor on %s can be reached from other hosts, and nothing protects it:"
-                                + " give a loopback address or tls-creds, or say --insecure")
-                        .formatted(address));
+                throw options.invalid(
+                        ("a monitor on %s would be reachable from other hosts without authentication; use a "
+                                        + "loopback address or tls-creds, or pass --insecure")
+                                .formatted(address));
             }
             return new Listening(places, null, waits);
         }

@@ -58,26 +58,26 @@ final class NodeCommands {
 
     /// Arguments of `blockdev-reopen`.
     record Reopening(
-            @Argument(
-                    "All options of each node, as blockdev-add takes them: what is left out goes back to its default.")
+            @Argument("The complete options of each node, as for blockdev-add. Omitted options return to their "
+                    + "defaults.")
             List<NodeDescription> options) {}
 
     /// Arguments of `block_resize`.
     record Resizing(
-            @Argument("The export, or the node; one of the two has to be given.") @Nullable
+            @Argument("The device, export or node. Give either `device` or `node-name`.") @Nullable
             String device,
 
             @Argument("The node.") @Nullable String nodeName,
-            @Argument("Its new length in bytes.") long size) {}
+            @Argument("The new size in bytes.") long size) {}
 
     /// Arguments of `x-blockdev-set-iothread`.
     record Threading(
             @Argument("The node.") String nodeName,
 
-            @Argument("Taken and without effect: threads are not chosen here.")
+            @Argument("Ignored: Lockstep assigns its threads itself.")
             JsonNode iothread,
 
-            @Argument(value = "Taken and without effect.", otherwise = "false")
+            @Argument(value = "Ignored.", otherwise = "false")
             boolean force) {}
 
     NodeCommands(Names names, Registry drivers, JobCommands jobs, Consumer<Node> onOpen) {
@@ -92,21 +92,20 @@ final class NodeCommands {
         return List.of(
                 Command.action(
                         "blockdev-add",
-                        "Opens a node. Its children are nodes that are there already, by name, or"
-                                + " described within it; those go with it.",
+                        "Opens a node. Each child is the name of an open node, or an inline definition that is "
+                                + "closed with this node.",
                         NodeDescription.class,
                         this::add),
-                Command.action("blockdev-del", "Closes a node that nothing uses.", Deletion.class, this::delete),
+                Command.action("blockdev-del", "Closes a node that has no users.", Deletion.class, this::delete),
                 Command.action(
                         "blockdev-reopen",
-                        "Opens nodes with other options while they are in use. If one cannot be,"
-                                + " all stay as they were.",
+                        "Changes the options of nodes while they are in use. If one fails, none is changed.",
                         Reopening.class,
                         this::reopen),
-                Command.action("block_resize", "Makes a node longer or shorter.", Resizing.class, this::resize),
+                Command.action("block_resize", "Grows or shrinks a node.", Resizing.class, this::resize),
                 Command.action(
                         "x-blockdev-set-iothread",
-                        "Does nothing, for the sake of scripts.",
+                        "Does nothing. Accepted for compatibility with QEMU.",
                         Threading.class,
                         asked -> names.node(asked.nodeName())));
     }
@@ -140,8 +139,9 @@ final class NodeCommands {
     Options present(Node node, Set<Node> kept) throws QmpException {
         Options found = opened.get(node.name());
         if (found == null) {
-            throw new QmpException("Node %s came with %s: what is to change is opened by itself, with a node-name"
-                    .formatted(node.name(), String.join(", ", graph.users(node))));
+            throw new QmpException(
+                    "Node %s was opened implicitly by %s; to change it, open it separately with a node-name"
+                            .formatted(node.name(), String.join(", ", graph.users(node))));
         }
         return new PresentOptions(graph, this::described, kept).of(node, found);
     }
@@ -289,7 +289,8 @@ final class NodeCommands {
                 && file.capabilities().readOnly()) {
             throw new BlockException(
                     Kind.READ_ONLY,
-                    "node '%s' has a file that is opened read-only: reopen that too".formatted(node.name()));
+                    "cannot make node '%s' writable: its file is read-only; reopen the file too"
+                            .formatted(node.name()));
         }
     }
 
@@ -406,7 +407,7 @@ final class NodeCommands {
             if (!(above.bare() instanceof Resizable)) {
                 throw new BlockException(
                         Kind.DENIED,
-                        "node '%s' keeps its length as long as a '%s' is above it"
+                        "cannot resize node '%s' while a '%s' filter is above it"
                                 .formatted(node.name(), above.driver()));
             }
             checkLengthFree(above);

@@ -12,25 +12,24 @@ record NodeDescription(
         @Argument("`file`, `qcow2`, `raw`, `nbd`, `quorum`, `throttle`, ...")
         String driver,
 
-        @Argument("What the node is called from now on.") @Nullable
-        String nodeName,
+        @Argument("The node name.") @Nullable String nodeName,
 
-        @Argument("Whether a discard releases space; `ignore` unless it is given.") @Nullable
+        @Argument("Whether discard requests release space. Default: `ignore`.") @Nullable
         Discard discard,
 
-        @Argument("How the node's files are cached.") @Nullable
+        @Argument("The cache mode of the node's files.") @Nullable
         Cache cache,
 
-        @Argument("Whether nothing may be written.") @Nullable
+        @Argument("Whether the node is read-only.") @Nullable
         Boolean readOnly,
 
-        @Argument("Whether it is read-only where the host allows no more.") @Nullable
+        @Argument("Whether to open the node read-only if it cannot be opened for writing.") @Nullable
         Boolean autoReadOnly,
 
-        @Argument("Whether it may be read while another program writes to it.") @Nullable
+        @Argument("Whether the image may be read while another program writes to it.") @Nullable
         Boolean forceShare,
 
-        @Argument("What becomes of a write of zeroes; `off` unless it is given.") @Nullable
+        @Argument("Whether writes of only zeroes become zero requests. Default: `off`.") @Nullable
         DetectZeroes detectZeroes,
 
         Options all) {
@@ -42,9 +41,9 @@ record NodeDescription(
 
     /// How files are cached.
     record Cache(
-            @Argument("Whether the page cache is passed by.") @Nullable
+            @Argument("Whether to use direct I/O (`O_DIRECT`).") @Nullable
             Boolean direct,
 
-            @Argument("Whether a flush does nothing.") @Nullable
+            @Argument("Whether to ignore flush requests.") @Nullable
             Boolean noFlush) {}
 }

@@ -40,7 +40,7 @@ record NodeDisk(Graph graph, NodeCommands nodes, Node node, Gate gate) implement
     @Override
     public void resize(long bytes, String preallocation) throws BlockException {
         if (!preallocation.equals("off")) {
-            throw new BlockException(Kind.UNSUPPORTED, "a disk that is in use grows without preallocation");
+            throw new BlockException(Kind.UNSUPPORTED, "preallocation is not supported while a disk is in use");
         }
         nodes.resize(node, bytes);
     }

@@ -15,14 +15,14 @@ final class ObjectCommands {
 
     /// Arguments of `object-add`.
     record Definition(
-            @Argument("What it is; each has more properties of its own, which qom-list-properties tells.")
+            @Argument("The object type. qom-list-properties lists its other properties.")
             ObjectType qomType,
 
-            @Argument("What others name it by.") String id,
+            @Argument("The object ID.") String id,
             Options all) {}
 
     /// Arguments of `object-del`.
-    record Removal(@Argument("The object.") String id) {}
+    record Removal(@Argument("The object ID.") String id) {}
 
     ObjectCommands(UserObjects objects, NodeCommands nodes, ExportCommands exports) {
         this.objects = objects;
@@ -34,10 +34,11 @@ final class ObjectCommands {
         return List.of(
                 Command.action(
                         "object-add",
-                        "Defines what nodes and servers name: a secret, credentials, a throttle group.",
+                        "Creates an object that nodes and servers can refer to, such as a secret, TLS credentials"
+                                + " or a throttle group.",
                         Definition.class,
                         this::add),
-                Command.action("object-del", "Removes an object that nothing uses.", Removal.class, this::delete));
+                Command.action("object-del", "Removes an object that is not in use.", Removal.class, this::delete));
     }
 
     private void add(Definition definition) throws QmpException, BlockException {

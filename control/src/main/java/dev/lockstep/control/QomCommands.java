@@ -28,24 +28,24 @@ final class QomCommands {
     /// Arguments of `qom-get`.
     record Property(
             @Argument("The object.") String path,
-            @Argument("Which one.") String property) {}
+            @Argument("The property name.") String property) {}
 
     /// Arguments of `qom-set`.
     record Change(
             @Argument("The object.") String path,
 
-            @Argument("`limits` of a throttle group; others keep what they were made with.")
+            @Argument("The property name. Only `limits` of a throttle group can be changed with any effect.")
             String property,
 
-            @Argument("What it is from now on. Limits that are left out stay.")
+            @Argument("The new value. Omitted limits keep their values.")
             JsonNode value) {}
 
     /// Arguments of `qom-list-types`.
     record Kinds(
-            @Argument(name = "implements", value = "Only those that are derived from this one.") @Nullable
+            @Argument(name = "implements", value = "Lists only the types derived from this one.") @Nullable
             String parent,
 
-            @Argument(name = "abstract", value = "Taken and without effect: no type here is without objects.") @Nullable
+            @Argument(name = "abstract", value = "Ignored: there are no abstract types.") @Nullable
             Boolean withoutObjects) {}
 
     /// Arguments of `qom-list-properties`.
@@ -59,16 +59,16 @@ final class QomCommands {
         return List.of(
                 new Command<>(
                         "qom-list",
-                        "Tells what is at a path: objects, or the properties of one.",
+                        "Lists the objects at a path, or the properties of an object.",
                         Place.class,
                         asked -> list(asked.path())),
-                new Command<>("qom-get", "Tells a property.", Property.class, this::get),
+                new Command<>("qom-get", "Returns the value of a property.", Property.class, this::get),
                 Command.action(
                         "qom-set", "Changes a property of an object while it is in use.", Change.class, this::set),
-                new Command<>("qom-list-types", "Tells which types of objects there are.", Kinds.class, this::types),
+                new Command<>("qom-list-types", "Lists the object types.", Kinds.class, this::types),
                 new Command<>(
                         "qom-list-properties",
-                        "Tells which properties the objects of a type have.",
+                        "Lists the properties of an object type.",
                         Kind.class,
                         asked -> properties(type(asked.typename()))));
     }

@@ -98,7 +98,8 @@ final class ReopenPlan {
                     .filter(step ->
                             left.stream().noneMatch(other -> step.named().contains(other.node())))
                     .findFirst()
-                    .orElseThrow(() -> new QmpException("The nodes would create a cycle: each is to use the other"));
+                    .orElseThrow(() ->
+                            new QmpException("The nodes would create a cycle: each would be a child of the other"));
             left.remove(next);
             ordered.add(next);
         }

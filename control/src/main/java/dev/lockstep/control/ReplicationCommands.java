@@ -15,13 +15,14 @@ final class ReplicationCommands {
 
     /// Arguments of `xen-set-replication`.
     record Setting(
-            @Argument("Whether it starts; otherwise it stops.")
+            @Argument("Whether to start replication, or to stop it.")
             boolean enable,
 
-            @Argument("Whether the disks are a primary's; otherwise they are a secondary's.")
+            @Argument("Whether this host is the primary, or the secondary.")
             boolean primary,
 
-            @Argument("Whether a stop is a failover, after which a secondary goes on from the last checkpoint.")
+            @Argument("Whether stopping is a failover, after which the secondary continues from the last "
+                    + "checkpoint.")
             @Nullable
             Boolean failover) {}
 
@@ -33,17 +34,18 @@ final class ReplicationCommands {
         return List.of(
                 Command.action(
                         "xen-set-replication",
-                        "Starts or stops replication, of all disks with the driver replication.",
+                        "Starts or stops all nodes of the `replication` driver.",
                         Setting.class,
                         this::set),
                 Command.action(
                         "xen-colo-do-checkpoint",
-                        "Has all secondaries show their disks as they are now.",
+                        "Takes a checkpoint: every secondary discards its guest's writes and shows the current "
+                                + "replica.",
                         Command.Nothing.class,
                         _ -> replication.checkpoint()),
                 Command.query(
                         "query-xen-replication-status",
-                        "Tells whether anything went wrong with a replicated disk.",
+                        "Reports whether any replicated disk has had an error.",
                         _ -> status()));
     }
 

@@ -9,18 +9,18 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param addr where it listens
 public record ServerDescription(
-        @Argument("Where it listens.") Where addr,
+        @Argument("The address to listen on.") Where addr,
 
-        @Argument("Speak TLS with these credentials.") @Nullable
+        @Argument("The ID of the TLS credentials. Makes TLS mandatory.") @Nullable
         String tlsCreds,
 
-        @Argument("Let in only clients that this authorization allows.") @Nullable
+        @Argument("The ID of an authorization object that clients must pass.") @Nullable
         String tlsAuthz,
 
-        @Argument(value = "Clients at a time, 0 for any number.", otherwise = "0")
+        @Argument(value = "The maximum number of clients; 0 for no limit.", otherwise = "0")
         long maxConnections,
 
-        @Argument(value = "How long a client may take to choose an export, 0 for no limit.", otherwise = "10")
+        @Argument(value = "The time limit for a client's handshake; 0 for no limit.", otherwise = "10")
         long handshakeMaxSeconds) {
     /// The kinds of addresses.
     enum Kind {
@@ -31,30 +31,30 @@ public record ServerDescription(
 
     /// An address. Which members have to be there depends on its kind.
     record Where(
-            @Argument("What the other members say.") Kind type,
+            @Argument("The address type.") Kind type,
 
-            @Argument("With `unix`: the socket's file.") @Nullable
+            @Argument("For `unix`: the socket path.") @Nullable
             String path,
 
-            @Argument("With `inet`: the host's name or address.") @Nullable
+            @Argument("For `inet`: the host name or IP address.") @Nullable
             String host,
 
-            @Argument("With `inet`: the port, 0 for a free one.") @Nullable
+            @Argument("For `inet`: the port; 0 selects a free one.") @Nullable
             String port,
 
-            @Argument("With `fd`: a socket that listens, by its number or the name that getfd gave it.") @Nullable
+            @Argument("For `fd`: a listening socket, by descriptor number or getfd name.") @Nullable
             String str,
 
-            @Argument("With `inet`: the last port to try, where the first is taken.") @Nullable
+            @Argument("For `inet`: the last port to try if `port` is in use.") @Nullable
             Long to,
 
-            @Argument("With `inet`: whether to take an IPv4 address; either unless one is said.") @Nullable
+            @Argument("For `inet`: whether to use IPv4. Default: either family.") @Nullable
             Boolean ipv4,
 
-            @Argument("With `inet`: the same for IPv6.") @Nullable
+            @Argument("For `inet`: whether to use IPv6. Default: either family.") @Nullable
             Boolean ipv6,
 
-            @Argument("With `inet`: whether the host is an address, and no name is looked up.") @Nullable
+            @Argument("For `inet`: whether `host` is an IP address, which is not resolved.") @Nullable
             Boolean numeric) {
         /// The addresses of a kind other than `fd`.
         ListeningPlaces places() throws IOException {
@@ -97,18 +97,18 @@ public record ServerDescription(
 
     /// The same as `nbd-server-start` takes it.
     record Legacy(
-            @Argument("Where it listens.") LegacyWhere addr,
+            @Argument("The address to listen on.") LegacyWhere addr,
 
-            @Argument("Speak TLS with these credentials.") @Nullable
+            @Argument("The ID of the TLS credentials. Makes TLS mandatory.") @Nullable
             String tlsCreds,
 
-            @Argument("Let in only clients that this authorization allows.") @Nullable
+            @Argument("The ID of an authorization object that clients must pass.") @Nullable
             String tlsAuthz,
 
-            @Argument(value = "Clients at a time, 0 for any number.", otherwise = "0")
+            @Argument(value = "The maximum number of clients; 0 for no limit.", otherwise = "0")
             long maxConnections,
 
-            @Argument(value = "How long a client may take to choose an export, 0 for no limit.", otherwise = "10")
+            @Argument(value = "The time limit for a client's handshake; 0 for no limit.", otherwise = "10")
             long handshakeMaxSeconds) {
         ServerDescription description() {
             Data data = addr.data();
@@ -132,32 +132,32 @@ public record ServerDescription(
 
     /// An address whose members depend on its kind.
     record LegacyWhere(
-            @Argument("What `data` says.") Kind type,
+            @Argument("The address type.") Kind type,
             @Argument("The address.") Data data) {}
 
     /// What an address consists of.
     record Data(
-            @Argument("With `unix`: the socket's file.") @Nullable
+            @Argument("For `unix`: the socket path.") @Nullable
             String path,
 
-            @Argument("With `inet`: the host's name or address.") @Nullable
+            @Argument("For `inet`: the host name or IP address.") @Nullable
             String host,
 
-            @Argument("With `inet`: the port, 0 for a free one.") @Nullable
+            @Argument("For `inet`: the port; 0 selects a free one.") @Nullable
             String port,
 
-            @Argument("With `fd`: a socket that listens, by its number or the name that getfd gave it.") @Nullable
+            @Argument("For `fd`: a listening socket, by descriptor number or getfd name.") @Nullable
             String str,
 
-            @Argument("With `inet`: the last port to try, where the first is taken.") @Nullable
+            @Argument("For `inet`: the last port to try if `port` is in use.") @Nullable
             Long to,
 
-            @Argument("With `inet`: whether to take an IPv4 address; either unless one is said.") @Nullable
+            @Argument("For `inet`: whether to use IPv4. Default: either family.") @Nullable
             Boolean ipv4,
 
-            @Argument("With `inet`: the same for IPv6.") @Nullable
+            @Argument("For `inet`: whether to use IPv6. Default: either family.") @Nullable
             Boolean ipv6,
 
-            @Argument("With `inet`: whether the host is an address, and no name is looked up.") @Nullable
+            @Argument("For `inet`: whether `host` is an IP address, which is not resolved.") @Nullable
             Boolean numeric) {}
 }

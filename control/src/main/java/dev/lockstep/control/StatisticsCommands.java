@@ -28,33 +28,36 @@ final class StatisticsCommands {
 
     /// Arguments of `query-blockstats`.
     record StatisticsQuery(
-            @Argument(value = "Tell of all nodes instead of devices and exports.", otherwise = "false")
+            @Argument(value = "Whether to report all nodes instead of devices and exports.", otherwise = "false")
             boolean queryNodes) {}
 
     /// Arguments of `block-latency-histogram-set`.
     record Histograms(
-            @Argument("The device or the export.") String id,
+            @Argument("The device or export.") String id,
 
-            @Argument("In nanoseconds, ascending: 10, 50 sorts into less than 10, less than 50,"
-                    + " and more. Without any boundaries there are no histograms.")
+            @Argument("Ascending bin boundaries in nanoseconds: 10, 50 gives bins below 10, below 50, and the "
+                    + "rest. Omitting all boundaries removes the histograms.")
             @Nullable
             List<Long> boundaries,
 
-            @Argument("The same for reads alone.") @Nullable List<Long> boundariesRead,
+            @Argument("The boundaries for reads only.") @Nullable
+            List<Long> boundariesRead,
 
-            @Argument("The same for writes alone.") @Nullable
+            @Argument("The boundaries for writes only.") @Nullable
             List<Long> boundariesWrite,
 
-            @Argument("Taken and without effect: there are no zones.") @Nullable
+            @Argument("Ignored: zoned devices are not supported.") @Nullable
             List<Long> boundariesZap,
 
-            @Argument("The same for flushes alone.") @Nullable
+            @Argument("The boundaries for flushes only.") @Nullable
             List<Long> boundariesFlush) {}
 
     /// Arguments of `block-set-write-threshold`.
     record Threshold(
             @Argument("The node.") String nodeName,
-            @Argument("The position in bytes; 0 for none.") long writeThreshold) {}
+
+            @Argument("The offset in bytes; 0 disables the threshold.")
+            long writeThreshold) {}
 
     StatisticsCommands(Names names, NodeCommands nodes, BiConsumer<String, ObjectNode> events) {
         this.names = names;
@@ -64,11 +67,11 @@ final class StatisticsCommands {
 
     List<Command<?>> commands() {
         return List.of(
-                Command.query("query-block", "Tells of all devices and exports as of a machine's disks.", _ -> disks()),
+                Command.query(
+                        "query-block", "Lists all devices and exports, as QEMU lists a guest's disks.", _ -> disks()),
                 new Command<>(
                         "query-blockstats",
-                        "Tells how many requests of which kind a disk had, how many bytes they"
-                                + " were about and how long they took.",
+                        "Reports each disk's request counts, bytes and total times, by request type.",
                         StatisticsQuery.class,
                         query -> query.queryNodes() ? ofNodes() : ofDisks()),
                 Command.query(
@@ -81,12 +84,12 @@ final class StatisticsCommands {
                                 .toList())),
                 Command.action(
                         "block-latency-histogram-set",
-                        "Has query-blockstats sort an export's requests by the time they take.",
+                        "Sets the latency histograms that query-blockstats reports for a device or export.",
                         Histograms.class,
                         this::measure),
                 Command.action(
                         "block-set-write-threshold",
-                        "Has BLOCK_WRITE_THRESHOLD tell, once, that a node is written to beyond a position.",
+                        "Sets an offset beyond which the next write emits BLOCK_WRITE_THRESHOLD, once.",
                         Threshold.class,
                         this::watch));
     }
@@ -182,7 +185,7 @@ final class StatisticsCommands {
     private void watch(Threshold asked) throws QmpException {
         Node node = names.node(asked.nodeName());
         if (asked.writeThreshold() < 0) {
-            throw new QmpException("Parameter 'write-threshold' expects a position from 0 on");
+            throw new QmpException("Parameter 'write-threshold' expects a non-negative offset");
         }
         node.writes()
                 .tellBeyond(

@@ -24,44 +24,59 @@ final class ThrottleCommands {
             @Argument("The export, device or node.") @Nullable
             String device,
 
-            @Argument("The same; one of the two has to be given.") @Nullable
+            @Argument("An alternative to `device`. Give exactly one of them.") @Nullable
             String id,
 
-            @Argument("Bytes a second, 0 for no limit.") long bps,
-            @Argument("Of reads.") long bps_rd,
-            @Argument("Of writes.") long bps_wr,
-            @Argument("Requests a second, 0 for no limit.") long iops,
-            @Argument("Of reads.") long iops_rd,
-            @Argument("Of writes.") long iops_wr,
+            @Argument("Total bytes per second; 0 for no limit.")
+            long bps,
 
-            @Argument(value = "Bytes a second in a burst.", otherwise = "0")
+            @Argument("Bytes read per second.") long bps_rd,
+            @Argument("Bytes written per second.") long bps_wr,
+            @Argument("Total IOPS; 0 for no limit.") long iops,
+            @Argument("Read IOPS.") long iops_rd,
+            @Argument("Write IOPS.") long iops_wr,
+
+            @Argument(value = "Total bytes per second during a burst.", otherwise = "0")
             long bps_max,
 
-            @Argument(value = "Of reads.", otherwise = "0") long bps_rd_max,
-            @Argument(value = "Of writes.", otherwise = "0") long bps_wr_max,
+            @Argument(value = "Bytes read per second during a burst.", otherwise = "0")
+            long bps_rd_max,
 
-            @Argument(value = "Requests a second in a burst.", otherwise = "0")
+            @Argument(value = "Bytes written per second during a burst.", otherwise = "0")
+            long bps_wr_max,
+
+            @Argument(value = "Total IOPS during a burst.", otherwise = "0")
             long iops_max,
 
-            @Argument(value = "Of reads.", otherwise = "0") long iops_rd_max,
-            @Argument(value = "Of writes.", otherwise = "0") long iops_wr_max,
+            @Argument(value = "Read IOPS during a burst.", otherwise = "0")
+            long iops_rd_max,
 
-            @Argument(value = "How many seconds a burst may last.", otherwise = "1")
+            @Argument(value = "Write IOPS during a burst.", otherwise = "0")
+            long iops_wr_max,
+
+            @Argument(value = "The duration of a `bps_max` burst, in seconds.", otherwise = "1")
             long bps_max_length,
 
-            @Argument(value = "Of reads.", otherwise = "1") long bps_rd_max_length,
-            @Argument(value = "Of writes.", otherwise = "1") long bps_wr_max_length,
+            @Argument(value = "The duration of a `bps_rd_max` burst, in seconds.", otherwise = "1")
+            long bps_rd_max_length,
 
-            @Argument(value = "How many seconds a burst may last.", otherwise = "1")
+            @Argument(value = "The duration of a `bps_wr_max` burst, in seconds.", otherwise = "1")
+            long bps_wr_max_length,
+
+            @Argument(value = "The duration of an `iops_max` burst, in seconds.", otherwise = "1")
             long iops_max_length,
 
-            @Argument(value = "Of reads.", otherwise = "1") long iops_rd_max_length,
-            @Argument(value = "Of writes.", otherwise = "1") long iops_wr_max_length,
+            @Argument(value = "The duration of an `iops_rd_max` burst, in seconds.", otherwise = "1")
+            long iops_rd_max_length,
 
-            @Argument(value = "How many bytes count as one request.", otherwise = "0")
+            @Argument(value = "The duration of an `iops_wr_max` burst, in seconds.", otherwise = "1")
+            long iops_wr_max_length,
+
+            @Argument(value = "The request size in bytes that counts as one operation.", otherwise = "0")
             long iops_size,
 
-            @Argument("The group whose disks share the limits; that of the disk alone unless given.") @Nullable
+            @Argument("The throttle group, whose disks share the limits. Default: a group for this disk only.")
+            @Nullable
             String group) {
         /// @throws IllegalArgumentException if they contradict each other
         private Limits limits() {
@@ -87,7 +102,7 @@ final class ThrottleCommands {
     List<Command<?>> commands() {
         return List.of(Command.action(
                 "block_set_io_throttle",
-                "Limits the requests of a disk that is in use, by a throttle above its node.",
+                "Sets the I/O limits of a disk in use, by inserting a throttle filter above its node.",
                 Throttling.class,
                 this::limit));
     }

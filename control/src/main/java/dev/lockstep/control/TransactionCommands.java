@@ -35,21 +35,23 @@ final class TransactionCommands {
     /// What counts for all actions.
     record Properties(
             @Argument(
-                    value = "`grouped` is for jobs alone: if one fails, the others are cancelled.",
+                    value = "`grouped` applies only to jobs: if one fails, the others are cancelled.",
                     otherwise = "\"individual\"")
             CompletionMode completionMode) {}
 
     /// One action.
     record Action(
-            @Argument("What it does: a command of this name does it alone.")
+            @Argument("The action, named after the equivalent command.")
             ActionKind.Type type,
 
-            @Argument("What that command takes.") Options data) {}
+            @Argument("The arguments of that command.") Options data) {}
 
     /// Arguments of `transaction`.
     record Transaction(
-            @Argument("What is done, in this order.") List<Action> actions,
-            @Argument("What counts for all.") @Nullable Properties properties) {}
+            @Argument("The actions, in order.") List<Action> actions,
+
+            @Argument("Settings for the whole transaction.") @Nullable
+            Properties properties) {}
 
     /// @param kinds all that there are but `abort`
     TransactionCommands(Graph graph, Collection<ActionKind<?>> kinds) {
@@ -62,8 +64,8 @@ final class TransactionCommands {
         kinds.forEach(kind -> all.add(kind.command(this)));
         all.add(Command.action(
                 "transaction",
-                "Does several things at one moment: no request comes between them. If one"
-                        + " fails, nothing has happened.",
+                "Runs several actions atomically: no request runs between them. If one fails, all are "
+                        + "rolled back.",
                 Transaction.class,
                 this::run));
         return all;
@@ -127,7 +129,7 @@ final class TransactionCommands {
         try {
             action.abandon();
         } catch (IOException | RuntimeException e) {
-            LOG.warn("part of a transaction that failed could not be undone: {}", e.toString());
+            LOG.warn("cannot roll back an action of a failed transaction: {}", e.toString());
         }
     }
 }
