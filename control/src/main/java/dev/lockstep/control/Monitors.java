@@ -13,6 +13,7 @@ import dev.lockstep.qmp.UnixConnection;
 import java.io.IOException;
 import java.nio.channels.ByteChannel;
 import java.nio.channels.SocketChannel;
+import java.nio.file.Path;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Locale;
@@ -156,6 +157,17 @@ public final class Monitors {
                 waits);
     }
 
+    /// The JDK's Unix sockets cannot receive descriptors, so [UnixConnection] is used for them.
+    private static ByteChannel connect(Address address) throws IOException {
+        try {
+            return address instanceof Address.Unix(Path path)
+                    ? UnixConnection.connect(path)
+                    : SocketChannel.open(address.socketAddress());
+        } catch (IOException e) {
+            throw new IOException("Failed to connect to '%s': %s".formatted(address, e.getMessage()), e);
+        }
+    }
+
     /// Speaks QMP on a character device.
     public void addMonitor(Options definition) throws IOException {
         OptionReader options = new OptionReader("the monitor", definition);
@@ -170,16 +182,7 @@ public final class Monitors {
             case null -> throw options.invalid("chardev \"%s\" not found".formatted(id));
             case Stdio _ -> server.serve(standardStreams, "standard input");
             case Inherited(int descriptor) -> server.serve(new UnixConnection(descriptor), "descriptor " + descriptor);
-            case Connecting(Address address) -> {
-                SocketChannel channel = address.openSocket();
-                try {
-                    channel.connect(address.socketAddress());
-                } catch (IOException e) {
-                    channel.close();
-                    throw new IOException("Failed to connect to '%s': %s".formatted(address, e.getMessage()), e);
-                }
-                server.serve(channel, address.toString());
-            }
+            case Connecting(Address address) -> server.serve(connect(address), address.toString());
             case Listening(ListeningPlaces places, ServerTls tls, boolean waits) -> {
                 Address _ = places.listen(address -> server.listen(address, tls));
                 while (waits && server.connectionCount() == 0 && !Thread.interrupted()) {

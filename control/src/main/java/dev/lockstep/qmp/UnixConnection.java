@@ -10,6 +10,8 @@ import java.lang.foreign.MemorySegment;
 import java.nio.ByteBuffer;
 import java.nio.channels.ByteChannel;
 import java.nio.channels.ClosedChannelException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.concurrent.atomic.AtomicInteger;
 
 /// A connected socket that can receive descriptors (`SCM_RIGHTS`). One thread may read while
@@ -53,6 +55,16 @@ public final class UnixConnection implements ByteChannel {
         socket = new SocketDescriptor(descriptor);
         int flags = Libc.call("fcntl", descriptor, F_GETFL);
         int _ = Libc.call("fcntl", descriptor, F_SETFL, flags & ~O_NONBLOCK);
+    }
+
+    /// Connects to a Unix socket.
+    public static UnixConnection connect(Path path) throws IOException {
+        SocketDescriptor socket = UnixListener.open("connect", path);
+        if (socket == null) {
+            throw new IOException(
+                    Files.exists(path) ? "no accessible server listens there" : "No such file or directory");
+        }
+        return new UnixConnection(socket.number());
     }
 
     /// Returns the last descriptor received, or -1. The caller then owns it.

@@ -11,6 +11,7 @@ import java.nio.channels.Channel;
 import java.nio.channels.ClosedChannelException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
+import org.jspecify.annotations.Nullable;
 
 /// A listening Unix socket whose clients can send descriptors, which the JDK's sockets cannot
 /// receive.
@@ -33,6 +34,18 @@ final class UnixListener implements Channel {
 
     /// Listens at a path that does not exist yet.
     static UnixListener bind(Path path) throws IOException {
+        SocketDescriptor socket = open("bind", path);
+        if (socket == null || Libc.call("listen", socket.number(), BACKLOG) < 0) {
+            if (socket != null) {
+                socket.close();
+            }
+            throw new IOException("the socket cannot be created");
+        }
+        return new UnixListener(socket);
+    }
+
+    /// Creates a socket and calls `bind` or `connect` on it. Returns null if that fails.
+    static @Nullable SocketDescriptor open(String function, Path path) throws IOException {
         byte[] name = path.toString().getBytes(StandardCharsets.UTF_8);
         if (name.length > ADDRESS_BYTES - 3) {
             throw new IOException("a Unix socket path can have at most %d bytes".formatted(ADDRESS_BYTES - 3));
@@ -42,13 +55,12 @@ final class UnixListener implements Channel {
             MemorySegment address = arena.allocate(ADDRESS_BYTES, Long.BYTES);
             address.set(JAVA_SHORT, 0, (short) AF_UNIX);
             MemorySegment.copy(name, 0, address, JAVA_BYTE, 2, name.length);
-            if (Libc.call("bind", socket.number(), address.address(), ADDRESS_BYTES) < 0
-                    || Libc.call("listen", socket.number(), BACKLOG) < 0) {
+            if (Libc.call(function, socket.number(), address.address(), ADDRESS_BYTES) < 0) {
                 socket.close();
-                throw new IOException("the socket cannot be created");
+                return null;
             }
         }
-        return new UnixListener(socket);
+        return socket;
     }
 
     /// Waits for the next client.

@@ -5,16 +5,20 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.posix.Libc;
+import dev.lockstep.image.KeyValues;
 import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpServer;
 import dev.lockstep.qmp.UnixConnection;
 import java.io.IOException;
 import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
 import java.lang.foreign.ValueLayout;
 import java.nio.ByteBuffer;
+import java.nio.channels.SocketChannel;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.InstantSource;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -74,6 +78,38 @@ class DescriptorTest {
             assertTrue(
                     daemon.refusal("blockdev-add", "{'driver': 'file', 'node-name': 'g', 'filename': '/dev/fdset/7'}")
                             .contains("/dev/fdset/7"));
+        }
+    }
+
+    @Test
+    void a_monitor_that_connects_to_its_client_receives_descriptors() throws Exception {
+        Path path = folder.resolve("manager");
+        try (Arena arena = Arena.ofConfined();
+                QmpServer server = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
+                Daemon daemon = new Daemon(server)) {
+            int listener = Libc.call("socket", AF_UNIX, SOCK_STREAM, 0);
+            MemorySegment address = arena.allocate(110, 8);
+            address.set(ValueLayout.JAVA_SHORT, 0, (short) AF_UNIX);
+            address.setString(2, path.toString());
+            assertEquals(0, Libc.call("bind", listener, address.address(), 110));
+            assertEquals(0, Libc.call("listen", listener, 1));
+            try (SocketChannel unused = SocketChannel.open()) {
+                Monitors monitors = new Monitors(server, daemon, unused, false);
+                monitors.addChardev(KeyValues.parse("id=c,path=" + path));
+                monitors.addMonitor(KeyValues.parse("chardev=c"));
+            }
+            int socket = Libc.call("accept", listener, 0, 0);
+            try (UnixConnection client = new UnixConnection(socket)) {
+                assertTrue(next(client).has("QMP"));
+                send(arena, socket, "{'execute': 'qmp_capabilities'}", -1);
+                assertTrue(next(client).has("return"));
+                send(arena, socket, "{'execute': 'getfd', 'arguments': {'fdname': 'x'}}", listener);
+                assertTrue(next(client).has("return"));
+                send(arena, socket, "{'execute': 'closefd', 'arguments': {'fdname': 'x'}}", -1);
+                assertTrue(next(client).has("return"));
+            } finally {
+                int _ = Libc.call("close", listener);
+            }
         }
     }
 
