@@ -9,6 +9,11 @@
   <artifactId>it</artifactId>
   <description>Whole-system tests and benchmarks against real peers and real faults.</description>
 
+  <properties>
+    <!-- These tests spend much of their time waiting for processes and timeouts. -->
+    <lockstep.parallel>3</lockstep.parallel>
+  </properties>
+
   <dependencies>
     <dependency>
       <groupId>dev.lockstep</groupId>

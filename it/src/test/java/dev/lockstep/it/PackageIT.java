@@ -12,11 +12,13 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.stream.Stream;
+import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// Runs the unpacked Debian package with nothing but the base system on the path.
 @NeedsPeers
+@Order(1)
 class PackageIT {
     private static final Duration LIMIT = Duration.ofMinutes(8);
 

@@ -18,6 +18,7 @@ import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -28,6 +29,7 @@ import org.junit.jupiter.api.io.TempDir;
 /// before it prints; one that is `ready` runs on. Comments say what the guests do meanwhile, and
 /// which host is stopped or dies.
 @NeedsPeers
+@Order(1)
 class PairGuideIT {
     private static final Path PAGE = Lockstep.ROOT.resolve("docs/replication.md");
     private static final Pattern STEP = Pattern.compile(

@@ -25,10 +25,8 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
-import org.junit.jupiter.api.parallel.Isolated;
 
 /// Strangers on every port of a running pair: neither the pair nor its guests may notice them.
-@Isolated
 @NeedsPeers
 class PairHostileIT {
     private static final int SIZE = 32 << 20;

@@ -2,11 +2,13 @@ package dev.lockstep.it;
 
 import dev.lockstep.block.NeedsRoot;
 import java.time.Duration;
+import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
 
 /// QEMU's own block tests find the daemon in its place: nodes, snapshots, throttling and exports,
 /// with QEMU's answers and events word for word.
 @NeedsRoot
+@Order(1)
 class QemuBlockTestsIT {
     private static final Duration LIMIT = Duration.ofMinutes(12);
 
