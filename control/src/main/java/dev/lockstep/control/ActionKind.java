@@ -7,13 +7,13 @@ import dev.lockstep.qmp.QmpException;
 import java.util.Locale;
 import java.util.function.Function;
 
-/// A kind of action that a transaction can have, which is a command by itself too.
+/// A type of transaction action, which is also available as a command.
 ///
-/// @param summary what it does, in a sentence for people
-/// @param arguments what it takes, as a [Command] does
+/// @param summary a description for the manual
+/// @param arguments the argument record, as for a [Command]
 record ActionKind<A extends Record>(
         Type type, String summary, Class<A> arguments, Function<A, TransactionAction> maker) {
-    /// What an action is called.
+    /// The names of the actions.
     enum Type {
         ABORT,
         BLOCK_DIRTY_BITMAP_ADD,
@@ -33,7 +33,7 @@ record ActionKind<A extends Record>(
         }
     }
 
-    /// The action that a transaction asks for.
+    /// Creates the action from its `data` in a transaction.
     TransactionAction read(Options data) throws QmpException {
         ArgumentRecord<A> record = new ArgumentRecord<>(arguments);
         Structure structure = record.structure(type.label());
@@ -42,7 +42,7 @@ record ActionKind<A extends Record>(
         return maker.apply(record.read(given));
     }
 
-    /// The same as a command.
+    /// Returns the command that runs this action alone.
     Command<A> command(TransactionCommands transactions) {
         return Command.action(type.label(), summary, arguments, given -> transactions.run(maker.apply(given)));
     }

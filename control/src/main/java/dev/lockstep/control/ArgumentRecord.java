@@ -22,14 +22,14 @@ import java.util.Objects;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/// Reads arguments as a record: `nodeName` is the argument `node-name`. Components may be texts,
-/// numbers, truth values, enums, records, lists of these, [Options] for a tree of anything, and
-/// [JsonNode] for anything at all. One that is `@Nullable` may be left out.
+/// Maps a command's JSON arguments to a record: the component `nodeName` is the argument
+/// `node-name`. Components may be strings, numbers, booleans, enums, records, lists of these,
+/// [Options] for any object, and [JsonNode] for any value. A `@Nullable` component is optional.
 ///
-/// The components of one that is marked as a [Base] are arguments like the others.
+/// The components of a nested record that is marked [Base] are arguments of the command itself.
 ///
-/// A component that is called `all` gets the whole object. So a record can name some members of an
-/// object whose others only a driver knows.
+/// A component named `all` receives the whole object. A record can thus declare some members and
+/// leave the others to a driver.
 final class ArgumentRecord<A extends Record> {
     private static final String WHOLE = "all";
 
@@ -41,27 +41,27 @@ final class ArgumentRecord<A extends Record> {
         this.components = type.getRecordComponents();
     }
 
-    /// What the record takes.
+    /// Returns the schema type of the record.
     Structure structure(String name) {
         List<Parameter> members = new ArrayList<>();
         for (RecordComponent component : components) {
             if (isBase(component)) {
                 members.addAll(base(component).structure("").members());
             } else if (!isWhole(component)) {
-                Argument told = component.getAnnotation(Argument.class);
+                Argument annotation = component.getAnnotation(Argument.class);
                 boolean optional = component.getAnnotatedType().isAnnotationPresent(Nullable.class)
-                        || (told != null && !told.otherwise().isEmpty());
+                        || (annotation != null && !annotation.otherwise().isEmpty());
                 members.add(new Parameter(
                         label(component),
                         typeOf(component.getGenericType()),
                         optional,
-                        told == null ? "" : meaning(told)));
+                        annotation == null ? "" : meaning(annotation)));
             }
         }
         return new Structure(name, members, Arrays.stream(components).anyMatch(this::isWhole));
     }
 
-    /// The record of an object that fits [#structure].
+    /// Creates the record from an object that matches [#structure].
     A read(JsonNode json) {
         @Nullable Object[] values = new @Nullable Object[components.length];
         Class<?>[] types = new Class<?>[components.length];
@@ -94,24 +94,25 @@ final class ArgumentRecord<A extends Record> {
     }
 
     private static String label(RecordComponent component) {
-        Argument told = component.getAnnotation(Argument.class);
-        return told == null || told.name().isEmpty() ? label(component.getName()) : told.name();
+        Argument annotation = component.getAnnotation(Argument.class);
+        return annotation == null || annotation.name().isEmpty() ? label(component.getName()) : annotation.name();
     }
 
-    /// How a component is called on the wire.
+    /// Returns a component's QMP name.
     private static String label(String name) {
         return name.replaceAll("([a-z])([A-Z])", "$1-$2").toLowerCase(Locale.ROOT);
     }
 
-    /// How a constant is called on the wire.
+    /// Returns an enum constant's QMP name.
     private static String label(Enum<?> constant) {
         return label(constant.name()).replace('_', '-');
     }
 
-    private static String meaning(Argument told) {
-        return told.otherwise().isEmpty()
-                ? told.value()
-                : "%s Default: %s.".formatted(told.value(), told.otherwise().replace("\"", "`"));
+    private static String meaning(Argument annotation) {
+        return annotation.otherwise().isEmpty()
+                ? annotation.value()
+                : "%s Default: %s."
+                        .formatted(annotation.value(), annotation.otherwise().replace("\"", "`"));
     }
 
     private boolean isWhole(RecordComponent component) {
@@ -119,12 +120,12 @@ final class ArgumentRecord<A extends Record> {
     }
 
     private static @Nullable JsonNode otherwise(RecordComponent component) {
-        Argument told = component.getAnnotation(Argument.class);
-        if (told == null || told.otherwise().isEmpty()) {
+        Argument annotation = component.getAnnotation(Argument.class);
+        if (annotation == null || annotation.otherwise().isEmpty()) {
             return null;
         }
         try {
-            return Json.parse(told.otherwise());
+            return Json.parse(annotation.otherwise());
         } catch (IOException e) {
             throw new IllegalStateException("the default of " + component, e);
         }

@@ -5,8 +5,8 @@ import java.lang.annotation.Retention;
 import java.lang.annotation.RetentionPolicy;
 import java.lang.annotation.Target;
 
-/// Marks a component of a command's record that is a record itself, whose components are arguments
-/// of the command: what several commands have in common.
+/// Marks a record component whose own components are arguments of the command, like a QAPI base
+/// type. Several commands can share arguments this way.
 @Retention(RetentionPolicy.RUNTIME)
 @Target(ElementType.RECORD_COMPONENT)
 @interface Base {}

@@ -138,7 +138,7 @@ final class ChainCommands {
                 : chain.nodes().subList(0, chain.nodes().indexOf(base));
         requireFree(copied, asked.device());
         for (Node node : copied) {
-            if (Names.isMergedBelow(node)) {
+            if (Names.isCommitFilter(node)) {
                 throw new QmpException("Cannot freeze 'backing' link to '%s'".formatted(node.name()));
             }
         }

@@ -23,37 +23,37 @@ import org.jspecify.annotations.Nullable;
 /// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record Command<A extends Record>(String name, String summary, Class<A> arguments, CallerHandler<A> handler) {
-    /// For a command without arguments.
+    /// The argument record of a command without arguments.
     public record Nothing() {}
 
-    /// Does what the command says.
+    /// The implementation of a command.
     @FunctionalInterface
     public interface Handler<A> {
-        /// Runs it. Different clients' commands run at the same time.
+        /// Runs the command. Commands of different clients run concurrently.
         JsonNode run(A arguments) throws IOException, InterruptedException;
     }
 
-    /// The same where it matters who asks.
+    /// The implementation of a command that needs to know its client.
     @FunctionalInterface
     public interface CallerHandler<A> {
-        /// Runs it.
+        /// Runs the command.
         ///
         /// @param caller null for the daemon's own command line
         JsonNode run(A arguments, @Nullable Caller caller) throws IOException, InterruptedException;
     }
 
-    /// Does something that has no answer.
+    /// The implementation of a command that has no result.
     @FunctionalInterface
     public interface Action<A> {
         void run(A arguments) throws IOException, InterruptedException;
     }
 
-    /// A command that does the same whoever asks.
+    /// Declares a command that does not depend on its client.
     public Command(String name, String summary, Class<A> arguments, Handler<A> handler) {
         this(name, summary, arguments, (given, _) -> handler.run(given));
     }
 
-    /// A command that answers nothing.
+    /// Declares a command that has no result.
     public static <A extends Record> Command<A> action(
             String name, String summary, Class<A> arguments, Action<A> action) {
         return new Command<>(name, summary, arguments, given -> {
@@ -62,24 +62,24 @@ public record Command<A extends Record>(String name, String summary, Class<A> ar
         });
     }
 
-    /// A command that takes nothing.
+    /// Declares a command that has no arguments.
     public static Command<Nothing> query(String name, String summary, Handler<Nothing> handler) {
         return new Command<>(name, summary, Nothing.class, handler);
     }
 
-    /// What it takes.
+    /// Returns the schema type of the arguments.
     Structure structure() {
         return new ArgumentRecord<>(arguments).structure(name + "-arg");
     }
 
-    /// Adds it to a monitor.
+    /// Adds the command to a monitor.
     public void register(QmpServer server) {
         ArgumentRecord<A> record = new ArgumentRecord<>(arguments);
         server.register(
                 new CommandType(name, summary, structure()), (given, caller) -> run(record.read(given.json()), caller));
     }
 
-    /// Runs it with arguments that nobody has checked.
+    /// Validates the arguments and runs the command.
     JsonNode execute(ObjectNode given) throws IOException, InterruptedException {
         structure().check("", given);
         return run(new ArgumentRecord<>(arguments).read(given), null);

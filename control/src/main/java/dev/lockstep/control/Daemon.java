@@ -28,7 +28,7 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.Stream;
 
-/// One graph with its exports, and the commands that change them.
+/// The storage daemon: a block graph, its NBD exports, and the QMP commands that change them.
 ///
 /// ```java
 /// try (Daemon daemon = new Daemon(monitor)) {
@@ -37,10 +37,10 @@ import java.util.stream.Stream;
 /// }
 /// ```
 public final class Daemon implements Closeable {
-    /// How long a command waits for the requests in flight before it gives up and changes nothing.
+    /// How long a command waits for requests in flight before it fails without changing anything.
     static final Duration PATIENCE = Duration.ofSeconds(10);
 
-    /// The event that tells that the daemon ends because a client said so.
+    /// The event that `quit` emits.
     private static final String SHUTDOWN = "SHUTDOWN";
 
     private final Graph graph = new Graph();
@@ -56,14 +56,15 @@ public final class Daemon implements Closeable {
     private final Map<String, Command<?>> commands = new TreeMap<>();
     private final Map<String, ObjectNode> chardevs = new ConcurrentHashMap<>();
 
-    /// A daemon without nodes, which protects no disks.
+    /// Creates a daemon without nodes, which cannot replicate to a hub.
     ///
-    /// @param monitor gets its commands, but those whose names it has already, and sends its events
+    /// @param monitor receives the daemon's commands, except those whose names it already has, and
+    ///     sends its events
     public Daemon(QmpServer monitor) {
         this(monitor, DiskAgent.Maker.NONE);
     }
 
-    /// The same where disks can be protected.
+    /// Creates a daemon without nodes, which can replicate to a hub through `agents`.
     public Daemon(QmpServer monitor, DiskAgent.Maker agents) {
         objects = new UserObjects((options, credentials) -> {
             DiskAgent agent = agents.start(options, credentials);
@@ -147,48 +148,48 @@ public final class Daemon implements Closeable {
         boolean _ = closed.await(PATIENCE.toNanos(), TimeUnit.NANOSECONDS);
     }
 
-    /// The nodes, for who adds some of its own.
+    /// Returns the graph, to which the caller may add its own nodes.
     public Graph graph() {
         return graph;
     }
 
-    /// Has queries tell the options of a node that no command added.
+    /// Records the options of a node that no command opened, so that queries report them.
     public void describe(Node node, Options options) {
         nodes.describe(node, options);
     }
 
-    /// Has commands tell of an export that another server has. They cannot remove it.
+    /// Includes an export of another NBD server in queries. Commands cannot remove it.
     ///
-    /// @param edge what its clients use, an edge of the graph
+    /// @param edge the graph edge that its clients use
     public void list(String id, Gate edge, Export export) {
         server.list(id, edge, export);
     }
 
-    /// Takes a [#list] back.
+    /// Undoes [#list].
     public void unlist(String id) {
         server.unlist(id);
     }
 
-    /// What nodes, servers and monitors can name.
+    /// Returns the objects that nodes, servers and monitors can refer to.
     UserObjects objects() {
         return objects;
     }
 
-    /// What `query-chardev` tells, by id.
+    /// Returns the entries of `query-chardev`, by ID.
     Map<String, ObjectNode> chardevs() {
         return chardevs;
     }
 
-    /// Runs a command whose arguments a person wrote.
+    /// Runs a command with arguments from a command line.
     ///
-    /// @throws IllegalArgumentException with one sentence if an argument makes no sense
+    /// @throws IllegalArgumentException if an argument is invalid
     public void execute(String command, Options arguments) throws IOException, InterruptedException {
         run(Objects.requireNonNull(commands.get(command)), arguments);
     }
 
-    /// Listens for NBD clients, as `--nbd-server` says.
+    /// Starts the NBD server from the options of `--nbd-server`.
     ///
-    /// @throws IllegalArgumentException with one sentence if an option makes no sense
+    /// @throws IllegalArgumentException if an option is invalid
     public void serve(Options description) throws IOException, InterruptedException {
         run(Command.action("nbd-server", "", ServerDescription.class, exports::start), description);
     }
@@ -197,28 +198,28 @@ public final class Daemon implements Closeable {
         JsonNode _ = command.execute(TextArguments.of(command.structure(), arguments));
     }
 
-    /// Has [#awaitQuit] return.
+    /// Makes [#awaitQuit] return.
     public void quit() {
         quit.countDown();
     }
 
-    /// Has `quit` be answered at once, for who ends the monitor before the disks.
+    /// Lets `quit` reply immediately, for a caller that closes the monitor before the disks.
     public void answerQuit() {
         closed.countDown();
     }
 
-    /// Whether somebody has said `quit`.
+    /// Returns whether shutdown has been requested.
     public boolean isEnding() {
         return quit.getCount() == 0;
     }
 
-    /// Returns when somebody has said `quit`.
+    /// Waits until shutdown is requested.
     public void awaitQuit() throws InterruptedException {
         quit.await();
     }
 
-    /// Ends all exports, answering what is in flight, then closes the nodes from the top down. What
-    /// others use stays.
+    /// Completes the requests in flight, removes all exports, and closes the nodes from the top
+    /// down. Nodes with other users stay open.
     @Override
     public void close() throws IOException {
         try {

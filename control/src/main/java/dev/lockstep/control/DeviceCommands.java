@@ -18,9 +18,9 @@ import java.util.List;
 import java.util.function.BiConsumer;
 import org.jspecify.annotations.Nullable;
 
-/// Devices come and go.
+/// The commands that add and remove devices.
 final class DeviceCommands {
-    /// The event that tells that a device is gone.
+    /// The event for a removed device.
     static final String DELETED = "DEVICE_DELETED";
 
     private final Names names;
@@ -31,8 +31,8 @@ final class DeviceCommands {
 
     /// Arguments of `device_add`.
     ///
-    /// @param all with `drive`: the name of a node or of another device, whose disk it then shares,
-    ///     or the description of a node that goes with the device
+    /// @param all includes `drive`: a node name, the ID of a device whose disk is shared, or the
+    ///     definition of a node that is closed with the device
     record Addition(
             @Argument("The device model, such as `virtio-blk`. Any name is accepted.")
             String driver,
@@ -101,7 +101,7 @@ final class DeviceCommands {
         devices.add(device.with(disk(asked, device)));
     }
 
-    /// What is to serve a device: its own choice, or that of the controller whose bus it is on.
+    /// Returns the device's iothread, or else that of the controller whose bus it is on.
     private @Nullable String iothread(Options device) {
         if (device.find("iothread") instanceof Option.Text(String name)) {
             return name.isEmpty() ? null : name;
@@ -128,7 +128,7 @@ final class DeviceCommands {
         };
     }
 
-    /// The device of a name.
+    /// Returns the device with this ID.
     Devices.Device named(String id) throws QmpException {
         Devices.Device found = devices.find(id);
         if (found == null) {
@@ -137,7 +137,7 @@ final class DeviceCommands {
         return found;
     }
 
-    /// Has a device use a node.
+    /// Connects a device to a node.
     Gate connect(Devices.Device device, Node node, boolean shared) throws BlockException {
         Access access = new Access(node.device().capabilities().readOnly(), shared ? Sharing.ANYBODY : Sharing.NOBODY);
         return graph.connect(node, Devices.user(device.id()), access.servedBy(device.iothread()));

@@ -9,26 +9,26 @@ import java.util.concurrent.ConcurrentSkipListMap;
 import java.util.concurrent.atomic.AtomicLong;
 import org.jspecify.annotations.Nullable;
 
-/// The devices that hold disks, by name. Any thread may ask and change.
+/// The daemon's devices, by ID. Thread-safe.
 final class Devices {
     private final Graph graph;
     private final Map<String, Device> byId = new ConcurrentSkipListMap<>();
     private final AtomicLong idsGiven = new AtomicLong();
 
-    /// What a guest's device is to QEMU: a user of a node, with a name that commands take.
+    /// The counterpart of a QEMU guest device: a user of a node, with an ID that commands accept.
     ///
-    /// @param driver what it is to a guest; nothing depends on it
-    /// @param edge leads to the disk, and may be that of another device; null without a medium
-    /// @param statistics of the requests of its guest, which there is none of: they hold what
-    ///     histograms were asked for
-    /// @param iothread what is to serve the device, and those on its bus; null for anything
+    /// @param driver the device model
+    /// @param edge the edge to the disk, possibly shared with another device; null without a medium
+    /// @param statistics holds the configured histograms; there is no guest whose requests it could
+    ///     count
+    /// @param iothread the iothread of the device and of those on its bus; null for any
     record Device(
             String id,
             String driver,
             @Nullable Gate edge,
             RequestStatistics statistics,
             @Nullable String iothread) {
-        /// The same with another disk, or none.
+        /// Returns a copy with another disk, or none.
         Device with(@Nullable Gate other) {
             return new Device(id, driver, other, statistics, iothread);
         }
@@ -38,19 +38,19 @@ final class Devices {
         this.graph = graph;
     }
 
-    /// Leads to the disk of a device; null if there is no such device, or no disk.
+    /// Returns the edge to a device's disk, or null if there is no such device or it is empty.
     @Nullable
     Gate edge(String id) {
         Device device = byId.get(id);
         return device == null ? null : device.edge();
     }
 
-    /// How the graph calls a device that has a disk.
+    /// Returns the device's name as a user in the graph.
     static String user(String id) {
         return "device '%s'".formatted(id);
     }
 
-    /// A name for a device that nobody named. People cannot choose one like it.
+    /// Generates an ID for an unnamed device. Users cannot choose an ID of this form.
     String freshId() {
         return "#device" + idsGiven.getAndIncrement();
     }
@@ -68,12 +68,12 @@ final class Devices {
         return List.copyOf(byId.values());
     }
 
-    /// Puts a disk into a device that has none.
+    /// Inserts a disk into an empty device.
     void insert(Device device, Gate edge) {
         add(device.with(edge));
     }
 
-    /// Takes the disk out of a device, and out of those that share it, and lets go of it.
+    /// Removes the disk from a device and from those that share it, and disconnects it.
     void empty(Device device) {
         Gate edge = device.edge();
         if (edge != null) {
@@ -82,9 +82,9 @@ final class Devices {
         }
     }
 
-    /// Takes a device away, and those that share its disk, and lets go of that.
+    /// Removes a device and those that share its disk, and disconnects the disk.
     ///
-    /// @return whether there was one
+    /// @return whether the device existed
     boolean remove(String id) {
         Device device = byId.remove(id);
         if (device != null && device.edge() != null) {

@@ -21,9 +21,9 @@ import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import org.jspecify.annotations.Nullable;
 
-/// NBD exports, and the server that has them.
+/// The commands for NBD exports and their server.
 final class ExportCommands {
-    /// The event that tells that an export is gone.
+    /// The event for a removed export.
     static final String DELETED = "BLOCK_EXPORT_DELETED";
 
     private final Names names;
@@ -31,15 +31,15 @@ final class ExportCommands {
     private final UserObjects objects;
     private final ExportServer server;
 
-    /// By export that nbd-server-add made, what it was told to export.
+    /// The `device` argument of each export that `nbd-server-add` created, by export ID.
     private final Map<String, String> devices = new ConcurrentHashMap<>();
 
-    /// The kinds of exports.
+    /// The export types.
     enum ExportType {
         NBD
     }
 
-    /// What becomes of the clients of an export that is removed.
+    /// How removing an export treats its clients.
     enum RemoveMode {
         SAFE,
         HARD
@@ -161,12 +161,13 @@ final class ExportCommands {
         server.start(description, objects);
     }
 
-    /// Whether the server names an object.
-    boolean mention(String object) {
+    /// Returns whether the NBD server uses an object.
+    boolean usesObject(String object) {
         return server.mentions(object);
     }
 
-    /// Ends what was exported by a device's name: its disk leaves it.
+    /// Removes the exports that were created by a device's name, because its medium is being
+    /// removed.
     void end(String device) throws IOException, InterruptedException {
         for (Map.Entry<String, String> export : devices.entrySet()) {
             if (export.getValue().equals(device) && server.find(export.getKey()) != null) {

@@ -24,7 +24,7 @@ import java.util.function.ToIntFunction;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/// The daemon's NBD server while there is one, and the exports that it has at this moment.
+/// The daemon's NBD server, if one is running, and its exports.
 final class ExportServer implements Exports {
     private static final long HANG_UP_NANOS = 250_000_000;
     private static final long LOOK_NANOS = 5_000_000;
@@ -33,13 +33,13 @@ final class ExportServer implements Exports {
     private final Consumer<String> deleted;
     private final ToIntFunction<String> named;
 
-    /// Guards: changes of entries, running and description. Never held while clients are waited
-    /// for.
+    /// Guards changes of `entries`, `running` and the server's settings. Never held while waiting
+    /// for clients.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final List<Entry> entries = new CopyOnWriteArrayList<>();
 
-    /// The exports of other servers: commands tell of them, and leave them alone.
+    /// Exports of other servers, which commands report but do not change.
     private final List<Entry> foreign = new CopyOnWriteArrayList<>();
 
     private volatile @Nullable NbdServer running;
@@ -64,24 +64,24 @@ final class ExportServer implements Exports {
             return id;
         }
 
-        /// What its requests go through.
+        /// Returns the edge for its requests.
         Gate edge() {
             return edge;
         }
 
-        /// What its clients have asked for.
+        /// Returns the statistics of its clients' requests.
         RequestStatistics statistics() {
             return export.statistics();
         }
 
-        /// Whether it takes no new clients and waits for the last requests.
+        /// Returns whether it rejects new clients and is waiting for its last requests.
         boolean isEnding() {
             return ending;
         }
     }
 
-    /// @param deleted is told the id of each export that is gone
-    /// @param named finds a socket that `getfd` took, or gives -1
+    /// @param deleted receives the ID of each removed export
+    /// @param named returns the descriptor of a `getfd` name, or -1
     ExportServer(Graph graph, Consumer<String> deleted, ToIntFunction<String> named) {
         this.graph = graph;
         this.named = named;
@@ -111,12 +111,12 @@ final class ExportServer implements Exports {
         return Stream.concat(foreign.stream(), entries.stream()).toList();
     }
 
-    /// Tells of an export that another server has.
+    /// Adds an export of another server to the list.
     void list(String id, Gate edge, Export export) {
         foreign.add(new Entry(id, edge, export, List.of()));
     }
 
-    /// Tells of it no more.
+    /// Removes an export of another server from the list.
     void unlist(String id) {
         foreign.removeIf(entry -> entry.id.equals(id));
     }
@@ -130,7 +130,7 @@ final class ExportServer implements Exports {
                 .orElse(null);
     }
 
-    /// Whether the server that runs names an object.
+    /// Returns whether the running server uses an object.
     boolean mentions(String object) {
         ServerDescription now = description;
         return now != null && (object.equals(now.tlsCreds()) || object.equals(now.tlsAuthz()));
@@ -184,7 +184,7 @@ final class ExportServer implements Exports {
         return asked.tlsAuthz() == null ? tls : tls.withAuthorization(objects.authorization(asked.tlsAuthz()));
     }
 
-    /// Refuses an export whose id or name another has.
+    /// Fails if an export ID or name is already in use.
     void checkFree(String id, String name) throws QmpException {
         if (running == null) {
             throw new QmpException("NBD server not running");
@@ -201,7 +201,7 @@ final class ExportServer implements Exports {
 
     /// Adds an export.
     ///
-    /// @param bitmaps are in use until it is gone
+    /// @param bitmaps stay in use until the export is removed
     void add(String id, Gate edge, Export export, List<DirtyBitmap> bitmaps) throws QmpException {
         lock.lock();
         try {
@@ -214,8 +214,8 @@ final class ExportServer implements Exports {
 
     /// Removes an export.
     ///
-    /// @param hard whether its clients are hung up on; then this returns at once, and the rest is
-    ///     done when their last requests are
+    /// @param hard whether to disconnect its clients. The call then returns at once, and the export
+    ///     is removed when their last requests have completed
     void remove(String id, boolean hard) throws IOException, InterruptedException {
         Entry entry = present(id);
         if (!hard && keepsClients(entry)) {
@@ -250,7 +250,8 @@ final class ExportServer implements Exports {
         return entry;
     }
 
-    /// Whether there are clients that stay: that one has hung up is noticed a moment later.
+    /// Returns whether clients remain connected. Waits briefly, because a disconnect is noticed
+    /// with a delay.
     private boolean keepsClients(Entry entry) {
         long deadline = System.nanoTime() + HANG_UP_NANOS;
         while (hasClients(entry) && System.nanoTime() < deadline) {
@@ -282,7 +283,7 @@ final class ExportServer implements Exports {
         forget(entry);
     }
 
-    /// Answers what is in flight, removes all exports and stops listening.
+    /// Completes the requests in flight, removes all exports and stops listening.
     void stop() throws QmpException {
         detach().close();
     }

@@ -13,9 +13,9 @@ import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import org.jspecify.annotations.Nullable;
 
-/// Open files and sockets that clients hand to the daemon: over a Unix socket, with the command.
+/// The commands that receive file descriptors from clients over a Unix socket.
 final class FdCommands {
-    /// By name.
+    /// The descriptors from `getfd`, by name.
     private final Map<String, Integer> named = new ConcurrentHashMap<>();
 
     /// Arguments of `add-fd`.
@@ -58,8 +58,8 @@ final class FdCommands {
                 Command.action("closefd", "Closes a descriptor that getfd received.", Name.class, this::close));
     }
 
-    /// The number of a socket that `getfd` took, which belongs to the caller from now on; -1 if
-    /// there is none.
+    /// Returns the descriptor of a `getfd` name and forgets it, or returns -1. The caller then owns
+    /// it.
     int take(String name) {
         Integer found = named.remove(name);
         return found == null ? -1 : found;

@@ -15,7 +15,7 @@ import java.util.List;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/// What the graph looks like, and edges that change while they are in use.
+/// The commands that query the graph and change a quorum's children.
 final class GraphCommands {
     private final Names names;
     private final Graph graph;

@@ -10,8 +10,8 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 
-/// What `x-debug-query-block-graph` tells: nodes, their users from outside the graph, and the edges
-/// between them with what each does and lets others do.
+/// Builds the reply of `x-debug-query-block-graph`: the nodes, their external users, and the edges
+/// with their permissions.
 final class GraphReport {
     private static final List<String> READING = List.of("consistent-read");
     private static final List<String> WRITING = List.of("resize", "write", "consistent-read");
@@ -28,7 +28,7 @@ final class GraphReport {
         this.graph = graph;
     }
 
-    /// The newest nodes come first, as with QEMU, and their edges as they were made.
+    /// As in QEMU, nodes are listed newest first, and their edges in the order of creation.
     static ObjectNode of(Graph graph) {
         List<EdgeReport> edges = graph.edges();
         GraphReport made = new GraphReport(graph);
@@ -58,7 +58,7 @@ final class GraphReport {
                 .put("parent", parent == null ? add("block-backend", edge.user()) : number(parent))
                 .put("child", number(edge.target()))
                 .put("name", parent == null ? "root" : edge.role());
-        // An image reads what lies below it for those who read the image.
+        // An image needs its backing image only while it has readers itself.
         boolean idle = parent != null && edge.role().equals("backing") && !graph.isReached(parent);
         words(told.putArray("perm"), idle ? List.of() : edge.writes() ? WRITING : READING);
         words(told.putArray("shared-perm"), edge.sharesWrites() ? TOGETHER : ALONE);

@@ -5,16 +5,16 @@ import java.nio.charset.StandardCharsets;
 import java.util.Comparator;
 import java.util.stream.Stream;
 
-/// Of several options that are wrong, QEMU names the one that comes first in its hash table. Which
-/// one that is tells people nothing, but programs compare the sentence.
+/// Reproduces the order of QEMU's option hash table. Of several invalid options, QEMU reports the
+/// first in that order, and tests compare the message.
 final class HashOrder {
     private static final int BUCKETS = 512;
 
     private HashOrder() {}
 
-    /// The option that is named when none of a description is possible.
+    /// Returns the option that QEMU reports when it rejects a whole node definition.
     ///
-    /// @param key what is described
+    /// @param key the key of the definition
     /// @return a dotted key
     static String first(String key, Options description) {
         return keys(key, description)

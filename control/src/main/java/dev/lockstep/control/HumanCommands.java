@@ -15,9 +15,9 @@ import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 
-/// Lines for QEMU's other monitor, of which there is one here: `qemu-io NODE "COMMAND"`.
+/// `human-monitor-command`, of whose commands only `qemu-io NODE "COMMAND"` is supported.
 final class HumanCommands {
-    /// `-d` says that a device is named, which is found anyway, also by its path.
+    /// `-d` marks a device ID or path, which is recognized without it too.
     private static final Pattern IO =
             Pattern.compile("\\s*qemu-io\\s+(?:-d\\s+)?(?:/machine/peripheral/)?(\\S+)\\s+(?:\"(.*)\"|(.*?))\\s*");
 
@@ -75,12 +75,12 @@ final class HumanCommands {
                 .replace("\n", "\r\n");
     }
 
-    /// Whether a device has a disk as one that is only read, though it can be written to by now.
+    /// Returns whether a device has a read-only edge to a node that has since become writable.
     private static boolean isReopened(Gate device, Node node) {
         return device.capabilities().readOnly() && !node.device().capabilities().readOnly();
     }
 
-    /// Requests that go on keep the disk.
+    /// Asynchronous requests keep the edge until they complete.
     private void end(Session session, Gate edge) {
         if (session.isBusy()) {
             Thread.ofVirtual().name("end of qemu-io").start(() -> awaitEnd(session, edge));
@@ -89,7 +89,7 @@ final class HumanCommands {
         }
     }
 
-    /// That of a device stays.
+    /// A device's own edge stays connected.
     private void disconnect(Gate edge) {
         if (names.devices().all().stream().noneMatch(device -> edge.equals(device.edge()))) {
             names.graph().disconnect(edge);

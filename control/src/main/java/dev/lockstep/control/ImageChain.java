@@ -13,11 +13,11 @@ import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// A node and what is read through it, down to the last image.
+/// A node and its backing chain, down to the base image.
 ///
-/// @param nodes images, and the filters above them
+/// @param nodes the images and the filters above them
 record ImageChain(List<Node> nodes) {
-    /// The chain as it is now.
+    /// Returns the current chain of a node.
     static ImageChain of(Graph graph, Node top) {
         List<Node> found = new ArrayList<>();
         for (Node node = top; node != null; node = below(graph, node)) {
@@ -26,7 +26,7 @@ record ImageChain(List<Node> nodes) {
         return new ImageChain(found);
     }
 
-    /// What a node reads where it has nothing itself; null if there is no such thing.
+    /// Returns a node's backing image, or null.
     static @Nullable Node below(Graph graph, Node node) {
         Gate edge = node.children().get(isImage(node) ? "backing" : "file");
         return edge == null ? null : graph.target(edge);
@@ -39,12 +39,12 @@ record ImageChain(List<Node> nodes) {
                 || node.driver().equals("raw");
     }
 
-    /// Without the filters.
+    /// Returns the chain without its filters.
     List<Node> images() {
         return nodes.stream().filter(ImageChain::isImage).toList();
     }
 
-    /// The image that a node is, or that a filter shows.
+    /// Returns the node itself if it is an image, or else the image below the filter.
     Node imageAt(Node node) {
         return nodes.stream()
                 .skip(nodes.indexOf(node))
@@ -58,7 +58,7 @@ record ImageChain(List<Node> nodes) {
         return nodes.subList(nodes.indexOf(first), nodes.indexOf(last) + 1);
     }
 
-    /// The node of a name, below the top.
+    /// Returns the node with this name below the top.
     Node named(String name) throws QmpException {
         return nodes.stream()
                 .skip(1)
@@ -68,7 +68,8 @@ record ImageChain(List<Node> nodes) {
                         .formatted(name, nodes.getFirst().name())));
     }
 
-    /// The image of a file name: as it was opened, or as the image above it may have recorded it.
+    /// Returns the image with this file name, either as it was opened or as its overlay may have
+    /// recorded it.
     Node ofFile(String file, NodeNames reported) throws QmpException {
         Node above = null;
         for (Node image : images()) {

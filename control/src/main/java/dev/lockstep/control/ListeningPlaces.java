@@ -10,7 +10,7 @@ import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/// Addresses of which a server takes the first that is free.
+/// Candidate addresses, of which a server listens on the first that is free.
 ///
 /// @param addresses at least one
 record ListeningPlaces(List<Address> addresses) {
@@ -19,16 +19,17 @@ record ListeningPlaces(List<Address> addresses) {
     /// Listens on one address.
     @FunctionalInterface
     interface Listening {
-        /// Returns the address with the port that was taken.
+        /// Returns the address with the actual port.
         Address on(Address address) throws IOException;
     }
 
-    /// The ports of a host from one to another.
+    /// Returns a range of TCP ports on a host.
     ///
-    /// @param to the last, if there are several
-    /// @param ipv4 whether to take an IPv4 address. To want one family is not to want the other
-    /// @param numeric whether the host has to be an address, so that no name is looked up
-    /// @throws IllegalArgumentException with one sentence if they contradict each other
+    /// @param to the last port, or null for only one
+    /// @param ipv4 whether to use IPv4; enabling one family disables the other unless it is enabled
+    ///     too
+    /// @param numeric whether the host must be an IP address
+    /// @throws IllegalArgumentException if the arguments conflict
     static ListeningPlaces tcp(
             String host, int port, @Nullable Long to, @Nullable Boolean ipv4, @Nullable Boolean ipv6, boolean numeric)
             throws IOException {
@@ -52,7 +53,7 @@ record ListeningPlaces(List<Address> addresses) {
                 .toList());
     }
 
-    /// A socket's file.
+    /// Returns one Unix socket path.
     static ListeningPlaces unix(String path) {
         return new ListeningPlaces(List.of(new Address.Unix(Path.of(path))));
     }
@@ -74,9 +75,9 @@ record ListeningPlaces(List<Address> addresses) {
                 .orElseThrow(() -> new IOException("%s has no %s address".formatted(host, four ? "IPv4" : "IPv6")));
     }
 
-    /// Listens on the first that is free.
+    /// Listens on the first free address.
     ///
-    /// @throws IOException why the last cannot be had, if none can
+    /// @throws IOException the error of the last address, if none is free
     Address listen(Listening server) throws IOException {
         for (Address address : addresses.subList(0, addresses.size() - 1)) {
             try {

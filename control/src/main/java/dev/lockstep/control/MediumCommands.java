@@ -13,9 +13,9 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.BiConsumer;
 import org.jspecify.annotations.Nullable;
 
-/// Disks that come into drives and leave them: CDs and floppies.
+/// The commands for removable media: CDs and floppies.
 final class MediumCommands {
-    /// The event that tells that a tray was opened or closed.
+    /// The event for a tray that was opened or closed.
     static final String MOVED = "DEVICE_TRAY_MOVED";
 
     private static final Set<String> DRIVES = Set.of("floppy", "ide-cd", "none", "scsi-cd", "sd", "usb-storage");

@@ -21,10 +21,10 @@ import java.util.Map;
 import java.util.concurrent.locks.LockSupport;
 import org.jspecify.annotations.Nullable;
 
-/// Where the monitor is spoken: what `--chardev` and `--monitor` say. Used by one thread.
+/// Implements `--chardev` and `--monitor`. Not thread-safe.
 public final class Monitors {
-    /// How often it is looked whether the client that is waited for has come.
-    private static final long LOOK_NANOS = 5_000_000;
+    /// The polling interval while waiting for the first client.
+    private static final long POLL_NANOS = 5_000_000;
 
     private static final int PORT_MAX = 65535;
 
@@ -32,13 +32,13 @@ public final class Monitors {
     private final UserObjects objects;
     private final ByteChannel standardStreams;
     private final boolean insecure;
-    private final Map<String, ObjectNode> told;
+    private final Map<String, ObjectNode> descriptions;
     private final Map<String, Chardev> chardevs = new HashMap<>();
 
-    /// A place to speak at.
+    /// An endpoint for a monitor.
     private sealed interface Chardev {}
 
-    /// @param waits whether the daemon goes on only when the first client has come
+    /// @param waits whether start-up waits for the first client
     private record Listening(
             ListeningPlaces places, @Nullable ServerTls tls, boolean waits) implements Chardev {}
 
@@ -48,34 +48,34 @@ public final class Monitors {
 
     private record Stdio() implements Chardev {}
 
-    /// The kinds of character devices.
+    /// The character device backends.
     private enum Backend {
         SOCKET,
         STDIO
     }
 
-    /// What a monitor speaks.
+    /// The monitor modes. Only QMP is supported.
     private enum Mode {
         CONTROL
     }
 
-    /// @param standardStreams what `stdio` is
-    /// @param insecure whether a monitor may be reached from other hosts without credentials
+    /// @param standardStreams the channel for `stdio`
+    /// @param insecure whether a monitor without TLS may be reachable from other hosts
     public Monitors(QmpServer server, Daemon daemon, ByteChannel standardStreams, boolean insecure) {
         this.server = server;
         this.objects = daemon.objects();
-        this.told = daemon.chardevs();
+        this.descriptions = daemon.chardevs();
         this.standardStreams = standardStreams;
         this.insecure = insecure;
     }
 
-    /// What tells of character devices.
-    static List<Command<?>> commands(Map<String, ObjectNode> told) {
+    /// Returns the commands that query character devices.
+    static List<Command<?>> commands(Map<String, ObjectNode> descriptions) {
         return List.of(
                 Command.query(
                         "query-chardev",
                         "Lists the character devices.",
-                        _ -> Json.array().addAll(told.values())),
+                        _ -> Json.array().addAll(descriptions.values())),
                 Command.query("query-chardev-backends", "Lists the supported character device backends.", _ -> {
                     ArrayNode all = Json.array();
                     for (Backend backend : Backend.values()) {
@@ -85,14 +85,15 @@ public final class Monitors {
                 }));
     }
 
-    private void tell(String id, Chardev chardev) {
+    private void describe(String id, Chardev chardev) {
         String place = switch (chardev) {
             case Stdio _ -> "stdio";
             case Inherited(int descriptor) -> "fd:" + descriptor;
             case Connecting(Address address) -> address.toString();
             case Listening listening -> listening.places().addresses().getFirst() + ",server=on";
         };
-        told.put(id, Json.object().put("label", id).put("filename", place).put("frontend-open", false));
+        descriptions.put(
+                id, Json.object().put("label", id).put("filename", place).put("frontend-open", false));
     }
 
     /// What `--chardev help` prints.
@@ -116,7 +117,7 @@ public final class Monitors {
         if (chardevs.putIfAbsent(id, made) != null) {
             throw options.invalid("Chardev with id '%s' already exists".formatted(id));
         }
-        tell(id, made);
+        describe(id, made);
     }
 
     private Chardev socket(OptionReader options) throws IOException {
@@ -168,16 +169,16 @@ public final class Monitors {
         }
     }
 
-    /// Speaks QMP on a character device.
+    /// Serves QMP on a character device.
     public void addMonitor(Options definition) throws IOException {
         OptionReader options = new OptionReader("the monitor", definition);
         String id = options.text("chardev");
         String _ = options.textOrNull("id");
         Mode _ = options.choice("mode", Mode.class, Mode.CONTROL);
-        // It is for people's eyes alone: replies are one line each.
+        // Ignored: every reply is one line.
         boolean _ = options.truth("pretty", false);
         options.finish();
-        told.computeIfPresent(id, (_, info) -> info.deepCopy().put("frontend-open", true));
+        descriptions.computeIfPresent(id, (_, info) -> info.deepCopy().put("frontend-open", true));
         switch (chardevs.get(id)) {
             case null -> throw options.invalid("chardev \"%s\" not found".formatted(id));
             case Stdio _ -> server.serve(standardStreams, "standard input");
@@ -186,8 +187,8 @@ public final class Monitors {
             case Listening(ListeningPlaces places, ServerTls tls, boolean waits) -> {
                 Address _ = places.listen(address -> server.listen(address, tls));
                 while (waits && server.connectionCount() == 0 && !Thread.interrupted()) {
-                    // Only a client ends this wait, and nobody else waits for one.
-                    LockSupport.parkNanos(LOOK_NANOS);
+                    // Polling suffices, because this wait happens only at start-up.
+                    LockSupport.parkNanos(POLL_NANOS);
                 }
             }
         }

@@ -8,10 +8,10 @@ import dev.lockstep.qmp.QmpException;
 import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 
-/// Finds what commands name. What QEMU calls a device, the disk as a guest sees it, is an export
-/// here, or one that `device_add` made; a node's name does as well.
+/// Resolves the node names and device IDs in commands. Where QEMU takes a device, Lockstep takes an
+/// export ID, the ID from `device_add`, or a node name.
 record Names(Graph graph, ExportServer exports, Devices devices) {
-    /// The node of a name.
+    /// Returns the node with this name.
     Node node(String name) throws QmpException {
         Node found = graph.node(name);
         if (found == null) {
@@ -20,9 +20,9 @@ record Names(Graph graph, ExportServer exports, Devices devices) {
         return found;
     }
 
-    /// The node that a command names in one of two ways.
+    /// Returns the node that a command identifies by either of two arguments.
     ///
-    /// @param device the id of an export or a device, or a node's name
+    /// @param device an export ID, a device ID or a node name
     Node node(@Nullable String device, @Nullable String nodeName) throws QmpException {
         Node found = nodeName == null ? null : graph.node(nodeName);
         if (found == null && device != null) {
@@ -41,12 +41,12 @@ record Names(Graph graph, ExportServer exports, Devices devices) {
         return found == null ? reference : found.name();
     }
 
-    /// The node below an export or a device, or the node of this name.
+    /// Returns the node of an export or device, or the node with this name.
     Node device(String device) throws QmpException {
         return node(device, device);
     }
 
-    /// The same, or null.
+    /// Returns the node of an export or device, the node with this name, or null.
     @Nullable
     Node deviceOrNull(String device) {
         ExportServer.Entry export = exports.find(device);
@@ -54,12 +54,12 @@ record Names(Graph graph, ExportServer exports, Devices devices) {
         return edge == null ? graph.node(device) : disk(edge);
     }
 
-    /// The disk that a device's edge leads to, below what jobs and `block_set_io_throttle` put
-    /// there; null without an edge.
+    /// Returns the node that an edge leads to, below the implicit filters of jobs and
+    /// `block_set_io_throttle`. Returns null without an edge.
     @Nullable
     Node disk(@Nullable Gate edge) {
         Node top = edge == null ? null : graph.target(edge);
-        return top != null && (isImplied(top) || isJobs(top))
+        return top != null && (isImplicitThrottle(top) || isImplicitJobFilter(top))
                 ? disk(top.children().get("file"))
                 : top;
     }
@@ -76,13 +76,13 @@ record Names(Graph graph, ExportServer exports, Devices devices) {
         return found;
     }
 
-    /// Who changes a node in the name of whoever has it: the device that keeps others from it, or
-    /// the monitor.
+    /// Returns the user as which the monitor changes a node: the device that holds it, or else the
+    /// monitor itself.
     String userOf(Node node) {
         return holder(node).map(Devices::user).orElse("the monitor");
     }
 
-    /// The device that has a node as its disk.
+    /// Returns the ID of the device whose disk is this node.
     Optional<String> holder(Node node) {
         return devices.all().stream()
                 .filter(device -> node.equals(disk(device.edge())))
@@ -90,30 +90,29 @@ record Names(Graph graph, ExportServer exports, Devices devices) {
                 .findFirst();
     }
 
-    /// The throttle that `block_set_io_throttle` put above a node, which commands see no more of
-    /// than of the limits; null if there is none.
+    /// Returns the implicit filter that `block_set_io_throttle` inserted above a node, or null.
     @Nullable
     Node throttleAbove(Node node) {
         return graph.edges().stream()
                 .filter(edge -> edge.target().equals(node))
                 .map(EdgeReport::parent)
-                .filter(parent -> parent != null && isImplied(parent))
+                .filter(parent -> parent != null && isImplicitThrottle(parent))
                 .findFirst()
                 .orElse(null);
     }
 
-    /// Whether a node has no name that a person chose, and is a throttle.
-    private static boolean isImplied(Node node) {
+    /// Returns whether a node is an implicit throttle filter.
+    private static boolean isImplicitThrottle(Node node) {
         return node.driver().equals("throttle") && node.name().startsWith("#");
     }
 
-    /// Whether a job has put a node above a disk, and nobody has chosen its name.
-    static boolean isJobs(Node node) {
-        return node.name().startsWith("#") && (node.driver().equals("mirror_top") || isMergedBelow(node));
+    /// Returns whether a node is a job's implicit filter.
+    static boolean isImplicitJobFilter(Node node) {
+        return node.name().startsWith("#") && (node.driver().equals("mirror_top") || isCommitFilter(node));
     }
 
-    /// Whether a job takes what is below a node into images below that, and ends with both gone.
-    static boolean isMergedBelow(Node node) {
+    /// Returns whether a node is the filter of an intermediate commit.
+    static boolean isCommitFilter(Node node) {
         return node.driver().equals("commit_top");
     }
 

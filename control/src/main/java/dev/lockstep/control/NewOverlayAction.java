@@ -86,7 +86,7 @@ final class NewOverlayAction implements TransactionAction {
     /// The overlay belongs to the node's users; where there were none, to the monitor.
     @Override
     public void succeeded() {
-        nodes.cover(Objects.requireNonNull(covered));
+        nodes.reopenReadOnly(Objects.requireNonNull(covered));
         Node above = names.graph().node(Objects.requireNonNull(overlay).name());
         if (above == null) {
             return;

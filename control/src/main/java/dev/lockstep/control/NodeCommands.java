@@ -32,9 +32,9 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Nodes come, go, and are opened anew.
+/// The commands that open, close, reopen and resize nodes.
 final class NodeCommands {
-    /// Options whose value may be the name of a node that images and filters lie on.
+    /// The options whose value may be the name of a child node.
     private static final Set<String> CHILDREN = Set.of("file", "backing", "image", "children");
 
     private static final Pattern NAME = Pattern.compile("[A-Za-z][A-Za-z0-9._-]{0,30}");
@@ -47,10 +47,10 @@ final class NodeCommands {
     private final JobCommands jobs;
     private final Consumer<Node> onOpen;
 
-    /// By name, how nodes were opened.
+    /// The options with which each node was opened, by node name.
     private final Map<String, Options> opened = new ConcurrentHashMap<>();
 
-    /// The nodes that the monitor has: it removes and reopens no others.
+    /// The nodes that the monitor owns. It removes no others.
     private final Set<String> owned = ConcurrentHashMap.newKeySet();
 
     /// Arguments of `blockdev-del`.
@@ -110,7 +110,7 @@ final class NodeCommands {
                         asked -> names.node(asked.nodeName())));
     }
 
-    /// The options of a node that the monitor has, with which it could be opened as it is now.
+    /// Returns the options that would open a monitor-owned node in its current state.
     Options options(Node node) throws QmpException {
         if (!owned.contains(node.name())) {
             throw new QmpException("Node %s is not owned by the monitor: it belongs to %s"
@@ -119,13 +119,13 @@ final class NodeCommands {
         return present(node);
     }
 
-    /// The options with which a node could be opened as it is now, whoever has it.
+    /// Returns the options that would open any node in its current state.
     Options present(Node node) throws QmpException {
         return present(node, Set.of());
     }
 
-    /// The same for an image, or filters with the image that they show, while what lies below that
-    /// stays open.
+    /// Returns the current options of an image and its filters, for reopening them while the
+    /// backing image stays open.
     Options presentAlone(Node image) throws BlockException {
         Node below = ImageChain.below(graph, ImageChain.of(graph, image).imageAt(image));
         try {
@@ -135,7 +135,8 @@ final class NodeCommands {
         }
     }
 
-    /// @param kept nodes that stay open meanwhile though they belong to their users
+    /// @param kept nodes that stay open during the reopen, although they would close with their
+    ///     users
     Options present(Node node, Set<Node> kept) throws QmpException {
         Options found = opened.get(node.name());
         if (found == null) {
@@ -146,8 +147,7 @@ final class NodeCommands {
         return new PresentOptions(graph, this::described, kept).of(node, found);
     }
 
-    /// What an overlay above a node takes over from it: how files are cached, and what becomes of
-    /// discards.
+    /// Returns the cache and discard options that a new overlay inherits from a node.
     Options policies(Node node) {
         Options known = opened.get(node.name());
         if (known == null) {
@@ -172,13 +172,13 @@ final class NodeCommands {
         return new NodeNames(graph, this::described);
     }
 
-    /// What the monitor tells of nodes as they are now.
+    /// Returns a report on the current nodes.
     NodeReport report() {
         return NodeReport.of(graph, this::described);
     }
 
-    /// Whether a node's options name an object.
-    boolean mention(String object) {
+    /// Returns whether any node's options refer to an object.
+    boolean usesObject(String object) {
         return opened.values().stream().anyMatch(options -> mentions(options, object));
     }
 
@@ -215,15 +215,14 @@ final class NodeCommands {
         }
     }
 
-    /// Fails unless people may call a node so: with up to 31 letters, digits, '-', '.' and '_', a
-    /// letter first.
+    /// Validates a node name: up to 31 letters, digits, '-', '.' and '_', starting with a letter.
     static void checkName(String name) throws QmpException {
         if (!NAME.matcher(name).matches()) {
             throw new QmpException("Invalid node-name: '%s'".formatted(name));
         }
     }
 
-    /// Opens a node that is nobody's yet.
+    /// Opens a node that has no owner yet.
     Node open(Options options) throws BlockException {
         Opened found = drivers.open(graph, options, Inherited.NOTHING);
         OpenImage.warnOfGuesses(found);
@@ -234,7 +233,7 @@ final class NodeCommands {
         return root;
     }
 
-    /// Notes how a node could be opened.
+    /// Records the options of an open node.
     void describe(Node node, Options options) {
         opened.put(node.name(), options);
         onOpen.accept(node);
@@ -281,7 +280,7 @@ final class NodeCommands {
         }
     }
 
-    /// Fails if options ask for a node that can be written to, and its file cannot.
+    /// Fails if the options ask for a writable node but its file is read-only.
     static void checkFile(Node node, Options asked) throws BlockException {
         Gate file = node.children().get("file");
         if (new Option.Truth(false).equals(asked.find("read-only"))
@@ -318,7 +317,7 @@ final class NodeCommands {
         }
     }
 
-    /// A child that options name may be left to its users, and there is a moment without one.
+    /// Keeps referenced children open, which would otherwise close while they briefly have no user.
     private void keepNamed(Change change, Options options) throws BlockException {
         for (Map.Entry<String, Option> each : options.values().entrySet()) {
             for (Option value : each.getValue() instanceof Option.Items(var items) ? items : List.of(each.getValue())) {
@@ -334,9 +333,9 @@ final class NodeCommands {
         }
     }
 
-    /// Opens an image that an overlay covers again, to read it alone: other programs may read it
-    /// too then. It stays as it is if that cannot be.
-    void cover(Node image) {
+    /// Reopens an image read-only once it has an overlay, so that other programs can read it. On
+    /// failure it stays as it is.
+    void reopenReadOnly(Node image) {
         try {
             Options before = presentAlone(image);
             Options after = before.without("auto-read-only").with("read-only", new Option.Truth(true));
@@ -349,12 +348,12 @@ final class NodeCommands {
         }
     }
 
-    /// Fails if a job has to do with a node.
+    /// Fails if a job uses the node.
     void requireFree(Node node) throws QmpException {
         jobs.requireFree(node.name(), node.name());
     }
 
-    /// Gives a node to the monitor.
+    /// Makes the monitor the owner of a node.
     void own(Node node) {
         owned.add(node.name());
     }
@@ -368,7 +367,7 @@ final class NodeCommands {
         resize(node, resizing.size());
     }
 
-    /// Makes a node longer or shorter while it is in use.
+    /// Resizes a node while it is in use.
     void resize(Node node, long bytes) throws BlockException {
         try (Change change = graph.change(Daemon.PATIENCE, node)) {
             checkLengthFree(node);
@@ -396,8 +395,8 @@ final class NodeCommands {
         }
     }
 
-    /// A filter that keeps account of its disk, as those of jobs do, cannot go on with another
-    /// length.
+    /// Fails below a filter that tracks its disk's blocks, as those of jobs do, and cannot be
+    /// resized.
     private void checkLengthFree(Node node) throws BlockException {
         for (EdgeReport edge : graph.edges()) {
             Node above = edge.parent();

@@ -4,10 +4,9 @@ import dev.lockstep.block.open.Inherited.DetectZeroes;
 import dev.lockstep.block.open.Options;
 import org.jspecify.annotations.Nullable;
 
-/// A node as `blockdev-add` takes it: what every node has, and whatever else its driver takes,
-/// which that checks itself.
+/// The arguments of `blockdev-add`: the common options, and any others, which the driver validates.
 ///
-/// @param all everything, as the driver reads it
+/// @param all all options, for the driver
 record NodeDescription(
         @Argument("`file`, `qcow2`, `raw`, `nbd`, `quorum`, `throttle`, ...")
         String driver,
@@ -33,13 +32,13 @@ record NodeDescription(
         DetectZeroes detectZeroes,
 
         Options all) {
-    /// What becomes of a discard.
+    /// How discard requests are handled.
     enum Discard {
         IGNORE,
         UNMAP
     }
 
-    /// How files are cached.
+    /// The cache mode.
     record Cache(
             @Argument("Whether to use direct I/O (`O_DIRECT`).") @Nullable
             Boolean direct,

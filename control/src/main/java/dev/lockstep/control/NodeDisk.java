@@ -11,7 +11,7 @@ import dev.lockstep.image.NewOverlayImage;
 import dev.lockstep.io.Disk;
 import org.jspecify.annotations.Nullable;
 
-/// A node as a disk that commands in text are about.
+/// Adapts a node for qemu-io commands.
 record NodeDisk(Graph graph, NodeCommands nodes, Node node, Gate gate) implements Disk {
     @Override
     public boolean isLayered() {
@@ -50,7 +50,7 @@ record NodeDisk(Graph graph, NodeCommands nodes, Node node, Gate gate) implement
         return "format name: %s%n".formatted(NewOverlayImage.formatOf(graph, node));
     }
 
-    /// Whoever made the edge ends it.
+    /// The creator of the edge disconnects it.
     @Override
     public void close() {}
 }

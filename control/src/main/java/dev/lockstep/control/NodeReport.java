@@ -21,11 +21,11 @@ import java.util.Map;
 import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
 
-/// What `query-named-block-nodes` tells of nodes. Next to nothing is read for it, so that a disk
-/// that hangs keeps nobody from asking.
+/// Builds the reply of `query-named-block-nodes`. It does almost no I/O, so that a hung disk does
+/// not block the query.
 ///
-/// @param options with which a node was opened; empty for one that came with another
-/// @param saved disks whose old contents a filter above them copies
+/// @param options returns a node's options; empty for an implicit node
+/// @param saved the copy-before-write filter above each disk that has one
 record NodeReport(Graph graph, Function<Node, Options> options, Map<Node, CopyBeforeWrite> saved, NodeNames names) {
     static NodeReport of(Graph graph, Function<Node, Options> options) {
         Map<Node, CopyBeforeWrite> saved = new HashMap<>();
@@ -39,14 +39,14 @@ record NodeReport(Graph graph, Function<Node, Options> options, Map<Node, CopyBe
         return new NodeReport(graph, options, saved, new NodeNames(graph, options));
     }
 
-    /// Tells of one.
+    /// Describes one node.
     ///
-    /// @param flat whether the images below it are left out
+    /// @param flat whether to omit its backing images
     ObjectNode json(Node node, boolean flat) throws BlockException {
         ObjectNode json = Json.object().put("node-name", node.name()).put("drv", node.driver());
         json.put("file", filename(node));
         json.put("ro", node.device().capabilities().readOnly());
-        json.put("encrypted", node.driver().equals("luks") || said(node, "encrypt") != null);
+        json.put("encrypted", node.driver().equals("luks") || option(node, "encrypt") != null);
         json.put("detect_zeroes", text(node, "detect-zeroes", "off"));
         json.putObject("cache")
                 .put("writeback", true)
@@ -70,8 +70,8 @@ record NodeReport(Graph graph, Function<Node, Options> options, Map<Node, CopyBe
         return json;
     }
 
-    /// Its own, and what a backup or a filter like that of one marks: what is still to be copied is
-    /// told of the disk, what can be read and what was changed of the filter above it.
+    /// Returns the node's own bitmaps and those of a copy-before-write filter. The disk reports
+    /// what remains to be copied; the filter reports what is readable and what has changed.
     private ArrayNode bitmaps(Node node) throws BlockException {
         ArrayNode all = Json.array();
         CopyBeforeWrite above = saved.get(node);
@@ -86,9 +86,9 @@ record NodeReport(Graph graph, Function<Node, Options> options, Map<Node, CopyBe
         return all;
     }
 
-    /// Adds what lies below an image, each within the one above.
+    /// Adds the backing images, each nested in its overlay.
     ///
-    /// @return how many there are
+    /// @return their number
     private int addBelow(ObjectNode image, Node above) throws BlockException {
         int depth = 0;
         ObjectNode upper = image;
@@ -124,7 +124,8 @@ record NodeReport(Graph graph, Function<Node, Options> options, Map<Node, CopyBe
         return image;
     }
 
-    /// The node that knows of an image's clusters: itself, or what a filter or a raw image is of.
+    /// Returns the node that knows the image's clusters: the node itself, or the one below a filter
+    /// or raw node.
     private Node holder(Node of) {
         Node file = of.bare() instanceof Qcow2Device ? null : child(of, "file");
         return file == null ? of : holder(file);
@@ -152,18 +153,18 @@ record NodeReport(Graph graph, Function<Node, Options> options, Map<Node, CopyBe
         return edge == null ? null : graph.target(edge);
     }
 
-    private @Nullable Option said(Node node, String key) {
+    private @Nullable Option option(Node node, String key) {
         return options.apply(node).find(key);
     }
 
     private boolean isOn(Node node, String key) {
-        return said(node, key) instanceof Option.Truth(boolean value)
+        return option(node, key) instanceof Option.Truth(boolean value)
                 ? value
                 : text(node, key, "off").equals("on");
     }
 
-    /// An option of a node that is a text.
+    /// Returns a string option of a node, or a default.
     String text(Node node, String key, String otherwise) {
-        return said(node, key) instanceof Option.Text(String value) ? value : otherwise;
+        return option(node, key) instanceof Option.Text(String value) ? value : otherwise;
     }
 }

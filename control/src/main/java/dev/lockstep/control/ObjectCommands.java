@@ -7,7 +7,7 @@ import dev.lockstep.image.UserObjects;
 import dev.lockstep.qmp.QmpException;
 import java.util.List;
 
-/// Secrets, credentials, authorizations and throttle groups.
+/// The commands that add and remove objects, such as secrets and throttle groups.
 final class ObjectCommands {
     private final UserObjects objects;
     private final NodeCommands nodes;
@@ -62,7 +62,7 @@ final class ObjectCommands {
         if (!objects.has(id)) {
             throw new QmpException("object '%s' not found".formatted(id));
         }
-        if (nodes.mention(id) || exports.mention(id)) {
+        if (nodes.usesObject(id) || exports.usesObject(id)) {
             throw new QmpException("object '%s' is in use, can not be deleted".formatted(id));
         }
         objects.remove(id);

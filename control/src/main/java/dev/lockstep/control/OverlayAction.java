@@ -66,7 +66,7 @@ final class OverlayAction implements TransactionAction {
     @Override
     public void succeeded() {
         if (covered != null) {
-            nodes.cover(covered);
+            nodes.reopenReadOnly(covered);
         }
     }
 

@@ -11,25 +11,25 @@ import java.util.Set;
 import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
 
-/// With which options a node can be opened again as it is: since it was opened, snapshots and the
-/// like may have led its edges elsewhere.
+/// Computes the options that would reopen a node in its current state. Snapshots and jobs may have
+/// changed its children since it was opened.
 ///
-/// @param described how a node was opened; empty if nobody described it
-/// @param kept nodes that stay open meanwhile though they belong to their users
+/// @param described returns a node's original options; empty if they are unknown
+/// @param kept nodes that stay open during the reopen, although they would close with their users
 record PresentOptions(Graph graph, Function<Node, Options> described, Set<Node> kept) {
-    /// The options of a node, with the children that it has now.
+    /// Returns a node's options with its current children.
     Options of(Node node, Options opened) {
         Map<String, Option> present = new LinkedHashMap<>(opened.values());
         present.put("node-name", new Option.Text(node.name()));
         Map<String, Map<String, Option>> lists = new LinkedHashMap<>();
         node.children().forEach((role, edge) -> {
             Node child = graph.target(edge);
-            Option said = said(opened, role);
+            Option option = option(opened, role);
             int dot = role.indexOf('.');
             if (child != null && dot >= 0) {
                 lists.computeIfAbsent(role.substring(0, dot), _ -> new LinkedHashMap<>())
                         .put(role, child(child));
-            } else if (child != null && (said != null || staysOpen(child))) {
+            } else if (child != null && (option != null || staysOpen(child))) {
                 present.put(role, child(child));
             }
         });
@@ -37,8 +37,8 @@ record PresentOptions(Graph graph, Function<Node, Options> described, Set<Node> 
         return new Options(present);
     }
 
-    /// What options say of a child.
-    static @Nullable Option said(Options opened, String role) {
+    /// Returns the option for a child, or null.
+    static @Nullable Option option(Options opened, String role) {
         int dot = role.indexOf('.');
         if (dot >= 0 && opened.find(role.substring(0, dot)) instanceof Option.Items(var items)) {
             int index = Integer.parseInt(role.substring(dot + 1));
@@ -47,8 +47,7 @@ record PresentOptions(Graph graph, Function<Node, Options> described, Set<Node> 
         return opened.find(role);
     }
 
-    /// A child that was described within its parent is closed with it, and has to be described
-    /// again.
+    /// An inline child closes with its parent, and must be defined again.
     private Option child(Node child) {
         Options own = described.apply(child);
         return staysOpen(child) || own.isEmpty() ? new Option.Text(child.name()) : of(child, own);

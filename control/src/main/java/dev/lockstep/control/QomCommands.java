@@ -15,8 +15,7 @@ import java.util.Arrays;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// Objects as QEMU's object model shows them: `/objects/ID` is the path of one, which its id alone
-/// stands for.
+/// The commands of QEMU's object model (QOM). An object's path is `/objects/ID`, or just its ID.
 final class QomCommands {
     private static final String OBJECTS = "/objects";
 

@@ -7,7 +7,7 @@ import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
 import java.util.Locale;
 
-/// Tells a monitor's clients when a quorum's child fails or disagrees, at most once a second each.
+/// Emits the QMP events of quorums, each at most once per second and node.
 public final class QuorumEvents {
     static final String REPORT_BAD = "QUORUM_REPORT_BAD";
     static final String FAILURE = "QUORUM_FAILURE";
@@ -17,12 +17,12 @@ public final class QuorumEvents {
 
     private final EventLimiter limiter;
 
-    /// Tells the clients of one monitor.
+    /// Sends the events to the clients of one monitor.
     public QuorumEvents(QmpServer monitor) {
         limiter = new EventLimiter(monitor);
     }
 
-    /// Does not block.
+    /// Emits an event. Does not block.
     public void tell(QuorumEvent event) {
         switch (event) {
             case QuorumEvent.ReportBad bad -> {
@@ -40,7 +40,7 @@ public final class QuorumEvents {
         }
     }
 
-    /// Whole sectors that cover a range.
+    /// Adds the range of whole sectors that covers a byte range.
     private static ObjectNode withSectors(ObjectNode data, long offset, long length) {
         long first = offset / SECTOR_BYTES;
         long end = Math.ceilDiv(offset + length, (long) SECTOR_BYTES);

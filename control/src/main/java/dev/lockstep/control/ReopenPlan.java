@@ -19,14 +19,14 @@ import java.util.TreeSet;
 import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
 
-/// What `blockdev-reopen` is asked for, checked as QEMU does: a node may get other children by
-/// name, but keeps those that were described within it, and no node becomes another file.
+/// A `blockdev-reopen` request, validated by QEMU's rules: a node may get other children by name,
+/// but keeps its inline children, and no node changes its file.
 final class ReopenPlan {
-    /// What a file or a server is known by.
+    /// The options that identify a file or server, and cannot change.
     private static final Set<String> FIXED =
             Set.of("filename", "aio", "locking", "force-share", "server", "export", "uri");
 
-    /// Drivers whose options, but those that every node has, are fixed.
+    /// The drivers for which only the common options can change.
     private static final Set<String> FIXED_DRIVERS = Set.of("blkdebug", "null-aio", "null-co", "repagent");
 
     private static final Set<String> NOT_REOPENED = Set.of("blkverify", "quorum", "replication");
@@ -42,13 +42,13 @@ final class ReopenPlan {
     private final List<Step> steps = new ArrayList<>();
     private final Set<Node> kept = new HashSet<>();
 
-    /// One node.
+    /// The reopening of one node.
     ///
-    /// @param wanted with which options it is to be open
-    /// @param named the nodes that these name
+    /// @param wanted its new options
+    /// @param named the nodes that those refer to
     record Step(Node node, Options wanted, Set<Node> named) {}
 
-    /// @param described how a node was opened; empty if nobody described it
+    /// @param described returns a node's original options; empty if they are unknown
     ReopenPlan(Names names, Function<Node, Options> described, Set<String> drivers, JobCommands jobs) {
         this.jobs = jobs;
         this.described = described;
@@ -70,8 +70,8 @@ final class ReopenPlan {
         steps.add(new Step(node, wanted, named));
     }
 
-    /// Whether a job fills a node with what is read through a filter above it, which no access
-    /// tells.
+    /// Returns whether a stream job writes to a node through a copy-on-read filter. The edge
+    /// permissions do not show that.
     private boolean isStreamedTo(Node node) {
         return graph.edges().stream()
                 .filter(edge -> edge.target().equals(node))
@@ -84,12 +84,12 @@ final class ReopenPlan {
         return steps.stream().map(Step::node).toArray(Node[]::new);
     }
 
-    /// The nodes that stay open because they are named.
+    /// Returns the nodes that stay open because the new options refer to them.
     Set<Node> kept() {
         return kept;
     }
 
-    /// In the order in which they can be opened: what others name comes before them.
+    /// Returns the steps with children before their parents.
     List<Step> steps() throws QmpException {
         List<Step> left = new ArrayList<>(steps);
         List<Step> ordered = new ArrayList<>();
@@ -106,7 +106,7 @@ final class ReopenPlan {
         return ordered;
     }
 
-    /// Keeps the nodes open that are named and belong to their users, who let go of them meanwhile.
+    /// Keeps referenced nodes open that would otherwise close while they briefly have no user.
     void keepNamed(Change change) throws BlockException {
         for (Step step : steps) {
             for (Node node : step.named()) {
@@ -150,7 +150,7 @@ final class ReopenPlan {
         return wanted;
     }
 
-    /// Checks that children are there which are described anew.
+    /// Fails if the options define an inline child that the node does not have.
     private static void checkChildren(Node node, Options asked) throws QmpException {
         for (String role : CHILDREN) {
             if (asked.find(role) instanceof Options child && !node.children().containsKey(role)) {
@@ -205,7 +205,7 @@ final class ReopenPlan {
                     "Cannot change frozen '%s' link from '%s' to '%s'".formatted(role, node.name(), present.name()));
         }
         if (present != null
-                && Names.isJobs(present)
+                && Names.isImplicitJobFilter(present)
                 && !(asked instanceof Options)
                 && !asked.equals(new Option.Text(present.name()))) {
             throw new QmpException("Cannot replace implicit %s child of %s".formatted(role, node.name()));
@@ -235,13 +235,13 @@ final class ReopenPlan {
         };
     }
 
-    /// With which options a node was opened, as far as they are fixed.
+    /// Returns a node's original options, at least those that cannot change.
     private Options opened(Node node) {
         Options known = described.apply(node);
         return known.isEmpty() && node.children().isEmpty() ? known.with("filename", node.filename()) : known;
     }
 
-    /// A value as people write it, or null if it is none.
+    /// Returns a scalar option as text, or null for any other value.
     private static @Nullable String text(@Nullable Option value) {
         return switch (value) {
             case Option.Text(String text) -> text;

@@ -9,7 +9,7 @@ import dev.lockstep.qmp.QmpException;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// All replicated disks at once.
+/// The Xen and COLO commands, which act on all `replication` nodes at once.
 final class ReplicationCommands {
     private final Replication replication;
 

@@ -4,10 +4,10 @@ import java.io.IOException;
 import java.util.function.ToIntFunction;
 import org.jspecify.annotations.Nullable;
 
-/// An NBD server as `--nbd-server` takes it. `nbd-server-start` takes the same, but that what an
-/// address consists of is in its member `data`.
+/// The options of `--nbd-server`. `nbd-server-start` takes the same ones, with the address members
+/// nested in `data`.
 ///
-/// @param addr where it listens
+/// @param addr the address to listen on
 public record ServerDescription(
         @Argument("The address to listen on.") Where addr,
 
@@ -22,14 +22,14 @@ public record ServerDescription(
 
         @Argument(value = "The time limit for a client's handshake; 0 for no limit.", otherwise = "10")
         long handshakeMaxSeconds) {
-    /// The kinds of addresses.
+    /// The address types.
     enum Kind {
         INET,
         UNIX,
         FD
     }
 
-    /// An address. Which members have to be there depends on its kind.
+    /// An address. Its type determines which members are required.
     record Where(
             @Argument("The address type.") Kind type,
 
@@ -56,7 +56,7 @@ public record ServerDescription(
 
             @Argument("For `inet`: whether `host` is an IP address, which is not resolved.") @Nullable
             Boolean numeric) {
-        /// The addresses of a kind other than `fd`.
+        /// Returns the candidate addresses of a type other than `fd`.
         ListeningPlaces places() throws IOException {
             return switch (type) {
                 case UNIX -> ListeningPlaces.unix(given("path", path));
@@ -67,9 +67,9 @@ public record ServerDescription(
             };
         }
 
-        /// The number of the socket that was handed in, or -1 for another kind.
+        /// Returns the descriptor of an `fd` address, or -1 for another type.
         ///
-        /// @param named finds what `getfd` took, or gives -1
+        /// @param named returns the descriptor of a `getfd` name, or -1
         int descriptor(ToIntFunction<String> named) {
             if (type != Kind.FD) {
                 return -1;
@@ -95,7 +95,7 @@ public record ServerDescription(
         }
     }
 
-    /// The same as `nbd-server-start` takes it.
+    /// Arguments of `nbd-server-start`.
     record Legacy(
             @Argument("The address to listen on.") LegacyWhere addr,
 
@@ -130,12 +130,12 @@ public record ServerDescription(
         }
     }
 
-    /// An address whose members depend on its kind.
+    /// QEMU's `SocketAddressLegacy`.
     record LegacyWhere(
             @Argument("The address type.") Kind type,
             @Argument("The address.") Data data) {}
 
-    /// What an address consists of.
+    /// The members of a legacy address.
     record Data(
             @Argument("For `unix`: the socket path.") @Nullable
             String path,

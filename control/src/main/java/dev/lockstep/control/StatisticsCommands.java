@@ -16,9 +16,9 @@ import java.util.List;
 import java.util.function.BiConsumer;
 import org.jspecify.annotations.Nullable;
 
-/// What clients have asked of the exports, and how far nodes were written to.
+/// The commands for I/O statistics, latency histograms and write thresholds.
 final class StatisticsCommands {
-    /// The event that tells that a node was written to beyond its threshold.
+    /// The event for a write beyond a node's threshold.
     static final String THRESHOLD = "BLOCK_WRITE_THRESHOLD";
 
     private final DiskHealth health = new DiskHealth();

@@ -14,13 +14,13 @@ import java.util.EnumSet;
 import java.util.Set;
 import java.util.function.ToLongFunction;
 
-/// What `query-blockstats` tells. QEMU counts kinds of requests that do not exist here: those of
-/// zoned disks, and requests that were merged.
+/// Builds the reply of `query-blockstats`. QEMU's counters for zoned and merged requests have no
+/// counterpart in Lockstep.
 record StatisticsReport(Graph graph) {
     private static final Set<Operation> ALL = EnumSet.allOf(Operation.class);
     private static final Set<Operation> WITH_BYTES = EnumSet.of(Operation.READ, Operation.WRITE, Operation.UNMAP);
 
-    /// An export, and with it the nodes below.
+    /// Describes an export and the nodes below it.
     ObjectNode of(Node node, RequestStatistics statistics) {
         ObjectNode one = Json.object().put("node-name", node.name());
         ObjectNode stats = one.putObject("stats");
@@ -36,7 +36,7 @@ record StatisticsReport(Graph graph) {
         return one;
     }
 
-    /// A node alone, of which nobody counts requests.
+    /// Describes a node alone. Nodes do not count requests.
     ObjectNode of(Node node) {
         ObjectNode one = Json.object().put("node-name", node.name());
         ObjectNode stats = one.putObject("stats");

@@ -18,14 +18,14 @@ import dev.lockstep.qmp.Parameter;
 import java.util.List;
 import java.util.Map;
 
-/// Makes a command's arguments of what people type: `size=1G writable=on addr.type=unix`. A command
-/// line has texts alone; the command's description says which of them are numbers or truth values.
+/// Converts command-line options such as `size=1G writable=on addr.type=unix` to QMP arguments. The
+/// command's schema determines which strings become numbers or booleans.
 public final class TextArguments {
     private TextArguments() {}
 
-    /// The arguments that a tree of options means. Whether they are complete is not checked.
+    /// Converts an options tree. Does not check that required arguments are present.
     ///
-    /// @throws IllegalArgumentException with one sentence that names the argument that is wrong
+    /// @throws IllegalArgumentException if a value does not match its type
     public static ObjectNode of(Structure command, Options typed) {
         return object(command, typed, "");
     }

@@ -5,10 +5,10 @@ import java.lang.annotation.Retention;
 import java.lang.annotation.RetentionPolicy;
 import java.lang.annotation.Target;
 
-/// Lets people write a text for an object of which one member says enough.
+/// Allows a string in place of an object, as the value of one of its members.
 @Retention(RetentionPolicy.RUNTIME)
 @Target(ElementType.TYPE)
 @interface TextFor {
-    /// The member that the text is.
+    /// The name of that member.
     String value();
 }

@@ -12,7 +12,7 @@ import dev.lockstep.qmp.QmpException;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// Limits of a disk that is in use.
+/// The command that sets I/O limits on a disk in use.
 final class ThrottleCommands {
     private final Names names;
     private final NodeCommands nodes;
@@ -78,7 +78,7 @@ final class ThrottleCommands {
             @Argument("The throttle group, whose disks share the limits. Default: a group for this disk only.")
             @Nullable
             String group) {
-        /// @throws IllegalArgumentException if they contradict each other
+        /// @throws IllegalArgumentException if the limits conflict
         private Limits limits() {
             return new Limits(
                     new Split(

@@ -5,8 +5,8 @@ import dev.lockstep.block.filter.throttle.Limits;
 import dev.lockstep.block.filter.throttle.Limits.Split;
 import dev.lockstep.block.filter.throttle.Rate;
 
-/// What `query-block` tells of the limits that a disk has by `block_set_io_throttle`, in the words
-/// of that command.
+/// Reports a disk's I/O limits in `query-block`, with the argument names of
+/// `block_set_io_throttle`.
 final class ThrottleReport {
     private ThrottleReport() {}
 

@@ -7,19 +7,19 @@ import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.Collection;
 
-/// What a transaction does to some nodes. All its actions are prepared, then all are carried out
-/// while no request is in flight, so that they share one moment; if one fails, none has happened.
+/// One action of a transaction. All actions are first prepared and then applied while their nodes
+/// are drained, so they take effect at the same instant. If one fails, all are rolled back.
 interface TransactionAction {
-    /// Has the job that this begins succeed or fail with others.
+    /// Adds the action's job to a group that succeeds or fails together.
     ///
-    /// @throws IOException if it begins none
+    /// @throws IOException if the action starts no job
     default void join(JobGroup group) throws IOException {
         throw new QmpException("An action without a job does not support completion-mode = grouped");
     }
 
-    /// Does what takes long and what nobody notices: makes files, opens nodes.
+    /// Does the slow work that has no visible effect, such as creating files and opening nodes.
     ///
-    /// @return the nodes that are to come to rest
+    /// @return the nodes to drain
     Collection<Node> prepare() throws IOException;
 
     /// Returns whether a node from [#prepare] is only drained, so that its users need not allow changes.
@@ -27,17 +27,17 @@ interface TransactionAction {
         return false;
     }
 
-    /// Does the rest as a step of a change, which takes it back if another action fails.
+    /// Applies the action as a step of a change, which rolls it back if another action fails.
     void apply(Change change) throws IOException;
 
-    /// Everything has happened for good, and no request is in flight yet.
+    /// Called after the commit, while the nodes are still drained.
     ///
-    /// @throws IOException if something about it is to be told; it has happened all the same
+    /// @throws IOException to report a problem; the transaction stays committed
     default void settle() throws IOException {}
 
-    /// Everything has happened, and requests go on.
+    /// Called after the commit, once requests have resumed.
     default void succeeded() {}
 
-    /// Takes back what [#prepare] did. The change is undone.
+    /// Undoes [#prepare], after the change has been rolled back.
     default void abandon() throws IOException {}
 }

@@ -19,20 +19,20 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Several actions at one moment, all or none; and each action as a command.
+/// The `transaction` command, and the commands that run a single action.
 final class TransactionCommands {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.daemon");
 
     private final Graph graph;
     private final List<ActionKind<?>> kinds;
 
-    /// When the jobs of a transaction end.
+    /// Whether the jobs of a transaction complete individually or as a group.
     enum CompletionMode {
         INDIVIDUAL,
         GROUPED
     }
 
-    /// What counts for all actions.
+    /// The settings of a whole transaction.
     record Properties(
             @Argument(
                     value = "`grouped` applies only to jobs: if one fails, the others are cancelled.",
@@ -53,7 +53,7 @@ final class TransactionCommands {
             @Argument("Settings for the whole transaction.") @Nullable
             Properties properties) {}
 
-    /// @param kinds all that there are but `abort`
+    /// @param kinds all action types except `abort`
     TransactionCommands(Graph graph, Collection<ActionKind<?>> kinds) {
         this.graph = graph;
         this.kinds = List.copyOf(kinds);
@@ -92,7 +92,7 @@ final class TransactionCommands {
                 .orElseThrow(() -> new QmpException("Transaction aborted using Abort action"));
     }
 
-    /// Does all of it or nothing.
+    /// Runs actions atomically.
     void run(TransactionAction... actions) throws IOException {
         Deque<TransactionAction> prepared = new ArrayDeque<>();
         boolean done = false;
@@ -124,7 +124,7 @@ final class TransactionCommands {
         }
     }
 
-    /// The command's failure is the one that is answered.
+    /// Only logs its own failure, so that the client receives the original error.
     private static void abandon(TransactionAction action) {
         try {
             action.abandon();

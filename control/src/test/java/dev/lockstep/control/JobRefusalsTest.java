@@ -16,7 +16,7 @@ class JobRefusalsTest extends WrittenDisk {
     private static final String COPY = "'device': 'disk', 'sync': 'full', 'target': 'target'";
 
     @BeforeEach
-    void cover() throws Exception {
+    void reopenReadOnly() throws Exception {
         for (String name : new String[] {"mid", "top"}) {
             run(
                     "blockdev-snapshot-sync",

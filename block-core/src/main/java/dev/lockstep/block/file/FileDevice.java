@@ -27,19 +27,19 @@ import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
-/// A regular file or a device of this host.
+/// A regular file or a block device on this host.
 ///
-/// A length that is no multiple of 512 is rounded up: the bytes after the end of the file read as
-/// zeroes, and writing there makes the file longer.
+/// The size is the file's length rounded up to a multiple of 512. The padding reads as zeroes, and
+/// writing to it extends the file.
 ///
-/// With `O_DIRECT` everything is a multiple of the device's alignment, buffers too; the gate sees
-/// to that. The last block may reach beyond the end: what is written there is cut off.
+/// With `O_DIRECT`, the gate aligns offsets, lengths and buffers. The last block may extend past
+/// the end, and the excess is truncated after a write.
 public final class FileDevice implements BlockDevice, SharedAlignment, Resizable, Claimable, Reopenable {
-    /// The most that is read on a thread that must not block: copying it takes some 100 us.
+    /// The largest read on a thread that must not block. Copying it takes about 100 us.
     private static final int READ_NOW_MAX_BYTES = 1 << 20;
 
-    /// The most that is written on a thread that must not block. The page cache takes memory for it
-    /// and locks the file meanwhile; copying this much takes some 50 us.
+    /// The largest write on a thread that must not block. It allocates page cache and holds the
+    /// inode lock; copying takes about 50 us.
     private static final int WRITE_NOW_MAX_BYTES = 256 << 10;
 
     /// A page that is only partly written may have to be read first.
@@ -60,7 +60,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     private final Flusher flusher;
     private final RangeLock blockLock;
 
-    /// Guards: growth, which must never make the file shorter.
+    /// Serializes growth, so that a late caller cannot shrink the file.
     private final ReentrantLock growing = new ReentrantLock();
 
     private final AtomicBoolean closed = new AtomicBoolean();
@@ -77,7 +77,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         space = new FileSpace(this, file);
         transfers = new Transfers(this, file);
         blockLock = new RangeLock(file.alignment());
-        // Past the page cache nothing is held back that a failed sync could lose.
+        // With direct I/O there are no dirty pages that a failed sync could lose.
         flusher = cache.direct() ? Flusher.retrying(this::sync) : new Flusher(this::sync);
         canWriteNow = !cache.direct() && !cache.writeThrough();
         usesNativeAio = cache.direct() && options.aio() != Aio.THREADS;
@@ -93,25 +93,25 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
                 true);
     }
 
-    /// Opens a file that exists.
+    /// Opens an existing file.
     ///
-    /// @throws BlockException with one sentence for people that names the file and says what to do
+    /// @throws BlockException with a message that names the file, the cause and the remedy
     public static FileDevice open(FileOptions options) throws BlockException {
         return new FileDevice("file " + options.path(), FileOpener.open(options), options);
     }
 
-    /// Makes a file of `length` bytes that takes no space yet, and opens it.
+    /// Creates a sparse file of `length` bytes and opens it.
     ///
-    /// @throws BlockException also if there is such a file
+    /// @throws BlockException also if the file exists
     public static FileDevice create(FileOptions options, long length) throws BlockException {
         FileOpener.create(options.path(), length);
         return open(options);
     }
 
-    /// A device of `length` bytes in RAM, outside the Java heap, of which only what was written
-    /// takes memory. Closing it releases that.
+    /// Creates a sparse device of `length` bytes in RAM, outside the Java heap. Closing it frees
+    /// the memory.
     ///
-    /// @param name for people: `/proc/PID/fd` shows it
+    /// @param name appears in messages and in `/proc/PID/fd`
     public static FileDevice inMemory(String name, long length) throws BlockException {
         return new FileDevice(
                 "RAM file " + name,
@@ -147,7 +147,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     @Override
     public void read(long offset, ByteBuffer target) throws BlockException {
         if (Thread.currentThread().isVirtual()
-                && (readNow(offset, target) || natively(Operation.READ, offset, target))) {
+                && (readNow(offset, target) || transferWithAio(Operation.READ, offset, target))) {
             return;
         }
         this.<@Nullable Void>blocking(() -> {
@@ -174,7 +174,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         } else {
             return false;
         }
-        // Less than all: the rest is not cached, or the file ends. Both are rare.
+        // A short read means that the rest is not cached or the file ends. Both are rare.
         if (got != count) {
             return false;
         }
@@ -193,22 +193,22 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
         long end = offset + source.remaining();
-        if (!writeAtOnce(offset, source) && !natively(Operation.WRITE, offset, source)) {
-            slowly(() -> {
+        if (!writeInline(offset, source) && !transferWithAio(Operation.WRITE, offset, source)) {
+            blockingWithInodeLock(() -> {
                 transfers.write(end - source.remaining(), source);
                 return null;
             });
         }
         if (end > size()) {
-            slowly(this::cutLastBlock);
+            blockingWithInodeLock(this::truncateLastBlock);
         }
         if (cache.writeThrough()) {
             flush();
         }
     }
 
-    /// Past the page cache whole blocks are written, also the one that the disk ends in.
-    private @Nullable Void cutLastBlock() throws BlockException {
+    /// Truncates the excess after a direct write of the last, partial block.
+    private @Nullable Void truncateLastBlock() throws BlockException {
         growing.lock();
         try {
             return truncate(size());
@@ -217,11 +217,11 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         }
     }
 
-    /// Writes on this virtual thread for as long as that does not wait: a large payload in pieces
-    /// that stay in the core's cache, which spares the way to the pool and back.
+    /// Writes on this virtual thread as long as that does not block, which avoids two thread
+    /// switches. A large payload is split into pieces that fit the CPU cache.
     ///
-    /// @return false if some of the source, or all of it, is still to be written
-    private boolean writeAtOnce(long offset, ByteBuffer source) {
+    /// @return false if part or all of the source remains to be written
+    private boolean writeInline(long offset, ByteBuffer source) {
         if (!Thread.currentThread().isVirtual()) {
             return false;
         }
@@ -239,11 +239,11 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         return true;
     }
 
-    /// Parks this virtual thread while the kernel reads or writes past the page cache.
+    /// Submits a direct request with native AIO and parks this virtual thread until it completes.
     ///
-    /// @return false if all of it is still to be done, by the blocking call: that copes with what
-    ///     the kernel cannot do without waiting and with the file's end, and says what is wrong
-    private boolean natively(Operation operation, long offset, ByteBuffer buffer) {
+    /// @return false if the caller must repeat the whole request with a blocking call, which
+    ///     handles requests that would wait and the end of the file, and reports errors
+    private boolean transferWithAio(Operation operation, long offset, ByteBuffer buffer) {
         if (!usesNativeAio || !Thread.currentThread().isVirtual() || !buffer.isDirect() || closed.get()) {
             return false;
         }
@@ -262,8 +262,8 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         return true;
     }
 
-    /// A write that was cut short answers false too: the blocking one that follows does it again
-    /// and says what stopped it, a full disk for instance.
+    /// Also returns false after a short write. The blocking write then repeats it and reports the
+    /// cause, such as a full disk.
     @Override
     public boolean writeNow(long offset, ByteBuffer source) {
         int count = source.remaining();
@@ -302,7 +302,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
         boolean mayUnmap = flags.contains(WriteFlag.MAY_UNMAP);
         boolean fast = flags.contains(WriteFlag.FAST);
-        slowly(() -> {
+        blockingWithInodeLock(() -> {
             if (file.device()) {
                 zeroPages(offset, length, mayUnmap, fast);
             } else {
@@ -317,7 +317,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
 
     @Override
     public void discard(long offset, long length) throws BlockException {
-        slowly(() -> {
+        blockingWithInodeLock(() -> {
             space.discard(offset, length);
             return null;
         });
@@ -330,8 +330,8 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         }
     }
 
-    /// Has the drive begin with what the next flush would wait for. That flush tells of failures.
-    /// For platform threads: it waits while the drive's queue is full.
+    /// Starts write-back of the dirty pages; the next flush reports any error. Blocks while the
+    /// drive's queue is full, so call it on a platform thread.
     public void startWriteback() {
         if (cache == CacheMode.WRITEBACK && !closed.get()) {
             int _ = Posix.startWriteback(file.fd());
@@ -370,7 +370,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
             checkOpen();
             truncate(bytes);
         } else {
-            slowly(() -> truncate(bytes));
+            blockingWithInodeLock(() -> truncate(bytes));
         }
         file.end().set(bytes);
     }
@@ -476,12 +476,12 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     }
 
     private @Nullable Void sync() throws BlockException {
-        slowly(() -> {
+        blockingWithInodeLock(() -> {
             int result;
             do {
                 result = Posix.fdatasync(file.fd());
             } while (Errno.EINTR.is(result));
-            // A character device has nothing to synchronize, and says so.
+            // A character device cannot be synced and returns EINVAL.
             if (result < 0 && !(file.device() && Errno.EINVAL.is(result))) {
                 throw new BlockException(
                         Errno.kind(result), "%s: flush: %s".formatted(description, Errno.text(result)));
@@ -504,8 +504,8 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         return pool.call(call);
     }
 
-    /// Makes a call that may hold the file's lock in the kernel for long.
-    private void slowly(IoCall<@Nullable Void> call) throws BlockException {
+    /// Makes a call that may hold the inode lock for a long time.
+    private void blockingWithInodeLock(IoCall<@Nullable Void> call) throws BlockException {
         inlineWrites.slowRequestBegins();
         try {
             blocking(call);
@@ -514,7 +514,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         }
     }
 
-    /// Zeroes the whole pages of a range by telling the drive, and what is left by writing.
+    /// Zeroes the whole pages of a range with an ioctl, and writes zeroes to the rest.
     private void zeroPages(long offset, long length, boolean mayUnmap, boolean fast) throws BlockException {
         long end = offset + length;
         long firstPage = Math.min((offset + PAGE_MASK) & ~PAGE_MASK, end);

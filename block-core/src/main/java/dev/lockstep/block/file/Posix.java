@@ -6,13 +6,12 @@ import java.lang.foreign.MemorySegment;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 
-/// The system calls of 64-bit Linux that files need, like a C header. No policy lives here.
+/// Bindings for the file system calls of 64-bit Linux, without any policy.
 ///
-/// A call that fails returns minus its error number, as the kernel itself does. Those named
-/// `...Now` are the hot ones: they never allocate, and whoever makes them falls back to the
-/// blocking call if they fail.
+/// A failed call returns a negated error number. Methods named `...Now` are for hot paths: they
+/// never allocate, and on failure the caller falls back to the blocking call.
 ///
-/// Addresses are passed as numbers; the caller keeps the memory alive and open.
+/// Addresses are passed as numbers; the caller keeps the memory alive.
 @SuppressWarnings("restricted") // memory is given by its address
 final class Posix {
     private static final boolean ARM = System.getProperty("os.arch").equals("aarch64");
@@ -80,9 +79,9 @@ final class Posix {
     private static final Libc.Function GETRUSAGE = Libc.function("getrusage");
     private static final Libc.Function SYSCALL = Libc.function("syscall");
 
-    /// What a file is, and how `O_DIRECT` must address it.
+    /// A file's type, allocation and `O_DIRECT` alignment.
     ///
-    /// @param allocated the space that it takes, in bytes
+    /// @param allocated the allocated space in bytes
     /// @param directAlignment in bytes, for offsets, lengths and memory; 0 if unknown
     record Stat(
             boolean regular, boolean block, boolean character, boolean directory, long allocated, int directAlignment) {
@@ -125,7 +124,7 @@ final class Posix {
         return call(PWRITE, fd, address, length, offset, 0);
     }
 
-    /// Reads the first byte, if that need not wait.
+    /// Reads the first byte with `RWF_NOWAIT`.
     static long probeNoWait(int fd) {
         try (Arena arena = Arena.ofConfined()) {
             long iovec = Scratch.ofThread().iovec(arena.allocate(1).address(), 1);
@@ -147,8 +146,8 @@ final class Posix {
         }
     }
 
-    /// Whether the page cache has all of a range, as far as the kernel tells (Linux 6.5 does); some
-    /// of it may still be on its way from the disk.
+    /// Returns whether a range is entirely in the page cache, according to `cachestat` (Linux 6.5).
+    /// Some pages may still be loading.
     static boolean isCachedNow(int fd, long offset, long length) {
         Scratch scratch = Scratch.take();
         if (scratch == null) {
@@ -204,7 +203,7 @@ final class Posix {
         return call(LSEEK, fd, offset, whence, 0, 0);
     }
 
-    /// What is known of an open descriptor, which never fails.
+    /// Returns the status of an open descriptor.
     static Stat stat(int fd) {
         try (Arena arena = Arena.ofConfined()) {
             MemorySegment out = arena.allocate(Stat.BYTES, Long.BYTES);
@@ -227,7 +226,7 @@ final class Posix {
         }
     }
 
-    /// An ioctl that answers with a number of 32 or 64 bits.
+    /// Calls an ioctl that returns a 32-bit or 64-bit number.
     static long ioctlNumber(int fd, long request) {
         try (Arena arena = Arena.ofConfined()) {
             MemorySegment out = arena.allocate(Long.BYTES, Long.BYTES);
@@ -236,7 +235,7 @@ final class Posix {
         }
     }
 
-    /// An ioctl that is told a range: `uint64_t[2]`.
+    /// Calls an ioctl that takes a range as `uint64_t[2]`.
     static int ioctlRange(int fd, long request, long offset, long length) {
         try (Arena arena = Arena.ofConfined()) {
             MemorySegment range = arena.allocate(2 * Long.BYTES, Long.BYTES);
@@ -264,9 +263,9 @@ final class Posix {
         }
     }
 
-    /// Gives up the locks that this descriptor has on some bytes.
+    /// Releases this descriptor's locks on a range.
     ///
-    /// @param length how many bytes; 0 for all from the position on
+    /// @param length the number of bytes; 0 for everything from the position on
     static void unlock(int fd, long position, long length) {
         try (Arena arena = Arena.ofConfined()) {
             int _ = intCall(
@@ -289,8 +288,7 @@ final class Posix {
         }
     }
 
-    /// How often the calling thread gave up its core because it had to wait for something, as
-    /// opposed to having it taken away; -1 if that cannot be told.
+    /// Returns the calling thread's number of voluntary context switches, or -1 if it is unknown.
     static long waitsOfThread() {
         Scratch scratch = Scratch.take();
         if (scratch == null) {
@@ -304,8 +302,7 @@ final class Posix {
         }
     }
 
-    /// Makes a context for requests that the kernel carries out by itself, and returns its handle,
-    /// an address.
+    /// Creates a native AIO context and returns its handle.
     static long ioSetup(int requestsMax) {
         try (Arena arena = Arena.ofConfined()) {
             MemorySegment out = arena.allocate(Long.BYTES, Long.BYTES);
@@ -314,10 +311,10 @@ final class Posix {
         }
     }
 
-    /// Hands over requests.
+    /// Submits AIO requests.
     ///
-    /// @param list the address of as many addresses of a `struct iocb`
-    /// @return how many the kernel took
+    /// @param list the address of `count` pointers to `struct iocb`
+    /// @return how many the kernel accepted
     static long ioSubmit(long context, int count, long list) {
         Scratch scratch = Scratch.take();
         if (scratch == null) {
@@ -330,11 +327,11 @@ final class Posix {
         }
     }
 
-    /// Waits until a request has ended.
+    /// Waits for at least one AIO completion.
     ///
-    /// @param events the address of at most `max` times `struct io_event`, to be filled
-    /// @param timeout the address of a `struct timespec`, or 0 to wait for as long as it takes
-    /// @return how many have ended
+    /// @param events the address of `max` times `struct io_event`
+    /// @param timeout the address of a `struct timespec`, or 0 for no limit
+    /// @return the number of completions
     static int ioGetevents(long context, int max, long events, long timeout) {
         Scratch scratch = Scratch.ofThread();
         long result = SYSCALL.call(scratch.errno, SYS_IO_GETEVENTS, context, 1, max, events, timeout);
@@ -359,8 +356,8 @@ final class Posix {
         return lock;
     }
 
-    /// For what lies in memory. A buffer, as the JVM generates code for each type of value that a
-    /// segment is asked for.
+    /// Returns a view of a C structure. It is a buffer because the JVM generates code for each
+    /// value type that is accessed through a segment.
     private static ByteBuffer fields(MemorySegment memory) {
         return memory.asByteBuffer().order(ByteOrder.nativeOrder());
     }

@@ -47,27 +47,27 @@ import picocli.CommandLine.Spec;
             "      --export type=nbd,id=e,node-name=disk,writable=on"
         })
 public final class DaemonCommand implements Callable<Integer> {
-    /// What one option asks for.
+    /// The start-up step for one option.
     ///
-    /// @param firstKey what a first value without a key is
-    private record Step(String option, String text, String firstKey, Doing doing) {
+    /// @param firstKey the key of a first value that is given without one
+    private record Step(String option, String text, String firstKey, Action action) {
         void run(Running running) throws IOException, InterruptedException {
             try {
-                doing.run(running, text.startsWith("{") ? JsonOptions.parse(text) : KeyValues.parse(text, firstKey));
+                action.run(running, text.startsWith("{") ? JsonOptions.parse(text) : KeyValues.parse(text, firstKey));
             } catch (IOException | IllegalArgumentException e) {
                 throw new IOException("%s %s: %s".formatted(option, text, e.getMessage()), e);
             }
         }
     }
 
-    /// Does what an option asks for.
+    /// Applies an option.
     @FunctionalInterface
-    private interface Doing {
+    private interface Action {
         void run(Running running, Options options) throws IOException, InterruptedException;
     }
 
     private record Running(QmpServer monitor, Daemon daemon, Monitors monitors) implements Closeable {
-        /// The monitor ends last, so that its clients hear of the exports' end.
+        /// Closes the monitor last, so that its clients receive the events for the removed exports.
         @Override
         public void close() throws IOException {
             try (monitor) {
@@ -170,14 +170,14 @@ public final class DaemonCommand implements Callable<Integer> {
                 (running, options) -> running.monitors().addMonitor(options));
     }
 
-    /// The parser calls an option's method with null before it begins.
-    private void step(String option, String firstKey, @Nullable String text, Doing doing) {
+    /// Picocli calls each option's method with null before it parses.
+    private void step(String option, String firstKey, @Nullable String text, Action action) {
         if (text != null) {
-            steps.add(new Step(option, text, firstKey, doing));
+            steps.add(new Step(option, text, firstKey, action));
         }
     }
 
-    private static Doing execute(String command) {
+    private static Action execute(String command) {
         return (running, options) -> running.daemon().execute(command, options);
     }
 
