@@ -3,64 +3,63 @@ package dev.lockstep.block.graph;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
-/// What the user of an edge does to the node that it leads to, and what it lets others do
-/// meanwhile. [Graph] refuses two users that do not agree.
+/// How the user of an edge accesses its node, and what it allows other users to do. [Graph] rejects conflicting
+/// users.
 ///
-/// @param readOnly whether nothing can be written through the edge
-/// @param sharing whether others may write to the node too
-/// @param changes what a [Change] may do to the node and to all that it stands on; it counts for a
-///     root
-/// @param thread the name of the thread that a root's user wants to serve the node, and all that it
-///     stands on; null if that does not matter. Nothing but this rule depends on it
-/// @param permissions what the user insists on besides
+/// @param readOnly whether the edge rejects writes
+/// @param sharing whether other users may write to the node
+/// @param changes what a [Change] may do to the node and its descendants; applies to root edges
+/// @param thread the I/O thread that a root's user requests for the node and its descendants, or null for any. It
+///     only serves to detect conflicting requests
+/// @param permissions additional permissions that the user takes or denies
 public record Access(
         boolean readOnly,
         Sharing sharing,
         Changes changes,
         @Nullable String thread,
         Permissions permissions) {
-    /// Whether others may write to a node.
+    /// Whether other users may write to a node.
     public enum Sharing {
-        /// They may: exports and jobs leave it to their users to agree.
+        /// Other writers are allowed: exports and jobs.
         ANYBODY,
-        /// They may not: a format would be damaged, or read what is half written.
+        /// Other writers are rejected: the file of an image format.
         NOBODY,
-        /// As the users of the parent have it, and it writes only if one of them does: a filter.
+        /// Writing and sharing follow the parent's users: an ordinary filter.
         AS_USERS,
-        /// As the users of the parent write, it does, and nobody else may then: a filter that has
-        /// to see every write.
+        /// The edge writes if the parent's users do, and other writers are then rejected: a filter that must see
+        /// every write.
         EVERY_WRITE,
-        /// The same, and nobody else may at any time: such a filter from when a [Change] puts it in
-        /// until one takes it out.
+        /// Like [#EVERY_WRITE], but other writers are always rejected. An edge has this mode from the [Change] that
+        /// inserts its filter to the one that removes it.
         INSERTED,
-        /// As the users of the parent write, it does, and nobody else may at any time: a quorum.
+        /// The edge writes if the parent's users do, and other writers are always rejected: a quorum.
         USERS_ALONE,
         /// Like [#INSERTED] for the whole life of the filter, and no [Change] may move the filter's
         /// users to a path without it: a replication agent.
         PERMANENT
     }
 
-    /// What else may happen to a node that somebody uses.
+    /// The graph changes that a user allows on its node.
     public enum Changes {
-        /// Anything.
+        /// Any change.
         ANY,
-        /// Filters may be put above it: all that its user writes still comes to it.
+        /// Only the insertion of filters, so that the user's writes still reach the node.
         FILTERS,
-        /// Nothing.
+        /// No change.
         NONE
     }
 
-    /// Served by any thread.
+    /// Creates an access without an I/O thread or additional permissions.
     public Access(boolean readOnly, Sharing sharing, Changes changes) {
         this(readOnly, sharing, changes, null, Permissions.NONE);
     }
 
-    /// Lets the node be changed.
+    /// Creates an access that allows any graph change.
     public Access(boolean readOnly, Sharing sharing) {
         this(readOnly, sharing, Changes.ANY);
     }
 
-    /// Reads, or reads and writes, and lets others do the same.
+    /// An access that allows other readers and writers.
     public static Access shared(boolean readOnly) {
         return new Access(readOnly, Sharing.ANYBODY);
     }
@@ -70,22 +69,22 @@ public record Access(
         return shared(false).with(new Permissions(Set.of(Permissions.Permission.WRITE_UNCHANGED), Set.of()));
     }
 
-    /// The same, served by one thread.
+    /// Returns a copy that requests an I/O thread.
     public Access servedBy(@Nullable String one) {
         return new Access(readOnly, sharing, changes, one, permissions);
     }
 
-    /// The same for a user who insists on more.
+    /// Returns a copy with additional permissions.
     public Access with(Permissions more) {
         return new Access(readOnly, sharing, changes, thread, more);
     }
 
-    /// The same with other changes allowed.
+    /// Returns a copy that allows other graph changes.
     Access allowing(Changes other) {
         return new Access(readOnly, sharing, other, thread, permissions);
     }
 
-    /// The same, shared in another way.
+    /// Returns a copy with another sharing mode.
     Access sharedAs(Sharing other) {
         return new Access(readOnly, other, changes, thread, permissions);
     }

@@ -16,7 +16,7 @@ import java.util.Map;
 import java.util.Set;
 import java.util.stream.Stream;
 
-/// Finds two users of a node of whom one writes and the other does not allow it.
+/// Detects permission conflicts between the users of a node.
 final class AccessCheck {
     private static final Set<Permission> WRITING = EnumSet.of(Permission.WRITE, Permission.RESIZE);
 
@@ -28,7 +28,7 @@ final class AccessCheck {
         for (Use use : uses) {
             usesOf.computeIfAbsent(use.target(), _ -> new ArrayList<>()).add(use);
         }
-        // The newest first: it is the one that is refused, and told of so.
+        // Newest first, so that an error names the user that is being rejected.
         usesOf.values().forEach(each -> each.sort(Edges.NEWEST_FIRST));
     }
 
@@ -44,9 +44,9 @@ final class AccessCheck {
         }
     }
 
-    /// Checks that nodes may be changed: that nobody keeps them, or what stands on them, as it is.
+    /// Checks that no user forbids changes to the given nodes.
     ///
-    /// @throws BlockException that names who does
+    /// @throws BlockException that names such a user
     static void checkTouched(Collection<Use> uses, Set<Node> touched) throws BlockException {
         AccessCheck check = new AccessCheck(uses);
         for (Use use : uses) {
@@ -59,9 +59,9 @@ final class AccessCheck {
         }
     }
 
-    /// Checks that who allows filters alone still reaches the node that it asked for.
+    /// Checks that each user that allows only filters still reaches its original node.
     ///
-    /// @throws BlockException that names who does not
+    /// @throws BlockException that names a user that does not
     static void checkReached(Collection<Use> uses) throws BlockException {
         AccessCheck check = new AccessCheck(uses);
         for (Use use : uses) {
@@ -76,9 +76,9 @@ final class AccessCheck {
                 Kind.DENIED, sentence.formatted(use.user(), use.asked().name()));
     }
 
-    /// Whether a node is another one, or stands on it.
+    /// Whether `node` is `below` or an ancestor of it.
     ///
-    /// @param filters whether only filters may lie between
+    /// @param filters whether only filters may lie between them
     private boolean isAbove(Node node, Node below, boolean filters) {
         if (node.equals(below)) {
             return true;
@@ -103,8 +103,8 @@ final class AccessCheck {
         return check.usesOf.getOrDefault(node, List.of()).stream().anyMatch(check::writes);
     }
 
-    /// What the users of a node need it for. A node without users needs nothing of those below it,
-    /// unless it is a format, which keeps others from writing to its storage.
+    /// The image lock that a node's users need. An unused node needs none on its children, unless it is a format,
+    /// which excludes other writers of its file.
     static Claim claim(Node node, Collection<Use> uses) {
         return new AccessCheck(uses).claim(node);
     }
@@ -124,7 +124,7 @@ final class AccessCheck {
         return claim;
     }
 
-    /// All edges of a graph as they are.
+    /// Describes all edges.
     static List<EdgeReport> report(Collection<Use> uses) {
         AccessCheck check = new AccessCheck(uses);
         return uses.stream().map(check::report).toList();
@@ -156,7 +156,7 @@ final class AccessCheck {
         }
     }
 
-    /// Checks what users insist on beyond what they do.
+    /// Checks the additional permissions that users take or deny.
     private void checkPermissions(Node node, List<Use> uses) throws BlockException {
         for (Use one : uses) {
             Permissions asked = one.access().permissions();
@@ -200,14 +200,14 @@ final class AccessCheck {
         return all;
     }
 
-    /// The threads that are to serve what a use leads to.
+    /// The I/O threads that are requested for an edge's target.
     private Stream<String> threads(Use use) {
         return use.parent() == null
                 ? Stream.ofNullable(use.access().thread())
                 : usesOf.getOrDefault(use.parent(), List.of()).stream().flatMap(this::threads);
     }
 
-    /// Whether two roots are one user's, who agrees with himself.
+    /// Whether two roots have the same user, in which case they do not conflict.
     private static boolean isOfSameUser(Use one, Use other) {
         return one.isRoot() && other.isRoot() && one.user().equals(other.user());
     }

@@ -16,18 +16,16 @@ import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.Semaphore;
 import org.jspecify.annotations.Nullable;
 
-/// Makes any range and any buffer fit a device that takes only whole blocks, from aligned memory if
-/// it says so.
+/// Adapts arbitrary ranges and buffers to a device that requires aligned blocks or aligned memory.
 ///
-/// What does not fit goes through a bounce buffer, a piece at a time. A piece that covers a block
-/// partly is written back with the rest of that block as it was, under an exclusive lock; whole
-/// blocks are written under a shared one, since what they write must not be undone by a piece that
-/// read the block before. A bounce buffer is taken before the lock, so whoever holds a lock waits
-/// for no buffer.
+/// Unaligned requests go through a bounce buffer, one piece at a time. A partial block is written by
+/// read-modify-write under an exclusive lock. Whole blocks are written under a shared lock, so that a concurrent
+/// read-modify-write cannot undo them. The bounce buffer is acquired before the lock, so a lock holder never waits
+/// for a buffer.
 final class Aligner implements BlockDevice {
     private static final int BOUNCE_BYTES = 256 << 10;
 
-    /// Together 2 MiB at most, allocated when first needed.
+    /// At most 2 MiB in total, allocated on first use.
     private static final int BOUNCE_BUFFERS_MAX = 8;
 
     private final BlockDevice device;
@@ -50,7 +48,7 @@ final class Aligner implements BlockDevice {
         lock = device instanceof SharedAlignment shared ? shared.blockLock() : new RangeLock(block);
     }
 
-    /// Returns the device itself if everything fits it.
+    /// Wraps a device, or returns it unchanged if it has no alignment requirements.
     static BlockDevice of(BlockDevice device) {
         Capabilities below = device.capabilities();
         return below.alignment() == 1 && !below.alignedBuffers() ? device : new Aligner(device, below);
@@ -136,7 +134,7 @@ final class Aligner implements BlockDevice {
         }
     }
 
-    /// The whole blocks first: if the device refuses them, nothing has changed.
+    /// Zeroes the whole blocks first, so that nothing has changed if the device rejects the request.
     @Override
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
         long end = offset + length;

@@ -19,37 +19,36 @@ import java.util.Set;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/// A change of some nodes while they are in use, made by [Graph#change]. Until it is closed, no
-/// request is in flight at or below any root above them; requests that come meanwhile wait, and
-/// find the new graph. Belongs to the thread that began it.
+/// A transaction that changes nodes while they are in use. [Graph#change] begins one.
+///
+/// Until it is closed, the root edges above its nodes are drained. New requests wait and then see the new graph.
+/// Closing it rolls back the steps that were not committed. Only the thread that began it may use it.
 ///
 /// ```java
 /// try (Change change = graph.change(Duration.ofSeconds(5), disk, filter)) {
-///     change.replace(disk, filter); // all that used the disk uses the filter, which uses the disk
+///     change.replace(disk, filter); // the disk's users now go through the filter
 ///     change.commit();
 /// }
 /// ```
-///
-/// What was not committed is undone by closing it.
 @SuppressWarnings("deprecation")
 public final class Change extends Graph.Drain {
-    /// Opens a device anew.
+    /// Opens a node again.
     @FunctionalInterface
     public interface Opening {
-        /// Opens it, and adds it to the graph under the name that it had.
+        /// Opens the node and adds it to the graph under its previous name.
         Node open() throws BlockException;
     }
 
-    /// A node that is opened with other options.
+    /// A node to reopen with other options.
     ///
-    /// @param again opens it as it is to be
-    /// @param back opens it as it was
+    /// @param again opens it with the new options
+    /// @param back opens it with the old options, for a rollback
     public record Reopening(Node node, Opening again, Opening back) {}
 
-    /// Takes back one step.
+    /// The rollback of one step.
     @FunctionalInterface
     public interface Undoing {
-        /// Takes it back. No request is in flight.
+        /// Rolls the step back. No request is in flight.
         void undo() throws BlockException;
     }
 
@@ -60,10 +59,10 @@ public final class Change extends Graph.Drain {
     private final long deadline;
     private final Deque<Undoing> steps = new ArrayDeque<>();
 
-    /// What gives way to another node of its name.
+    /// Nodes that are being replaced by a node of the same name.
     private final Set<Node> succeeded = new HashSet<>();
 
-    /// What holds nothing back until the end.
+    /// Devices that do not delay requests until this change ends.
     private final Set<Drainable> released = new HashSet<>();
 
     private final List<Gate> kept = new ArrayList<>();
@@ -71,12 +70,12 @@ public final class Change extends Graph.Drain {
     /// Children of the nodes that this change reopens. Guarded by the graph's lock.
     private final Set<Node> detached = new HashSet<>();
 
-    /// What closed devices stood on.
+    /// Holds on the files of closed devices.
     private final List<Reopenable.Hold> held = new ArrayList<>();
 
     private boolean closed;
 
-    /// @param reserved what nobody else may change
+    /// @param reserved the nodes that no other thread may change
     Change(Graph graph, Set<Node> reserved, Set<Gate> roots, long deadline) {
         this.graph = graph;
         this.reserved = reserved;
@@ -127,16 +126,16 @@ public final class Change extends Graph.Drain {
         }
     }
 
-    /// Leads every edge of `before` to `after`, except those of `after` and of what is below it. So
-    /// a filter above a node is put in, and taken out the other way round.
+    /// Redirects the edges of `before` to `after`, except those that belong to `after` or its descendants. This
+    /// inserts a filter, or with the arguments swapped removes it.
     ///
-    /// @throws BlockException if their sizes differ or their users do not agree; then nothing has
-    ///     changed
+    /// @throws BlockException if the sizes differ, the users conflict, or writes would bypass a filter that must
+    ///     see them; nothing has changed then
     public void replace(Node before, Node after) throws BlockException {
         replace(before, after, Set.of());
     }
 
-    /// The same, but for some edges.
+    /// Like [#replace(Node, Node)], but leaves the edges in `staying` where they are.
     public void replace(Node before, Node after, Collection<Gate> staying) throws BlockException {
         Set<Node> below = graph.below(after);
         List<Gate> moved = new ArrayList<>();
@@ -154,9 +153,9 @@ public final class Change extends Graph.Drain {
         steps.push(() -> lead(moved, after, before));
     }
 
-    /// Gives a node one more edge, which is a root so far.
+    /// Makes a root edge a child edge of `parent`.
     ///
-    /// @throws BlockException if it leads to what is above the node
+    /// @throws BlockException if that would create a cycle
     public void addChild(Node parent, String role, Gate edge) throws BlockException {
         Node target = graph.target(edge);
         if (target != null && graph.below(target).contains(parent)) {
@@ -169,8 +168,7 @@ public final class Change extends Graph.Drain {
         steps.push(() -> disown(parent, role, edge));
     }
 
-    /// Takes an edge from a node. It is a root again, and whoever has it disconnects it when this
-    /// change is over.
+    /// Detaches a child edge, which becomes a root. The caller disconnects it after this change.
     public Gate removeChild(Node parent, String role) throws BlockException {
         Gate edge = parent.children().get(role);
         if (edge == null) {
@@ -196,34 +194,32 @@ public final class Change extends Graph.Drain {
         refresh(parent);
     }
 
-    /// What a device can do may depend on its children, and edges ask only once.
+    /// Updates the capabilities that a node's edges have cached, since they may depend on its children.
     private void refresh(Node node) throws BlockException {
         for (Use use : graph.uses().of(node)) {
             put(use.gate(), node);
         }
     }
 
-    /// Keeps a node open until this change is over, also if nobody uses it meanwhile.
+    /// Keeps a node open until this change ends, even if it has no users meanwhile.
     public void keep(Node node) throws BlockException {
         kept.add(graph.attach(node, "a change of the graph", "root", Access.shared(true)));
         graph.noteDetached(this, List.of(kept.getLast()));
     }
 
-    /// Closes a node's device and opens it with other options. The old one is closed first, because
-    /// two would contend for one file; so if the new one cannot be opened, the old one is opened
-    /// again.
+    /// Closes a node's device and opens it with other options. The old device is closed first, because two would
+    /// contend for the image lock. If the new one fails to open, the old one is opened again.
     ///
-    /// @param again opens it as it is to be
-    /// @param back opens it as it was
-    /// @throws BlockException if it cannot be opened as asked; then it is as it was. If that cannot
-    ///     be either, its users' requests fail from now on
+    /// @param again opens it with the new options
+    /// @param back opens it with the old options
+    /// @throws BlockException if the new options fail. If the old ones fail too, all later requests to the node
+    ///     fail
     public Node reopen(Node node, Opening again, Opening back) throws BlockException {
         return reopen(List.of(new Reopening(node, again, back))).getFirst();
     }
 
-    /// Does the same with several nodes, in the order in which they can be opened. All are closed
-    /// before the first is opened, so they can exchange their files. Files stay the same, whatever
-    /// became of their names.
+    /// Reopens several nodes in the given order. All are closed before the first is opened, so they can exchange
+    /// their files. Each file is reopened by descriptor, even if it was renamed.
     public List<Node> reopen(List<Reopening> described) throws BlockException {
         List<Reopening> asked = new ArrayList<>();
         for (Reopening each : described) {
@@ -245,7 +241,7 @@ public final class Change extends Graph.Drain {
         List<Reopening> retired = new ArrayList<>();
         Map<Reopening, Node> opened = new HashMap<>();
         try {
-            // What closes may still write to what it stands on.
+            // A device may write to its children while it closes.
             for (Reopening each : fromTheTop(asked)) {
                 retired.addFirst(each);
                 retire(each.node());
@@ -270,8 +266,7 @@ public final class Change extends Graph.Drain {
         return asked.stream().map(opened::get).map(Objects::requireNonNull).toList();
     }
 
-    /// Holds what is closed with a node, the nearest first: that is what a name means which two
-    /// have.
+    /// Holds the files that close with a node. If two have the same name, the nearest to the node wins.
     private Reopening holding(Reopening asked) throws BlockException {
         Reopening holding = asked;
         Deque<Node> closing = new ArrayDeque<>(List.of(asked.node()));
@@ -298,7 +293,7 @@ public final class Change extends Graph.Drain {
                 .toList();
     }
 
-    /// Opens what was closed as it was, whatever fails.
+    /// Reopens all closed nodes with their old options, continuing after failures.
     ///
     /// @param retired from the bottom up
     private void restore(List<Reopening> retired, Map<Reopening, Node> opened) throws BlockException {
@@ -316,12 +311,12 @@ public final class Change extends Graph.Drain {
         attempts.finish();
     }
 
-    /// Closes the device of a node, which has failed, and opens it anew.
+    /// Closes a failed device and opens it again.
     void renew(Node node, Opening anew) throws BlockException {
         try {
             retire(node);
         } catch (BlockException _) {
-            // What has failed need not end well.
+            // A failed device is expected to fail to close.
         }
         restore(node, anew);
     }
@@ -398,36 +393,34 @@ public final class Change extends Graph.Drain {
         }
     }
 
-    /// Has everything above the nodes learn their length, after one was resized.
+    /// Updates the cached sizes above the nodes after a resize.
     public void remeasure() {
         roots.forEach(Gate::remeasure);
-        // An image has a length of its own, and does not ask for that of the one below.
+        // An overlay has its own size, so it does not query its backing image.
         reserved.stream()
                 .map(node -> node.children().get("backing"))
                 .filter(Objects::nonNull)
                 .forEach(Gate::remeasure);
     }
 
-    /// Has something that was done to the nodes' contents taken back too, in its turn, unless all
-    /// is kept.
+    /// Registers a step to run on rollback. Steps run in reverse order.
     public void orElse(Undoing step) {
         steps.push(step);
     }
 
-    /// A way to a node for whoever makes this change, which lets nobody else through. What is
-    /// written there counts for the node as everywhere.
+    /// Returns a gate through which this change can reach a drained node. Its writes mark the node's dirty bitmaps.
     public Gate gate(Node node) {
         return new Gate(node, false);
     }
 
-    /// Keeps what was changed.
+    /// Commits the steps so far.
     public void commit() {
         steps.clear();
     }
 
-    /// Undoes what was not committed, and lets requests in again.
+    /// Rolls back uncommitted steps and resumes requests.
     ///
-    /// @throws UncheckedIOException if a step could not be undone
+    /// @throws UncheckedIOException if a step could not be rolled back
     @Override
     public void close() {
         if (closed) {

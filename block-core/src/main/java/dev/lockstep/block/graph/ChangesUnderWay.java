@@ -11,11 +11,11 @@ import java.util.function.Supplier;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/// The changes of a [Graph] that have begun and not ended. All calls are made under its lock.
+/// The open changes of a [Graph]. Every call requires the graph's lock.
 final class ChangesUnderWay {
     private final List<Change> changes = new ArrayList<>();
 
-    /// Wakes those who wait for the end of a change.
+    /// Signalled when a change ends.
     private final Condition ended;
 
     ChangesUnderWay(ReentrantLock lock) {
@@ -36,7 +36,7 @@ final class ChangesUnderWay {
         return changes.stream().anyMatch(Change::isMine);
     }
 
-    /// Whether the calling thread is putting another node in this one's place.
+    /// Whether the calling thread is replacing this node with one of the same name.
     boolean isSucceeded(Node node) {
         return changes.stream().anyMatch(change -> change.isMine() && change.succeeds(node));
     }

@@ -16,15 +16,15 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Set;
 
-/// A device together with everything the gate checks and emulates for it. The only place where a
-/// zero becomes writes, and FUA a flush. Its requests were let in, so that it stays as it is.
+/// A gate's device, with the checks and emulation that the gate applies to it. This is the only place where zeroing
+/// becomes writes and FUA becomes a flush. Callers have entered the gate, so the device cannot be replaced during a
+/// call.
 ///
-/// @param device what the gate leads to
-/// @param aligned takes the requests: the device itself, or what makes requests fit its alignment
-/// @param size asked once, and again where the device is a [Resizable]
-/// @param capabilities those of `aligned`, asked once
-/// @param writes hears of every write
-/// @param frozen whether nothing may be written here, though the device might take it
+/// @param aligned receives the requests: the device itself, or an [Aligner] around it
+/// @param size cached; updated only for a [Resizable] device
+/// @param capabilities those of `aligned`, cached
+/// @param writes is notified of every write
+/// @param frozen whether this edge rejects writes even if the device is writable
 /// @param keepsAllocation whether zeroing never unmaps (`discard=ignore`)
 record Child(
         BlockDevice device,
@@ -66,7 +66,7 @@ record Child(
         writes.wrote(offset + length);
     }
 
-    /// Checks what changes the device without writing to it.
+    /// Checks the range and permission of a request that changes the device.
     void checkChange(String operation, long offset, long length) throws BlockException {
         if (readOnly()) {
             throw BlockException.at(Kind.READ_ONLY, device, operation, offset, length, "the device is read-only");
@@ -160,7 +160,7 @@ record Child(
         return aligned instanceof Startable;
     }
 
-    /// Where the device cannot begin the read, awaiting it does the whole of it.
+    /// If the device is not asynchronous, the read runs when it is awaited.
     Pending startRead(long offset, ByteBuffer target) throws BlockException {
         checkRange("read", offset, target.remaining());
         if (!target.hasRemaining()) {
@@ -171,7 +171,7 @@ record Child(
                 : () -> read(offset, target.duplicate());
     }
 
-    /// Where the device cannot begin the write as it is, awaiting it does the whole of it.
+    /// If the device cannot start this write asynchronously, the write runs when it is awaited.
     Pending startWrite(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
         checkWrite("write", offset, source.remaining());
         if (!source.hasRemaining()) {

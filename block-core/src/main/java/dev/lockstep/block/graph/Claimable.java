@@ -3,23 +3,23 @@ package dev.lockstep.block.graph;
 import dev.lockstep.block.BlockException;
 import java.util.function.Supplier;
 
-/// A device that holds something for as long as its users need it: a lock that keeps other programs
-/// out, or space for what will be written. It is opened with the claim that its options make.
+/// A device that holds a resource only while its users need it: an image lock, or preallocated space. Its options
+/// determine the initial claim.
 public interface Claimable {
-    /// What a device is needed for.
+    /// What a device's users need it for.
     enum Claim {
-        /// Nobody uses it: other programs may do what they like.
+        /// Unused; other processes may read and write.
         NOTHING,
-        /// It is read, and nobody may write.
+        /// Read; no other process may write.
         READ,
-        /// It is written to, and nobody else may write.
+        /// Written; no other process may write.
         WRITE
     }
 
-    /// Claims another thing than before.
+    /// Changes the claim.
     ///
-    /// @param needed asked by one thread at a time, so that the last call counts
-    /// @return whether nothing was claimed before, so that others may have changed the device
-    /// @throws BlockException if another program does not agree; then the claim is as it was
+    /// @param needed evaluated by one thread at a time, so that the latest state wins
+    /// @return whether nothing was claimed before, in which case another process may have changed the device
+    /// @throws BlockException if another process holds a conflicting lock; the claim is then unchanged
     boolean claim(Supplier<Claim> needed) throws BlockException;
 }

@@ -7,8 +7,8 @@ import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 
-/// The nodes of a graph that keep other programs out as far as their users need it at each moment,
-/// and not as they were opened. No lock of the graph is held for it: a file system may hang.
+/// Keeps the image locks of nodes in step with their current users. It runs without the graph's lock, because a
+/// file system may hang.
 final class Claims {
     private final Edges edges;
     private final Set<Node> followers = ConcurrentHashMap.newKeySet();
@@ -25,12 +25,12 @@ final class Claims {
         followers.remove(node);
     }
 
-    /// Has nodes claim what their present users need.
+    /// Acquires the locks that the nodes' current users need.
     ///
-    /// @return whether one of them claimed nothing until now, and may have been changed by others
-    /// @throws BlockException if another program does not agree
+    /// @return whether a node was unlocked until now, so that another process may have changed it
+    /// @throws BlockException if another process holds a conflicting lock
     boolean update(Set<Node> nodes) throws BlockException {
-        // From the top down: who gives something up may have to write to what lies below first.
+        // Top down: a node may have to write to its children before it releases its claim.
         List<Node> following = nodes.stream()
                 .filter(node -> node.bare() instanceof Claimable)
                 .filter(followers::contains)
@@ -44,12 +44,12 @@ final class Claims {
         return anew;
     }
 
-    /// The same after users have gone.
+    /// Releases the locks that are no longer needed after users have gone.
     void relax(Set<Node> nodes) {
         try {
             boolean _ = update(nodes);
         } catch (BlockException _) {
-            // A new user has come meanwhile, and hears of it.
+            // A new user arrived meanwhile, and gets this error itself.
         }
     }
 }

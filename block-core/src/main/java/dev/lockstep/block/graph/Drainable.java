@@ -1,12 +1,11 @@
 package dev.lockstep.block.graph;
 
-/// A device that holds requests back, and lets them go at once when the graph is to change: else a
-/// change would wait for as long as it does. Called by any thread; drains of several changes may
-/// overlap.
+/// A device that delays requests, such as a throttle, and must release them for a graph change. Thread-safe;
+/// drained sections may overlap.
 public interface Drainable {
-    /// Holds nothing back until [#endDrain] was called as often as this.
+    /// Stops delaying requests until the matching [#endDrain].
     void beginDrain();
 
-    /// Takes one [#beginDrain] back.
+    /// Ends one drained section.
     void endDrain();
 }

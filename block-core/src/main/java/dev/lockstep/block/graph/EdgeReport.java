@@ -2,12 +2,12 @@ package dev.lockstep.block.graph;
 
 import org.jspecify.annotations.Nullable;
 
-/// An edge as it is at a moment, for whoever shows a graph.
+/// A description of an edge, for queries.
 ///
-/// @param parent the node that it belongs to; null for a root
-/// @param user who has the root, for people: `export 'e0'`
-/// @param role what the target is to the parent: `file`, `backing`; empty for a root
-/// @param writes whether it may write
-/// @param sharesWrites whether others may write meanwhile
+/// @param parent the node that owns the edge; null for a root
+/// @param user the user of a root, for messages: `export 'e0'`
+/// @param role the target's role for the parent, such as `file` or `backing`; empty for a root
+/// @param writes whether the edge may write
+/// @param sharesWrites whether other users may write
 public record EdgeReport(
         @Nullable Node parent, String user, String role, Node target, boolean writes, boolean sharesWrites) {}

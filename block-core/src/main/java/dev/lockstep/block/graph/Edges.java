@@ -17,7 +17,7 @@ import java.util.function.Function;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/// The edges of a [Graph], which alone changes them, under its lock. Looking at them never waits.
+/// The edges of a [Graph]. They are changed under the graph's lock and can be read without it.
 final class Edges {
     static final Comparator<Use> NEWEST_FIRST =
             Comparator.comparingLong(Use::number).reversed();
@@ -25,9 +25,9 @@ final class Edges {
     private final Map<Gate, Use> uses = new ConcurrentHashMap<>();
     private long added;
 
-    /// Adds a root.
+    /// Adds a root edge.
     ///
-    /// @throws BlockException if another user of the node does not agree; then it is not added
+    /// @throws BlockException if it conflicts with another user; it is then not added
     void add(Gate edge, Node target, String user, String purpose, Access access) throws BlockException {
         Use use = new Use(added++, edge, target, null, user, purpose, access, target);
         uses.put(edge, use);
@@ -41,7 +41,8 @@ final class Edges {
         }
     }
 
-    /// Where a new root of a node leads: to the filters that have to see what it writes, if it allows that.
+    /// The node that a new root connects to. A shared writer is routed through the filters that must see its
+    /// writes.
     Node entry(Node node, Access access) {
         for (Use use : of(node)) {
             if (use.parent() != null
@@ -55,23 +56,23 @@ final class Edges {
         return node;
     }
 
-    /// Returns what the edge was, or null if it is none of these.
+    /// Removes an edge and returns its description, or null if it is unknown.
     @Nullable
     Use remove(Gate edge) {
         return uses.remove(edge);
     }
 
-    /// Gives an edge to a node, or makes it a root.
+    /// Sets the parent of an edge; null makes it a root.
     void own(Gate edge, @Nullable Node parent) {
         uses.computeIfPresent(edge, (_, use) -> use.ownedBy(parent));
     }
 
-    /// Has the user of an edge allow other changes than before.
+    /// Sets the graph changes that an edge's user allows.
     void allow(Gate edge, Access.Changes changes) {
         uses.computeIfPresent(edge, (_, use) -> use.with(use.access().allowing(changes)));
     }
 
-    /// Has the edge from a filter to a node be shared in another way, if there is such an edge.
+    /// Changes the sharing mode of the edge from `filter` to `node`, if there is one.
     private void share(Node filter, Node node, Sharing before, Sharing after) {
         for (Use use : of(node)) {
             if (filter.equals(use.parent()) && use.access().sharing() == before) {
@@ -80,9 +81,10 @@ final class Edges {
         }
     }
 
-    /// Has edges lead to another node, which puts a filter in or takes it out if one is above the other.
+    /// Redirects edges to another node. If one of the two nodes is a filter above the other, this inserts or
+    /// removes it.
     ///
-    /// @throws BlockException if its users do not agree; then they lead where they did
+    /// @throws BlockException if users conflict; the edges are then unchanged
     void lead(Collection<Gate> edges, Node from, Node target) throws BlockException {
         Map<Gate, Use> before = new HashMap<>(uses);
         boolean _ = before.values()
@@ -105,7 +107,7 @@ final class Edges {
         }
     }
 
-    /// Has those who asked for one node ask for another.
+    /// Records that edges made for `before` now count as made for `after`.
     void succeed(Node before, Node after) {
         uses.replaceAll((_, use) -> use.asked().equals(before) ? use.askingFor(after) : use);
     }
@@ -143,8 +145,8 @@ final class Edges {
                 .toList();
     }
 
-    /// What the users of a node need it for at this moment. A bitmap that records would miss what
-    /// other programs write.
+    /// The image lock that a node needs now. An enabled bitmap needs one, since it would miss the writes of other
+    /// processes.
     Claim claim(Node node) {
         Claim needed = AccessCheck.claim(node, uses.values());
         return needed == Claim.NOTHING && above(Set.of(node)).stream().anyMatch(Node::isRecording)
@@ -152,13 +154,13 @@ final class Edges {
                 : needed;
     }
 
-    /// The nodes themselves and all that can be reached from them.
+    /// The given nodes and their descendants.
     Set<Node> below(Set<Node> nodes) {
         return reached(
                 nodes, each -> each.children().values().stream().flatMap(edge -> Stream.ofNullable(target(edge))));
     }
 
-    /// The nodes themselves and all from which they can be reached.
+    /// The given nodes and their ancestors.
     Set<Node> above(Set<Node> nodes) {
         return reached(nodes, each -> of(each).stream().flatMap(use -> Stream.ofNullable(use.parent())));
     }

@@ -3,7 +3,7 @@ package dev.lockstep.block.graph;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Pending;
 
-/// A request that was begun, and is counted as in flight through the gate until it was awaited.
+/// An asynchronous request, which counts as in flight through its gate until it has been awaited.
 record EnteredRequest(Gate gate, Pending request) implements Pending {
     @Override
     public void await() throws BlockException {

@@ -19,11 +19,11 @@ import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
-/// One edge of the block graph: the only way to reach a device.
+/// An edge of the block graph, and the only way to reach a device.
 ///
-/// A gate accepts any range and any flags. It refuses what is wrong, emulates what the device below
-/// lacks, and otherwise passes the request on unchanged. While it is shut, blocking requests wait
-/// and the `now` requests answer false.
+/// A gate accepts any alignment and any flags. It rejects invalid requests, emulates what the device lacks, and
+/// otherwise passes requests on unchanged. While it is quiesced ([#shut]), blocking requests wait and the
+/// non-blocking `now` requests return false.
 public final class Gate implements BlockDevice, Resizable, CompressedTarget, Placing {
     private static final long SECTOR_BYTES = 512;
 
@@ -36,7 +36,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
 
     private final AtomicReference<@Nullable Consumer<String>> corruptionListener = new AtomicReference<>();
 
-    /// An open gate to a device, through which it can be written to if the device allows that.
+    /// Creates an open gate that is writable if the device is.
     public Gate(BlockDevice device) {
         this(Child.of(device, false));
     }
@@ -50,7 +50,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         this.target = target;
     }
 
-    /// An open gate through which nothing can be written.
+    /// Creates an open, read-only gate.
     public static Gate readOnly(BlockDevice device) {
         return new Gate(Child.of(device, true));
     }
@@ -70,7 +70,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         return target.size();
     }
 
-    /// What a user of this gate can rely on: any alignment, and everything that can be emulated.
+    /// The device's capabilities, plus any alignment and everything that the gate emulates.
     @Override
     public Capabilities capabilities() {
         Capabilities below = target.capabilities();
@@ -241,35 +241,35 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         }
     }
 
-    /// Whether what is begun here goes on by itself; otherwise whoever awaits it does it.
+    /// Whether started requests run asynchronously. If not, they run when they are awaited.
     public boolean beginsRequests() {
         return target.begins();
     }
 
-    /// Begins a read, as [#startWrite] begins a write; the target's position does not move.
+    /// Starts a read; see [#startWrite]. The buffer's position does not move.
     public Pending startRead(long offset, ByteBuffer buffer) throws BlockException {
         return begin(child -> child.startRead(offset, buffer));
     }
 
-    /// Begins a write, so that the caller can do something else before it awaits the end. Where the
-    /// device cannot begin one ([Startable]), awaiting it does the whole of it.
+    /// Starts a write, which the caller must await. If the device is not [Startable], the write runs when it is
+    /// awaited.
     ///
-    /// @throws BlockException if it was not begun, so that there is nothing to await
+    /// @throws BlockException if the write was not started; there is then nothing to await
     public Pending startWrite(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
         return begin(child -> child.startWrite(offset, source, flags));
     }
 
-    /// Begins a zero, as [#startWrite] begins a write.
+    /// Starts a zero request; see [#startWrite].
     public Pending startZero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
         return begin(child -> child.startZero(offset, length, flags));
     }
 
-    /// Begins a flush, as [#startWrite] begins a write.
+    /// Starts a flush; see [#startWrite].
     public Pending startFlush() throws BlockException {
         return begin(Child::startFlush);
     }
 
-    /// Requests in flight are not disturbed, since nothing that they can reach changes.
+    /// Updates the cached size. Requests in flight are not affected.
     @Override
     public long remeasure() {
         if (target.device() instanceof Resizable resizable) {
@@ -284,7 +284,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         return target.size();
     }
 
-    /// Drains the gate for it.
+    /// Drains the gate and resizes the device.
     @Override
     public void resize(long bytes) throws BlockException {
         target.checkChange("resize", 0, 0);
@@ -305,7 +305,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         return target.device() instanceof Resizable resizable && resizable.growsWithStaleData();
     }
 
-    /// Requests in flight go on meanwhile.
+    /// Grows the device while requests are in flight.
     @Override
     public void grow(long bytes) throws BlockException {
         target.checkChange("grow", 0, 0);
@@ -339,7 +339,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         }
     }
 
-    /// Does nothing: who opened the device behind the gate closes it.
+    /// Does nothing: the code that opened the device closes it.
     @Override
     public void close() {}
 
@@ -348,30 +348,29 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         return turnstile.inFlight();
     }
 
-    /// Lets no new request pass until [#open] was called as often as this.
+    /// Quiesces the gate: new requests wait until the matching [#open]. Calls nest.
     public void shut() {
         turnstile.shut();
     }
 
-    /// Takes one [#shut] back.
+    /// Ends one [#shut].
     public void open() {
         turnstile.open();
     }
 
-    /// Waits until no request is in flight through the gate, which is shut, or until somebody who
-    /// gave up waiting has opened it.
+    /// Waits until the quiesced gate is drained, or until another thread opens it.
     ///
-    /// @return whether it is quiet, and will stay so until it is opened
+    /// @return whether it is drained; it then stays so until it is opened
     public boolean awaitQuiet() {
         return turnstile.awaitQuiet();
     }
 
-    /// The same, at most until [System#nanoTime] is at `deadline`.
+    /// Waits until the quiesced gate is drained, or until [System#nanoTime] reaches `deadline`.
     boolean awaitQuiet(long deadline) {
         return turnstile.awaitQuiet(deadline);
     }
 
-    /// Shuts the gate and waits until nothing is in flight.
+    /// Quiesces the gate and waits until nothing is in flight.
     public void drain() {
         shut();
         if (!awaitQuiet()) {
@@ -379,14 +378,14 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         }
     }
 
-    /// Puts another device behind the gate, which is shut and quiet.
+    /// Replaces the device of a drained gate.
     ///
-    /// @throws IllegalArgumentException if its size is another one
+    /// @throws IllegalArgumentException if the size differs
     public void replace(BlockDevice device) {
         replace(target.with(device));
     }
 
-    /// The same with a node's device.
+    /// Replaces the device of a drained gate with that of a node.
     void replace(Node node) {
         replace(Child.of(node, target.frozen()));
     }
@@ -404,8 +403,8 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         BlockDevice device = next.device();
         turnstile.lock.lock();
         try {
-            // A request that comes to a shut gate is counted until it has seen that it is shut, so
-            // the count of a quiet gate is not always zero; awaiting it is no wait to speak of.
+            // A request that arrives at a quiesced gate is counted until it sees that state, so a drained gate can
+            // briefly have a nonzero count.
             if (!awaitQuiet()) {
                 throw new IllegalStateException("a gate is drained before its device is replaced");
             }
@@ -420,9 +419,8 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         }
     }
 
-    /// Fails every request from now on, those that wait included, until the device is replaced. If
-    /// the device is an [Abortable] it is told to give up what it has in flight. The first cause
-    /// stays.
+    /// Fails all waiting and future requests until the device is replaced. An [Abortable] device also aborts its
+    /// requests in flight. The first cause is kept.
     public void fail(BlockException cause) {
         BlockException first;
         turnstile.lock.lock();
@@ -457,8 +455,8 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         return failure;
     }
 
-    /// Counts a request. What it asks for is checked after that: the device may be another one, or
-    /// have another length, than when it came here.
+    /// Counts a request as in flight. Validate it afterwards: the device or its size may change while it waits
+    /// here.
     Child enter() throws BlockException {
         while (!turnstile.tryEnter()) {
             turnstile.awaitOpen(() -> failure != null);
@@ -473,13 +471,13 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         return target;
     }
 
-    /// What a [Child] is asked to begin.
+    /// Starts an asynchronous request on a [Child].
     @FunctionalInterface
     private interface Beginning {
         Pending begin(Child child) throws BlockException;
     }
 
-    /// Enters for a request that this thread is not inside of while it is under way.
+    /// Enters the gate for an asynchronous request.
     private Pending begin(Beginning request) throws BlockException {
         Child child = enter();
         boolean begun = false;
@@ -512,7 +510,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         uncount();
     }
 
-    /// Ends a request that its thread was not inside of any more.
+    /// Ends an asynchronous request.
     void uncount() {
         turnstile.leave();
     }

@@ -4,10 +4,10 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.CompressedTarget.Compressed;
 
-/// What was compressed for a device. It is in flight through the gate only while it is stored,
-/// since whoever compresses may wait for others before.
+/// A compressed cluster. It counts as in flight only while it is stored, because the caller may first wait for
+/// other requests.
 ///
-/// @param child what it was compressed for
+/// @param child the device for which it was compressed
 record GatedUnit(Gate gate, Child child, long offset, long length, Compressed unit) implements Compressed {
     @Override
     public void store() throws BlockException {

@@ -22,22 +22,21 @@ import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 
-/// The named nodes of a process and the edges between them.
+/// The block graph: the named nodes of a process and the edges between them.
 ///
-/// It is built from the bottom up: [#connect] makes an edge to a node, and [#add] gives edges to a
-/// new node above. An edge that no node was given is a *root*: it belongs to an export or a job,
-/// and is where requests come from. What runs is changed in a [Change].
+/// It is built bottom up. [#connect] makes an edge to a node, and [#add] gives edges to a new parent. An edge
+/// without a parent is a *root*; it belongs to an export or a job, which issues requests. Nodes in use are modified
+/// in a [Change].
 ///
-/// A node belongs to whoever added it, until [#remove]; or to its users, if it was left to them
-/// ([#leaveToUsers]): then it closes with the last edge that leads to it.
+/// A node stays open until [#remove], or after [#leaveToUsers] until its last edge is disconnected.
 ///
-/// Looking at the graph never waits. No request may change it, since it would wait for itself.
+/// Reading the graph never blocks. A request must not change the graph, since the change would wait for that
+/// request.
 public final class Graph implements DrainBridge {
-    /// More than anybody waits for a disk, and little enough to count in nanoseconds.
+    /// An unlimited time-out that still fits in nanoseconds.
     private static final Duration FOREVER = Duration.ofDays(36_500);
 
-    /// Guards: every change of the fields below. Never held while a request or a file is waited
-    /// for.
+    /// Guards every change of the fields below. Never held while waiting for a request or a file.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final List<Node> nodes = new CopyOnWriteArrayList<>();
@@ -47,21 +46,21 @@ public final class Graph implements DrainBridge {
     private final ChangesUnderWay changes = new ChangesUnderWay(lock);
     private final AtomicLong namesGiven = new AtomicLong();
 
-    /// A name for a node that nobody named. People cannot choose one like it.
+    /// Generates a node name that no user can choose.
     public String freshName() {
         long number = namesGiven.getAndIncrement();
-        // Every command does this, and a formatter's first use would take it 10 ms.
+        // Avoids a formatter, whose first use would add 10 ms to every command.
         return "#block" + (number < 10 ? "00" : number < 100 ? "0" : "") + number;
     }
 
-    /// Adds a node. Its edges were made by [#connect], and are nobody's yet.
+    /// Adds a node. Its child edges must be roots made by [#connect].
     ///
     /// @throws BlockException if the name is taken
     public void add(Node node) throws BlockException {
         add(node, null);
     }
 
-    /// The same, with a place in [#nodes] before another one; null for the last.
+    /// Adds a node before `next` in the order of [#nodes], or last if `next` is null.
     public void add(Node node, @Nullable Node next) throws BlockException {
         lock.lock();
         try {
@@ -86,8 +85,7 @@ public final class Graph implements DrainBridge {
         }
     }
 
-    /// Makes an edge to a node, for whom it does not matter who else writes to it. Until a node is
-    /// added with it, it is a root.
+    /// Makes a root edge that allows other writers.
     public Gate connect(Node node, boolean readOnly) {
         try {
             return connect(node, "another user", Access.shared(readOnly));
@@ -96,18 +94,18 @@ public final class Graph implements DrainBridge {
         }
     }
 
-    /// Makes an edge to a node. Until a node is added with it, it is a root. A change that goes on
-    /// there is waited for. Who writes and minds nobody is led through the filters of the node's jobs.
+    /// Makes a root edge, waiting for any change of the node to end. A shared writer is routed through the filters
+    /// that must see its writes.
     ///
-    /// @param user who will use it, for people: `export 'e0'`
-    /// @throws BlockException if another user of the node does not agree, with both users' names
+    /// @param user the edge's user, for messages: `export 'e0'`
+    /// @throws BlockException that names both users if another user conflicts
     public Gate connect(Node node, String user, Access access) throws BlockException {
         return connect(node, user, "root", access);
     }
 
-    /// The same for a node that is not there yet.
+    /// Makes an edge for a parent that has not been added yet.
     ///
-    /// @param role what the node is to that one: `file`
+    /// @param role the node's role for that parent, such as `file`
     public Gate connect(Node node, String user, String role, Access access) throws BlockException {
         Gate edge = attach(node, user, role, access);
         try {
@@ -121,7 +119,7 @@ public final class Graph implements DrainBridge {
         }
     }
 
-    /// Makes an edge for whom other programs need not be kept out.
+    /// Makes an edge without acquiring image locks.
     Gate attach(Node node, String user, String role, Access access) throws BlockException {
         lock.lock();
         try {
@@ -136,14 +134,14 @@ public final class Graph implements DrainBridge {
         }
     }
 
-    /// Has nodes keep other programs out as far as their users need it from now on: not at all
-    /// while there are none.
+    /// Makes the nodes' image locks follow their users from now on. A node without users holds no lock.
     public void followUsers(Collection<Node> opened) {
         claims.follow(opened);
         lock.lock();
         try {
             if (changes.isMine()) {
-                // It claims what it needs when it leads edges here, and nothing may come between.
+                // The change acquires the locks when it redirects edges here, and no other process may get in
+                // between.
                 return;
             }
         } finally {
@@ -152,8 +150,8 @@ public final class Graph implements DrainBridge {
         claims.relax(Set.copyOf(opened));
     }
 
-    /// Ends a root, waiting for its requests first. None follow: whoever sent them has stopped. A
-    /// node that was left to its users and has no more is closed.
+    /// Drains and removes a root edge, whose user must have stopped issuing requests. A node that was left to its
+    /// users closes with its last edge.
     ///
     /// @throws UncheckedIOException if closing it failed
     public void disconnect(Gate root) {
@@ -172,10 +170,10 @@ public final class Graph implements DrainBridge {
         }
     }
 
-    /// Has a node go by another name and driver, because its device does something else now.
+    /// Changes a node's name and driver after its device has changed its function.
     ///
-    /// @param name if another node has it, this one keeps its own
-    /// @param unused the edges that the device has given up: nothing is in flight there
+    /// @param name the new name; ignored if another node has it
+    /// @param unused the roles of child edges that the device no longer uses; they must be drained
     public void rename(Node node, String name, String driver, String... unused) {
         List<Gate> left = new ArrayList<>();
         lock.lock();
@@ -192,7 +190,7 @@ public final class Graph implements DrainBridge {
         left.forEach(this::disconnect);
     }
 
-    /// Has the user of an edge allow other changes than before.
+    /// Sets the graph changes that an edge's user allows.
     public void allow(Gate edge, Access.Changes changes) {
         edges.allow(edge, changes);
     }
@@ -215,35 +213,33 @@ public final class Graph implements DrainBridge {
         return edges.target(edge);
     }
 
-    /// Who uses a node, for people: `export 'e0'`, `node 'disk' (as its 'file')`.
+    /// The users of a node, for messages: `export 'e0'`, `node 'disk' (as its 'file')`.
     public List<String> users(Node node) {
         return edges.of(node).stream().map(Use::title).toList();
     }
 
-    /// Whether requests can come to a node: an export or the like leads to it, or to one above.
+    /// Whether a root edge leads to the node or to one of its ancestors.
     public boolean isReached(Node node) {
         Set<Node> above = edges.above(Set.of(node));
         return edges.all().stream().anyMatch(use -> use.parent() == null && above.contains(use.target()));
     }
 
-    /// Whether a node uses another, or is it.
+    /// Whether `node` is `other` or an ancestor of it.
     public boolean isAbove(Node node, Node other) {
         return below(node).contains(other);
     }
 
-    /// All edges as they are at this moment.
+    /// Describes all current edges.
     public List<EdgeReport> edges() {
         return AccessCheck.report(List.copyOf(edges.all()));
     }
 
-    /// Begins a change of these nodes: lets no request in at any root above them, and waits until
-    /// those in flight are done. Changes elsewhere go on; one of the same nodes, or of nodes above
-    /// them, is waited for.
+    /// Begins a change of the given nodes and drains all root edges above them. It waits for other changes of these
+    /// nodes or their ancestors; unrelated changes run concurrently.
     ///
-    /// @param patience how long all of it may wait
-    /// @throws BlockException with `TIMEOUT` if that was too short: it names the node that did not
-    ///     come to rest, and all is as it was before. With `GONE` if a node has left the graph, as
-    ///     one does that the awaited change reopens
+    /// @param patience the time-out for all waiting
+    /// @throws BlockException with `TIMEOUT`, naming the node that did not drain; the graph is then unchanged. With
+    ///     `GONE` if a node has left the graph, for example because another change reopened it
     public Change change(Duration patience, Node... touched) throws BlockException {
         return change(patience, Set.of(touched), Set.of());
     }
@@ -260,8 +256,8 @@ public final class Graph implements DrainBridge {
         return change;
     }
 
-    /// Closes the device of a node, which has failed, and opens it anew; holds only what reaches
-    /// it. If that fails, so do its users' requests until another call succeeds.
+    /// Closes a failed device and opens it again, suspending only the edges that lead directly to it. If that
+    /// fails, requests to the node fail until another call succeeds.
     public void renew(Node node, Change.Opening anew) throws BlockException {
         assert RequestScope.outside() : "a request changes the graph";
         try (Change change = reserve(FOREVER, Set.of(node), use -> use.target().equals(node))) {
@@ -270,8 +266,7 @@ public final class Graph implements DrainBridge {
         }
     }
 
-    /// Waits, however long it takes, until no request is in flight at or below any root above the
-    /// node, and lets none in until the result is closed.
+    /// Drains all root edges above a node, without a time-out, until the result is closed.
     @Override
     public Change drain(Node node) {
         try {
@@ -281,9 +276,9 @@ public final class Graph implements DrainBridge {
         }
     }
 
-    /// Does what [Change#replace] does, however long it takes.
+    /// Runs [Change#replace] in a change of its own, without a time-out.
     ///
-    /// @throws IllegalArgumentException if their sizes differ
+    /// @throws IllegalArgumentException if the sizes differ
     public void replace(Node before, Node after) {
         try (Change change = change(FOREVER, before, after)) {
             change.replace(before, after);
@@ -293,10 +288,9 @@ public final class Graph implements DrainBridge {
         }
     }
 
-    /// Takes a node that nothing leads to out of the graph, closes its device and gives up its
-    /// edges.
+    /// Removes an unused node, closes its device and disconnects its child edges.
     ///
-    /// @throws BlockException if something uses it, or closing failed
+    /// @throws BlockException if the node is in use, or closing failed
     public void remove(Node node) throws BlockException {
         assert RequestScope.outside() : "a request changes the graph";
         Set<Node> below = below(node);
@@ -322,7 +316,7 @@ public final class Graph implements DrainBridge {
         }
     }
 
-    /// Leaves a node to those who use it: it closes with the last edge that leads to it.
+    /// Makes a node close automatically when its last edge is disconnected.
     public void leaveToUsers(Node node) {
         lock.lock();
         try {
@@ -343,9 +337,9 @@ public final class Graph implements DrainBridge {
         }
     }
 
-    /// Leaves all nodes to those who use them; what nobody uses closes now, from the top down.
+    /// Applies [#leaveToUsers] to all nodes, and closes the unused ones top down.
     ///
-    /// @throws BlockException the first failure; the others are closed all the same
+    /// @throws BlockException the first failure; the other nodes are still closed
     public void leaveAllToUsers() throws BlockException {
         List<Gate> last = new ArrayList<>();
         lock.lock();
@@ -361,10 +355,9 @@ public final class Graph implements DrainBridge {
         end(last);
     }
 
-    /// Ends edges through which nothing goes any more, and closes what was left to their users.
+    /// Removes idle edges, and closes the nodes that were left to their users and now have none.
     ///
-    /// @throws BlockException the first failure to close a device; the others are closed all the
-    ///     same
+    /// @throws BlockException the first failure to close a device; the others are still closed
     void end(Collection<Gate> over) throws BlockException {
         Attempts<BlockException> attempts = new Attempts<>(BlockException.class);
         Deque<Gate> ending = new ArrayDeque<>(over);
@@ -405,14 +398,14 @@ public final class Graph implements DrainBridge {
         return edges;
     }
 
-    /// The node itself and all that can be reached from it.
+    /// The node and its descendants.
     Set<Node> below(Node node) {
         return edges.below(Set.of(node));
     }
 
-    /// Notes that edges lead to another node.
+    /// Records that edges now lead to another node.
     ///
-    /// @throws BlockException if its users do not agree; then they lead where they did
+    /// @throws BlockException if users conflict; the edges are then unchanged
     void lead(Collection<Gate> moved, Node from, Node target) throws BlockException {
         lock.lock();
         try {
@@ -449,7 +442,7 @@ public final class Graph implements DrainBridge {
         }
     }
 
-    /// Puts nodes that were opened anew where those of their names were.
+    /// Restores the order of the nodes after some were reopened.
     void arrange(List<String> names) {
         lock.lock();
         try {
@@ -470,7 +463,7 @@ public final class Graph implements DrainBridge {
         }
     }
 
-    /// @param holds which of the edges to the nodes, or to nodes above them, let nothing in
+    /// @param holds selects the edges to quiesce, among those to the nodes and their ancestors
     private Change reserve(Duration patience, Set<Node> touched, Predicate<Use> holds) throws BlockException {
         long deadline = System.nanoTime() + patience.toNanos();
         lock.lock();

@@ -11,8 +11,7 @@ import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import org.jspecify.annotations.Nullable;
 
-/// A device in a graph, by the name that people and the monitor call it. Two nodes are equal if
-/// they are the same.
+/// A named device in a [Graph]. Nodes are compared by identity.
 public final class Node {
     private volatile String name;
     private volatile String driver;
@@ -30,17 +29,15 @@ public final class Node {
     /// @param format empty if none is recorded
     public record Reference(String name, String format) {}
 
-    /// Keeps its own map of the children, in the given order.
+    /// Creates a node. The map of children is copied, in order.
     ///
     /// @param name unique in its graph
-    /// @param driver what kind of device it is: `raw`, `file`, `quorum`
-    /// @param filename the file at the bottom of it, as it was given; empty if there is none. Names
-    ///     in an image are relative to its folder
-    /// @param device what its users reach, which the graph closes when the node is removed
-    /// @param bare the device itself, without the filters that its common options put around it:
-    ///     for what only its driver can do
-    /// @param children the edges to the devices that it uses, by what they are to it: `file`,
-    ///     `backing`
+    /// @param driver the driver's name, such as `raw`, `file` or `quorum`
+    /// @param filename the underlying file as it was given, or empty. Names in an image are relative to its
+    ///     directory
+    /// @param device the device that users reach; the graph closes it when the node is removed
+    /// @param bare the driver's own device, without the wrappers for the common options
+    /// @param children the child edges by role, such as `file` or `backing`
     public Node(
             String name,
             String driver,
@@ -56,22 +53,22 @@ public final class Node {
         this.children = copy(children);
     }
 
-    /// A node without such filters.
+    /// Creates a node whose device has no wrappers.
     public Node(String name, String driver, String filename, BlockDevice device, Map<String, Gate> children) {
         this(name, driver, filename, device, device, children);
     }
 
-    /// Unique in its graph.
+    /// The node name, which is unique in its graph.
     public String name() {
         return name;
     }
 
-    /// What kind of device it is.
+    /// The driver's name.
     public String driver() {
         return driver;
     }
 
-    /// The file at the bottom of it, or an empty text.
+    /// The underlying file, or an empty string.
     public String filename() {
         return filename;
     }
@@ -97,29 +94,29 @@ public final class Node {
         return keepsAllocation;
     }
 
-    /// What its users reach.
+    /// The device that the node's users reach.
     public BlockDevice device() {
         return device;
     }
 
-    /// The device without the filters that its common options put around it.
+    /// The driver's own device, without the wrappers for the common options.
     public BlockDevice bare() {
         return bare;
     }
 
-    /// How far it was written to, also before it was opened anew.
+    /// The node's write tracking, which survives reopening.
     public WriteMark writes() {
         return writes;
     }
 
-    /// Its dirty bitmaps.
+    /// The node's dirty bitmaps.
     ///
-    /// @throws BlockException if what is kept of them is not possible
+    /// @throws BlockException if the stored bitmaps are invalid
     public DirtyBitmaps bitmaps() throws BlockException {
         return bare instanceof Bitmapped own ? own.bitmaps() : writes.bitmaps(bare);
     }
 
-    /// Whether a bitmap of it records what is written.
+    /// Whether the node is writable and has an enabled bitmap.
     boolean isRecording() {
         try {
             return !device.capabilities().readOnly()
@@ -138,8 +135,8 @@ public final class Node {
         }
     }
 
-    /// Has its persistent bitmaps kept in a file beside its image, if it has one. Called before
-    /// anybody uses it.
+    /// Stores the persistent bitmaps in a side file, if the image is a regular file. Called before the node has
+    /// users.
     public void keepBitmaps() throws BlockException {
         BitmapFile file = BitmapFile.beside(filename, bare);
         if (file != null) {
@@ -147,7 +144,7 @@ public final class Node {
         }
     }
 
-    /// Closes its device, and then stores what is kept beside the image as that has left it.
+    /// Closes the device and then stores the bitmap side file, which records the image's final modification time.
     void close() throws BlockException {
         try {
             device.close();
@@ -156,7 +153,7 @@ public final class Node {
         }
     }
 
-    /// Called by [Graph] before anything leads here, if this is the other one opened anew.
+    /// Takes over the write tracking and bitmaps of the node that this one reopens. Called before it has users.
     void succeed(Node before) throws BlockException {
         writes = before.writes;
         DirtyBitmaps bitmaps = bitmaps();
@@ -165,25 +162,25 @@ public final class Node {
         }
     }
 
-    /// Called by [Graph] alone.
+    /// Called only by [Graph].
     void rename(String to, String kind) {
         name = to;
         driver = kind;
     }
 
-    /// The edges to the devices that it uses at this moment, by what they are to it.
+    /// The current child edges, by role.
     public Map<String, Gate> children() {
         return children;
     }
 
-    /// Called by [Change] alone, which lets no two at a node.
+    /// Called only by the [Change] that has reserved this node.
     void addChild(String role, Gate edge) {
         Map<String, Gate> more = new LinkedHashMap<>(children);
         more.put(role, edge);
         children = copy(more);
     }
 
-    /// Called by [Change], and by [Graph] for an edge that nothing goes through.
+    /// Called by a [Change], or by [Graph] for an idle edge.
     void removeChild(String role) {
         Map<String, Gate> fewer = new LinkedHashMap<>(children);
         fewer.remove(role);

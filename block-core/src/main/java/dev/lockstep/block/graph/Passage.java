@@ -2,9 +2,8 @@ package dev.lockstep.block.graph;
 
 import dev.lockstep.block.BlockException;
 
-/// A stay in a gate, for what does not go through it: a filter's job works on the filter itself.
-/// Until it is closed it is in flight like a request, so that changes of the graph wait for it.
-/// Nothing in it may use the same gate.
+/// Counts work as in flight through a gate although it does not pass through it, as when a job operates on its
+/// filter directly. Graph changes wait until it is closed. The work must not use the same gate.
 public final class Passage implements AutoCloseable {
     private final Gate gate;
 

@@ -2,27 +2,27 @@ package dev.lockstep.block.graph;
 
 import java.util.Set;
 
-/// What the user of an edge insists on beyond what it does with the node that the edge leads to.
+/// Additional permissions of an edge, beyond those implied by its [Access].
 ///
-/// @param taken what it needs, whether it ever makes use of that or not
-/// @param refused what nobody else may need meanwhile
+/// @param taken the permissions that its user holds, whether it uses them or not
+/// @param refused the permissions that no other user may hold
 public record Permissions(Set<Permission> taken, Set<Permission> refused) {
-    /// What a node can be needed for, in the words of QEMU's block graph.
+    /// A permission of QEMU's block graph.
     public enum Permission {
-        /// To read what is the contents at one moment.
+        /// Read consistent data.
         CONSISTENT_READ,
-        /// To write anything.
+        /// Write any data.
         WRITE,
-        /// To write what is there already.
+        /// Write without changing the visible data.
         WRITE_UNCHANGED,
-        /// To make it longer or shorter.
+        /// Change the size.
         RESIZE
     }
 
-    /// Nothing.
+    /// No additional permissions.
     public static final Permissions NONE = new Permissions(Set.of(), Set.of());
 
-    /// Keeps its own sets.
+    /// Copies the sets.
     public Permissions {
         taken = Set.copyOf(taken);
         refused = Set.copyOf(refused);

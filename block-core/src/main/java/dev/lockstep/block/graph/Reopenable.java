@@ -2,15 +2,14 @@ package dev.lockstep.block.graph;
 
 import dev.lockstep.block.BlockException;
 
-/// A device that its options alone may not find again: a file has another name by now, or its name
-/// is another file's.
+/// A device whose options may not find the same file again, because the file was renamed or replaced.
 public interface Reopenable {
-    /// Holds what the device stands on, also once it is closed.
+    /// Keeps the underlying file open, even after the device closes.
     Hold hold() throws BlockException;
 
-    /// What is held until this is closed.
+    /// A reference that keeps a file open until it is closed.
     interface Hold extends AutoCloseable {
-        /// The same opening, for which the options of that device mean what is held.
+        /// Wraps an opening so that the device's file name resolves to the held file.
         Change.Opening within(Change.Opening opening);
 
         @Override

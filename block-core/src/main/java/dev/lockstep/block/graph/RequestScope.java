@@ -1,8 +1,7 @@
 package dev.lockstep.block.graph;
 
-/// Knows whether the current thread is inside a request, where assertions are enabled: a request
-/// that waited for the graph to be quiet would wait for itself. Each method returns true, to stand
-/// in an `assert`.
+/// Tracks whether the current thread is inside a request, when assertions are enabled. A request that waited for a
+/// drain would deadlock. Each method returns true, for use in an `assert`.
 final class RequestScope {
     private static final ThreadLocal<Integer> DEPTH = ThreadLocal.withInitial(() -> 0);
 

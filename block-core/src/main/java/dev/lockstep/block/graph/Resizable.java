@@ -2,27 +2,25 @@ package dev.lockstep.block.graph;
 
 import dev.lockstep.block.BlockException;
 
-/// A device whose length can change while it is open. Its [dev.lockstep.block.BlockDevice#size]
-/// changes through these calls alone, so who holds a gate to it never meets a length that the gate
-/// does not know.
+/// A device whose size can change while it is open. Its [dev.lockstep.block.BlockDevice#size] changes only through
+/// these calls, so a gate's cached size is always right.
 public interface Resizable {
-    /// Looks whether what is below has become longer, by somebody else's doing, and if so takes on
-    /// its length. What has become shorter keeps the length that was told. Does not block: it looks
-    /// at what is in memory.
+    /// Adopts the size of the underlying device if that has grown. A device that has shrunk keeps its reported
+    /// size. Does not block.
     ///
-    /// @return the length from now on
+    /// @return the new size in bytes
     long remeasure();
 
-    /// Makes the device longer, by bytes that read as zeroes, or shorter. No request is in flight.
+    /// Grows the device with zeroes, or shrinks it. No request may be in flight.
     ///
-    /// @throws BlockException with `UNSUPPORTED` if the length of this device is fixed, with
-    ///     `INVALID` if it cannot be exactly that long
+    /// @throws BlockException with `UNSUPPORTED` if the size is fixed, or `INVALID` if this exact size is not
+    ///     possible
     void resize(long bytes) throws BlockException;
 
-    /// Makes the device at least so long, by bytes that read as zeroes, while requests may be in
-    /// flight: how the file of a format grows. Does nothing if it is that long already.
+    /// Grows the device with zeroes to at least this size, while requests may be in flight. Formats grow their
+    /// files this way.
     ///
-    /// @throws BlockException with `NO_SPACE` if this device cannot grow like that
+    /// @throws BlockException with `NO_SPACE` if the device cannot grow
     default void grow(long bytes) throws BlockException {
         throw new BlockException(
                 BlockException.Kind.NO_SPACE,
@@ -35,8 +33,7 @@ public interface Resizable {
         return false;
     }
 
-    /// Whether the device takes more space than it is asked for when it grows, so that who asks
-    /// need not.
+    /// Whether the device preallocates when it grows, so that the caller need not.
     default boolean growsAhead() {
         return false;
     }
@@ -47,7 +44,7 @@ public interface Resizable {
         return false;
     }
 
-    /// Whether what a gate leads to does so.
+    /// Whether the device behind a gate preallocates when it grows.
     static boolean growsAhead(Gate gate) {
         return gate.device() instanceof Resizable below && below.growsAhead();
     }

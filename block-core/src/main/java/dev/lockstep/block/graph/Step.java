@@ -4,58 +4,56 @@ import java.util.Arrays;
 import java.util.Locale;
 import org.jspecify.annotations.Nullable;
 
-/// What a device is about to do with the file below it, so that trouble can be made just there. The
-/// names are those of QEMU's `BlkdebugEvent`; [StepObserver] is how they are told.
+/// A blkdebug event: what a format driver is about to do to its file. The names are those of QEMU's
+/// `BlkdebugEvent`, and drivers report them to a [StepObserver].
 ///
-/// Those under "never told" name what this program has no like of. They are known, so that a
-/// configuration made for QEMU is read.
+/// Events marked "never emitted" have no equivalent here. They exist so that QEMU's rule files can be read.
 public enum Step {
     /// Entries of the L1 table are written.
     L1_UPDATE,
-    /// The L1 table has become too short: a longer one gets its place.
+    /// A larger L1 table is allocated.
     L1_GROW_ALLOC_TABLE,
     /// The longer L1 table is written.
     L1_GROW_WRITE_TABLE,
-    /// The header is told of the longer L1 table.
+    /// The header is switched to the larger L1 table.
     L1_GROW_ACTIVATE_TABLE,
     /// A part of an L2 table is read.
     L2_LOAD,
-    /// Parts of an L2 table are written in their place.
+    /// Parts of an L2 table are updated in place.
     L2_UPDATE,
     /// A compressed cluster is entered into its L2 table, in memory.
     L2_UPDATE_COMPRESSED,
-    /// What an L2 table holds that moves to a new place is read.
+    /// An L2 table is read in order to copy it.
     L2_ALLOC_COW_READ,
     /// An L2 table is written to a new place.
     L2_ALLOC_WRITE,
-    /// Guest's data is read.
+    /// Guest data is read.
     READ_AIO,
-    /// Guest's data is read from the backing image.
+    /// Guest data is read from the backing image.
     READ_BACKING_AIO,
     /// A compressed cluster is read.
     READ_COMPRESSED,
-    /// Guest's data is written.
+    /// Guest data is written.
     WRITE_AIO,
     /// A compressed cluster is written.
     WRITE_COMPRESSED,
-    /// Never told: there are no machine states.
+    /// Never emitted: there is no VM state.
     VMSTATE_LOAD,
-    /// Never told.
+    /// Never emitted: there is no VM state.
     VMSTATE_SAVE,
-    /// What surrounds a write to a new cluster is read.
+    /// The rest of a newly allocated cluster is read for copy-on-write.
     COW_READ,
-    /// What surrounds a write to a new cluster is written, apart from the write.
+    /// The rest of a newly allocated cluster is written, separately from the guest's data.
     COW_WRITE,
     /// The refcount table is read, when the image is opened.
     REFTABLE_LOAD,
-    /// The refcount table has become too short.
+    /// The refcount table must grow.
     REFTABLE_GROW,
-    /// Never told: see the steps of `REFBLOCK_ALLOC`.
+    /// Never emitted: see the `REFBLOCK_ALLOC` events.
     REFTABLE_UPDATE,
     /// A refcount block is read.
     REFBLOCK_LOAD,
-    /// Never told: blocks are written as a whole by [#REFBLOCK_UPDATE_PART], which is the step that
-    /// QEMU tells too.
+    /// Never emitted: as in QEMU, refcount blocks are written under [#REFBLOCK_UPDATE_PART].
     REFBLOCK_UPDATE,
     /// A refcount block is written.
     REFBLOCK_UPDATE_PART,
@@ -63,57 +61,57 @@ public enum Step {
     REFBLOCK_ALLOC,
     /// Entries of the refcount table for new blocks are written.
     REFBLOCK_ALLOC_HOOKUP,
-    /// Never told: a new block is written like any other.
+    /// Never emitted: a new refcount block is written like any other.
     REFBLOCK_ALLOC_WRITE,
-    /// Never told, for the same reason.
+    /// Never emitted: new refcount blocks are written like any other.
     REFBLOCK_ALLOC_WRITE_BLOCKS,
     /// A longer refcount table is written.
     REFBLOCK_ALLOC_WRITE_TABLE,
-    /// The header is told of the longer refcount table.
+    /// The header is switched to the larger refcount table.
     REFBLOCK_ALLOC_SWITCH_TABLE,
     /// Clusters are allocated.
     CLUSTER_ALLOC,
-    /// Room for a compressed cluster is allocated.
+    /// Space for a compressed cluster is allocated.
     CLUSTER_ALLOC_BYTES,
-    /// References to clusters are taken away.
+    /// The refcounts of clusters are decremented.
     CLUSTER_FREE,
     /// A flush begins.
     FLUSH_TO_OS,
     /// A flush goes to the disk.
     FLUSH_TO_DISK,
-    /// What surrounds the beginning of an unaligned write is read.
+    /// The head block of an unaligned write is read.
     PWRITEV_RMW_HEAD,
-    /// It has been read.
+    /// The head block of an unaligned write has been read.
     PWRITEV_RMW_AFTER_HEAD,
-    /// What surrounds the end of an unaligned write is read.
+    /// The tail block of an unaligned write is read.
     PWRITEV_RMW_TAIL,
-    /// It has been read.
+    /// The tail block of an unaligned write has been read.
     PWRITEV_RMW_AFTER_TAIL,
-    /// Something is written.
+    /// A write begins.
     PWRITEV,
-    /// Something is zeroed.
+    /// A zero request begins.
     PWRITEV_ZERO,
-    /// The write or zero has ended, whichever way.
+    /// A write or zero request has ended, successfully or not.
     PWRITEV_DONE,
-    /// Never told: no image is emptied in place.
+    /// Never emitted: no image is emptied in place.
     EMPTY_IMAGE_PREPARE,
-    /// The end of the L1 table is written with zeroes, since the disk becomes shorter.
+    /// The end of the L1 table is zeroed, because the disk shrinks.
     L1_SHRINK_WRITE_TABLE,
-    /// The L2 tables are freed that it led to.
+    /// The L2 tables beyond the new end are freed.
     L1_SHRINK_FREE_L2_CLUSTERS,
-    /// What was read is kept by a copy-on-read filter.
+    /// A copy-on-read filter writes the data that it read.
     COR_WRITE,
-    /// The file is made longer.
+    /// The file grows.
     CLUSTER_ALLOC_SPACE,
-    /// Once, when the observer comes into being.
+    /// Emitted once, when the observer is created.
     NONE;
 
-    /// QEMU's name of it: `l2_load`.
+    /// QEMU's name for the event, such as `l2_load`.
     public String label() {
         return name().toLowerCase(Locale.ROOT);
     }
 
-    /// The one of this name, or null.
+    /// The event with this name, or null.
     public static @Nullable Step of(String label) {
         return Arrays.stream(values())
                 .filter(step -> step.label().equals(label))

@@ -2,27 +2,25 @@ package dev.lockstep.block.graph;
 
 import dev.lockstep.block.BlockDevice;
 
-/// A device that wants to know what the device above it is about to do, as `blkdebug` does. The one
-/// above looks for it once, with [#below]; where there is none its calls do nothing.
+/// A device that observes the events of its parent, as `blkdebug` does. The parent looks it up once with [#below].
 @FunctionalInterface
 public interface StepObserver {
-    /// Takes note of what is about to happen. Its caller may hold locks: this blocks only where
-    /// somebody set a breakpoint, and means to hold up all that these locks hold up.
+    /// Reports an event that is about to happen. The caller may hold locks, so this blocks only at a breakpoint.
     void before(Step step);
 
-    /// The observer that a gate leads to now, or one that takes no interest.
+    /// The observer behind a gate, or one that does nothing.
     static StepObserver below(Gate gate) {
         return of(gate.device());
     }
 
-    /// The device if it is an observer, or one that takes no interest.
+    /// The device if it is an observer, or an observer that does nothing.
     static StepObserver of(BlockDevice device) {
         return device instanceof StepObserver observer ? observer : Nobody.INSTANCE;
     }
 
-    /// Takes no interest. One constant class, so that a call of it costs a comparison.
+    /// The observer that does nothing. It is a single class, so the JIT compiler reduces a call to a comparison.
     enum Nobody implements StepObserver {
-        /// The only one.
+        /// The only instance.
         INSTANCE;
 
         @Override

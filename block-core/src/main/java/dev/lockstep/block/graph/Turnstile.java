@@ -5,7 +5,7 @@ import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.BooleanSupplier;
 
-/// Counts the requests in flight through a [Gate], and keeps new ones out while that is shut.
+/// Counts the requests in flight through a [Gate], and blocks new ones while it is quiesced.
 final class Turnstile {
     /// The sign bit of [#state]; the other bits count the requests in flight.
     private static final long SHUT = Long.MIN_VALUE;
@@ -37,7 +37,7 @@ final class Turnstile {
         }
     }
 
-    /// Has everybody who waits here look again.
+    /// Wakes all waiting threads so that they check their conditions again.
     void wakeAll() {
         lock.lock();
         try {
@@ -47,7 +47,7 @@ final class Turnstile {
         }
     }
 
-    /// Waits until the gate is open, or `givesUp` says so after a [#wakeAll].
+    /// Waits until the gate is open, or until `givesUp` is true after a [#wakeAll].
     void awaitOpen(BooleanSupplier givesUp) {
         lock.lock();
         try {
@@ -89,9 +89,9 @@ final class Turnstile {
         }
     }
 
-    /// Waits until nothing is in flight, or until the gate is open.
+    /// Waits until nothing is in flight, or until the gate is opened.
     ///
-    /// @return whether it is shut and quiet
+    /// @return whether it is quiesced and drained
     boolean awaitQuiet() {
         lock.lock();
         try {
@@ -104,10 +104,10 @@ final class Turnstile {
         }
     }
 
-    /// Waits until nothing is in flight, at most until [System#nanoTime] is at `deadline`. An
-    /// interrupt does not end the wait: it is kept for whoever looks next.
+    /// Waits until nothing is in flight, or until [System#nanoTime] reaches `deadline`. An interrupt does not end
+    /// the wait; the interrupt status is preserved.
     ///
-    /// @return whether nothing is
+    /// @return whether the gate is drained
     boolean awaitQuiet(long deadline) {
         boolean interrupted = false;
         lock.lock();

@@ -6,14 +6,14 @@ import java.util.List;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/// An edge as the graph knows it.
+/// The graph's description of an edge.
 ///
-/// @param number higher than that of every edge before
+/// @param number increases with each new edge
 /// @param target the node that it leads to
-/// @param parent the node that it belongs to; null for a root
-/// @param user who has the root, for people: `export 'e0'`
-/// @param purpose what the target is to that user: `root`, or what it will be to a new node
-/// @param asked the node that it was made for
+/// @param parent the node that owns it; null for a root
+/// @param user the user of a root, for messages: `export 'e0'`
+/// @param purpose `root`, or the role that the edge will have for a new parent
+/// @param asked the node for which it was made
 record Use(
         long number,
         Gate gate,
@@ -44,12 +44,12 @@ record Use(
         return access.sharing() == Access.Sharing.INSERTED || access.sharing() == Access.Sharing.PERMANENT;
     }
 
-    /// Whether no node has the edge, nor will have it.
+    /// Whether the edge has no parent and will not get one.
     boolean isRoot() {
         return parent == null && purpose.equals("root");
     }
 
-    /// Why a node stays that others use.
+    /// The error for an attempt to remove a node that is in use.
     static BlockException refusal(Node node, List<Use> uses) {
         for (Use use : uses) {
             if (use.parent() != null && use.role().equals("backing")) {
@@ -64,7 +64,7 @@ record Use(
                 "Node %s is in use by %s".formatted(node.name(), uses.getFirst().title()));
     }
 
-    /// Who uses the target, for people.
+    /// The edge's user, for messages.
     String title() {
         if (parent == null) {
             return user;
@@ -72,7 +72,7 @@ record Use(
         return "node '%s' (as its '%s')".formatted(parent.name(), role());
     }
 
-    /// The same, with what it uses the target for.
+    /// The edge's user, target and role, for messages.
     String whole() {
         return "%s (uses node '%s' as '%s' child)"
                 .formatted(
@@ -81,7 +81,7 @@ record Use(
                         parent == null ? purpose : role());
     }
 
-    /// What the target is to the parent; empty for a root.
+    /// The target's role for the parent; empty for a root.
     String role() {
         return parent == null
                 ? ""

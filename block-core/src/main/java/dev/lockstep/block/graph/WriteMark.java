@@ -8,9 +8,8 @@ import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 
-/// How far a node was ever written to, a position beyond which the next write is told of, and the
-/// dirty bitmaps of a disk that has none of its own. It counts what was asked for, also if it
-/// failed. Used by any number of threads.
+/// Tracks the writes to a node: the highest offset, the write threshold, and the dirty bitmaps of a format that has
+/// none of its own. Failed writes count too. Thread-safe.
 public final class WriteMark {
     private static final long NONE = Long.MAX_VALUE;
 
@@ -20,16 +19,16 @@ public final class WriteMark {
     private final AtomicReference<@Nullable DirtyBitmaps> bitmaps = new AtomicReference<>();
     private volatile @Nullable BitmapFile kept;
 
-    /// Hears of the first write beyond a threshold.
+    /// Receives the first write beyond a threshold.
     @FunctionalInterface
     public interface Listener {
-        /// Called by the thread that writes; does not block. There is no threshold any more.
+        /// Called on the writing thread, after the threshold has been cleared. Must not block.
         ///
-        /// @param end where the write ends
+        /// @param end the end offset of the write
         void exceeded(long threshold, long end);
     }
 
-    /// Where the furthest write ended.
+    /// The highest end offset of any write.
     public long highest() {
         return highest.get();
     }
@@ -40,18 +39,18 @@ public final class WriteMark {
         return set == NONE ? 0 : set;
     }
 
-    /// Has the next write that ends beyond a position told of. Another threshold is forgotten.
+    /// Sets the write threshold, replacing any previous one.
     ///
-    /// @param bytes the position; 0 for none
+    /// @param bytes the offset; 0 for none
     public void tellBeyond(long bytes, Listener told) {
         threshold.set(NONE);
         listener = told;
         threshold.set(bytes == 0 ? NONE : bytes);
     }
 
-    /// The bitmaps that are marked here.
+    /// The bitmaps that these writes mark.
     ///
-    /// @param disk what has them
+    /// @param disk the device that they describe
     DirtyBitmaps bitmaps(BlockDevice disk) {
         DirtyBitmaps found = bitmaps.get();
         if (found != null) {
@@ -62,19 +61,19 @@ public final class WriteMark {
         return first == null ? none : first;
     }
 
-    /// Whether one of them records.
+    /// Whether a bitmap is enabled.
     boolean isRecording() {
         DirtyBitmaps marked = bitmaps.get();
         return marked != null && marked.isRecording();
     }
 
-    /// Has persistent bitmaps kept in a file, with those that are there.
+    /// Adopts the bitmaps of a side file, and stores persistent bitmaps there.
     void keep(BitmapFile file) {
         kept = file;
         bitmaps.set(file.live());
     }
 
-    /// Stores those of [#keep]. Nothing writes to the disk.
+    /// Stores the side file, if there is one. No write may be in flight.
     void store() throws BlockException {
         BitmapFile file = kept;
         if (file != null) {
@@ -82,7 +81,7 @@ public final class WriteMark {
         }
     }
 
-    /// Marks what a request that was let in is about to change.
+    /// Marks the range that a request is about to change.
     void changes(long offset, long length) throws BlockException {
         DirtyBitmaps marked = bitmaps.get();
         if (marked != null) {
@@ -91,7 +90,7 @@ public final class WriteMark {
         }
     }
 
-    /// The same, unless it would have to wait. Returns whether it is done.
+    /// Marks a range if that is possible without blocking, and returns whether it was.
     boolean changesNow(long offset, long length) {
         DirtyBitmaps marked = bitmaps.get();
         boolean ready = marked == null || marked.isReady();
@@ -101,7 +100,7 @@ public final class WriteMark {
         return ready;
     }
 
-    /// Goes with a disk that may have another length by now.
+    /// Resizes the bitmaps to the disk's current size.
     void resized(long bytes) {
         DirtyBitmaps marked = bitmaps.get();
         if (marked != null) {

@@ -1,24 +1,20 @@
-/// How devices are joined.
+/// The block graph: nodes, the edges between them, and changes under I/O.
 ///
-/// Every edge of the block graph, from a parent device to its child or from an export to its root,
-/// is a [Gate]. The gate is the one place that checks a request (range, permission, alignment),
-/// emulates what the child lacks, counts what is in flight, and can be shut: that is how the graph
-/// changes under running I/O.
+/// Every edge, from a parent to its child or from an export to its node, is a [Gate]. The gate checks each request
+/// (range, permission, alignment), emulates what the child lacks, and counts requests in flight. It can be
+/// quiesced, which is how the graph changes while in use.
 ///
-/// A [Graph] has the named nodes and knows who uses each, and how ([Access]): two writers that do
-/// not agree are refused with both their names. What runs is changed in a [Change].
+/// A [Graph] holds the named nodes and the [Access] of each user, and rejects conflicting writers. A [Change]
+/// modifies it as a transaction.
 ///
-/// Rules that keep changing the graph free of deadlock:
+/// These rules prevent deadlock:
 ///
-/// - Drain from the roots: shut the gates of exports and jobs and wait for them first; an inner
-///   gate is shut only when everything above it is quiet.
-/// - A request never changes the graph. A change has its nodes and all above them to itself;
-/// changes
-///   of other nodes go on beside it. No lock is held while requests are waited for, and only up to
-/// a
-///   deadline.
-/// - A dead child does not drain itself: [Gate#fail] poisons the edge, the child aborts what it has
-///   in flight, and the count falls to zero by itself.
+/// - Drain from the roots. Quiesce and drain the gates of exports and jobs first; quiesce an inner gate only when
+///   everything above it is drained.
+/// - A request never changes the graph.
+/// - A change reserves its nodes and their ancestors. Changes of other nodes run concurrently.
+/// - No lock is held while waiting for requests, and the wait has a deadline.
+/// - A dead child cannot be drained. [Gate#fail] fails the edge and makes the child abort its requests.
 @NullMarked
 package dev.lockstep.block.graph;
 

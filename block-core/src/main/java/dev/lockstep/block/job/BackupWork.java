@@ -35,11 +35,11 @@ import java.util.Set;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Copies a disk as it is when the job is made, while a guest goes on writing to it.
+/// The driver of a backup job, which copies a disk as it was at [#begin] while the guest keeps writing.
 ///
-/// What the guest is about to overwrite is copied before that, into an overlay whose store is the
-/// target. The rest is copied by writing into the overlay what it shows already: that never
-/// changes, so it does not matter who comes first.
+/// A copy-before-write filter saves old data into an overlay whose store is the target. The background copy writes
+/// into that overlay the data that it already shows. That data never changes, so the order of the two copies does
+/// not matter.
 public final class BackupWork implements LiveWork {
     private static final Logger LOG = LoggerFactory.getLogger(BackupWork.class);
 
@@ -62,19 +62,19 @@ public final class BackupWork implements LiveWork {
     private final LiveOptions options;
     private final Gate writing;
 
-    /// What is copied at once: whole clusters of the target, if they are not huge.
+    /// The unit of copying in bytes: the target's cluster size, within limits.
     private final int unit;
 
-    /// Whether an image below the target has the rest of a cluster that is copied in part.
+    /// Whether the target has a backing image that supplies the rest of a partly copied cluster.
     private final boolean filledFromBelow;
 
     private final JobFilter inserted;
     private final BufferOverlay moment;
 
-    /// Where the job's requests are in flight.
+    /// The edge on which the job's requests count as in flight.
     private final Gate root;
 
-    /// What is to be copied, in steps of [#unit].
+    /// The ranges to copy; one bit per [#unit].
     private ClusterBitmap wanted;
 
     private Ended ended = _ -> {};
@@ -82,7 +82,7 @@ public final class BackupWork implements LiveWork {
     /// Whether the filter is in the write path, which fixes the backup's point in time.
     private volatile boolean begun;
 
-    /// Hears how a backup ended.
+    /// Receives the outcome of a backup.
     @FunctionalInterface
     public interface Ended {
         /// Called once.
@@ -91,13 +91,12 @@ public final class BackupWork implements LiveWork {
         void tell(boolean whole);
     }
 
-    /// Does nothing before [#begin].
+    /// Prepares a backup. The caller must commit [#begin] before it starts the job, or the job fails.
     ///
-    /// @param compress whether the target keeps the data compressed
-    /// @param discardSource whether what is on the target is discarded on the source, if that can
-    ///     be changed
+    /// @param compress whether to write compressed clusters
+    /// @param discardSource whether to discard copied ranges on the source, if it is writable
     /// @param leastUnit as for [CopyBeforeWrite#clusterBytes(long)]
-    /// @throws BlockException if the nodes differ in length, or one is not free for this
+    /// @throws BlockException if the sizes differ or another user of a node conflicts
     public BackupWork(
             LiveOptions options, Node source, Node target, boolean compress, boolean discardSource, long leastUnit)
             throws BlockException {
@@ -143,17 +142,16 @@ public final class BackupWork implements LiveWork {
         filter[0].copies(() -> bytes(left()));
     }
 
-    /// The nodes that must come to rest for [#begin].
+    /// The nodes that the change for [#begin] must include.
     public List<Node> touched() {
         return List.of(inserted.below(), inserted.node());
     }
 
-    /// Copies only what is marked, in whole clusters of the target: there may be nothing below it
-    /// yet that could fill up the rest of one.
+    /// Limits the backup to the marked ranges, rounded to whole clusters of the target, which may not have a
+    /// backing image yet.
     ///
-    /// @param granularity how many bytes a bit stands for
-    /// @throws BlockException if the guest's writes would leave parts of the target's clusters
-    ///     without what belongs there
+    /// @param granularity bytes per bit
+    /// @throws BlockException if the target's clusters are too large to be copied whole
     public void copyOnly(ClusterBitmap marked, long granularity) throws BlockException {
         if (writing.compressedUnit() > unit && !filledFromBelow) {
             throw new BlockException(
@@ -166,14 +164,14 @@ public final class BackupWork implements LiveWork {
         wanted.cover(marked, granularity, unit, moment.size());
     }
 
-    /// Has somebody hear how it ends.
+    /// Sets the listener for the outcome.
     public void tell(Ended told) {
         ended = told;
     }
 
-    /// What is to be copied, and is not on the target yet.
+    /// The ranges that remain to be copied.
     ///
-    /// @param granularity how many bytes a bit is to stand for
+    /// @param granularity bytes per bit of the result
     public ClusterBitmap left(long granularity) {
         ClusterBitmap left = new ClusterBitmap(Math.ceilDiv(moment.size(), granularity));
         left.cover(left(), unit, granularity, moment.size());
@@ -189,14 +187,14 @@ public final class BackupWork implements LiveWork {
         return left;
     }
 
-    /// Keeps the disk as it is from now on.
+    /// Inserts the filter, which fixes the backup's point in time.
     public void begin(Change change) throws BlockException {
         inserted.insert(change);
         begun = true;
         change.orElse(() -> begun = false);
     }
 
-    /// Ends a backup that was not begun.
+    /// Releases a backup that was not begun.
     public void discard() throws BlockException {
         inserted.end();
     }
@@ -205,8 +203,7 @@ public final class BackupWork implements LiveWork {
         return new BufferOverlay("backup of " + disk.description(), disk, store, unit, ByteBudget.unlimited());
     }
 
-    /// The guest has not written there yet, and cannot meanwhile. A source that keeps its space harms
-    /// no backup.
+    /// Runs before the guest can write to the range. A failure does not affect the backup.
     private static void discard(Gate source, long offset, long length) {
         try {
             source.discard(offset, length);
@@ -255,7 +252,7 @@ public final class BackupWork implements LiveWork {
         try {
             writing.flush();
         } catch (BlockException e) {
-            // Nobody knows what of it has reached the target.
+            // After a failed flush it is unknown which data reached the target.
             moment.drop(0, size);
             throw e;
         }
@@ -266,7 +263,7 @@ public final class BackupWork implements LiveWork {
         return Math.min(moment.size(), clusters.count() * unit);
     }
 
-    /// Copies nothing that only images below the source's own have.
+    /// Excludes the ranges that only backing images provide (`sync=top`).
     private void leaveOutBelow(CopyControl control) throws BlockException {
         long size = moment.size();
         for (long at = 0; at < size; ) {
@@ -294,7 +291,7 @@ public final class BackupWork implements LiveWork {
         }
     }
 
-    /// The disk as it was, for the job alone.
+    /// The job's view of the disk at the backup's point in time.
     private static final class Moment extends FilterDevice {
         private static final long EXTENTS_BYTES = 32 << 20;
 
@@ -353,14 +350,14 @@ public final class BackupWork implements LiveWork {
         }
     }
 
-    /// A guest's write goes on although its old bytes could not be copied; then there is no backup.
+    /// Fails if old data could not be saved. The guest's write has proceeded, so the backup is invalid.
     private void requireWhole() throws BlockException {
         if (inserted.node().device() instanceof SnapshotSource kept) {
             Gate _ = kept.snapshot();
         }
     }
 
-    /// What the overlay has itself is on the target.
+    /// Selects wanted ranges that the overlay does not hold yet; those that it holds are on the target.
     private Selection.Part part(Extent extent) {
         Selection.Part part = Selection.marked(extent, wanted, unit);
         return new Selection.Part(part.length(), extent.depth() != 1 && part.taken());
@@ -372,8 +369,7 @@ public final class BackupWork implements LiveWork {
         ended.tell(true);
     }
 
-    /// What was written to the target and not flushed may be lost there, so that it counts as not
-    /// copied unless a flush succeeds.
+    /// Copied data counts as copied only if the target can be flushed.
     @Override
     public void abort() {
         try {

@@ -9,20 +9,22 @@ import dev.lockstep.block.copy.Selection;
 import dev.lockstep.block.copy.Sink;
 import dev.lockstep.block.graph.Gate;
 
-/// Copies what is allocated in the layers above a base image into the base, which then reads as the
-/// top of the chain up to the top's length.
+/// An offline commit, which copies the data allocated above a base image into the base. The base then has the
+/// content of the top image, up to the top's size.
 public final class CommitJob extends Job {
     static final CopyOptions OPTIONS = CopyOptions.DEFAULT.with(false, true);
 
-    /// @param top the image at the top, which nobody writes to
-    /// @param layers how many images lie above the base, the top included
-    /// @param base a writable edge to the base, which is grown if it is shorter than the top
-    /// @throws BlockException if it cannot grow
+    /// Prepares the commit.
+    ///
+    /// @param top the top image, which must have no writer
+    /// @param layers the number of images above the base, including the top
+    /// @param base a writable edge to the base, which is grown if it is smaller than the top
+    /// @throws BlockException if the base cannot grow
     public CommitJob(Gate top, int layers, Gate base) throws BlockException {
         super(copy(top, layers, base, OPTIONS, CopyControl.NONE), base, top.size());
     }
 
-    /// The copy without a job around it; `control` paces it and decides about its failures.
+    /// Creates the copy alone. `control` paces it and handles its errors.
     static DeviceCopy copy(Gate top, int layers, Gate base, CopyOptions options, CopyControl control)
             throws BlockException {
         if (base.size() < top.size()) {

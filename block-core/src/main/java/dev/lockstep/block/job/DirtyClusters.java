@@ -2,11 +2,11 @@ package dev.lockstep.block.job;
 
 import dev.lockstep.block.bitmap.ClusterBitmap;
 
-/// What has been written since somebody last took note of it. Any thread adds, one takes.
+/// The dirty bitmap of a mirror. Any thread may add ranges; one thread takes them.
 final class DirtyClusters {
     private final long diskBytes;
 
-    /// How many bytes are noted as one.
+    /// The granularity in bytes.
     private final int unit;
 
     private volatile ClusterBitmap current;
@@ -17,8 +17,8 @@ final class DirtyClusters {
         current = new ClusterBitmap(Math.ceilDiv(diskBytes, (long) unit));
     }
 
-    /// Adds a range that has just been written. Whoever takes the set meanwhile may have read the
-    /// range before, so it is added to the next set too.
+    /// Marks a range that has just been written. If the bitmap is taken meanwhile, the range is marked in the next
+    /// one too.
     void add(long offset, long length) {
         if (length == 0) {
             return;
@@ -30,7 +30,7 @@ final class DirtyClusters {
         } while (set != current);
     }
 
-    /// Forgets the clusters that lie wholly in a range, which is about to be read.
+    /// Clears the clusters that lie entirely in a range that is about to be read.
     void remove(long offset, long length) {
         ClusterBitmap set = current;
         long end = offset + length;
@@ -49,7 +49,7 @@ final class DirtyClusters {
         return current.count() * unit;
     }
 
-    /// Returns what was added and begins an empty set.
+    /// Returns the current bitmap and starts an empty one.
     ClusterBitmap take() {
         ClusterBitmap taken = current;
         current = new ClusterBitmap(taken.size());

@@ -4,40 +4,40 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.copy.DeviceCopy;
 import dev.lockstep.block.graph.Gate;
 
-/// Work on whole images that takes a while: a copy of some of what one of them shows.
+/// An offline operation on images, implemented as a copy of selected ranges.
 public abstract sealed class Job permits CommitJob, RebaseJob {
     private final DeviceCopy copy;
     private final Gate written;
     private final long totalBytes;
 
-    /// @param written what the copy writes to
-    /// @param totalBytes how long the image is that it looks at
+    /// @param written the copy's target
+    /// @param totalBytes the size of the source image
     Job(DeviceCopy copy, Gate written, long totalBytes) {
         this.copy = copy;
         this.written = written;
         this.totalBytes = totalBytes;
     }
 
-    /// Does it, once, and makes durable what it wrote.
+    /// Runs the job and flushes the target. Call it once.
     ///
-    /// @throws BlockException if something could not be read or written, or what [#cancel] was
-    ///     given; a guest of the image at the top sees what it saw before
+    /// @throws BlockException on an I/O error, or the cause given to [#cancel]; the top image's visible content is
+    ///     unchanged
     public final void run() throws BlockException {
         copy.run();
         written.flush();
     }
 
-    /// Ends it soon.
+    /// Makes [#run] throw `cause` soon.
     public final void cancel(BlockException cause) {
         copy.cancel(cause);
     }
 
-    /// How many bytes are dealt with.
+    /// The number of bytes processed.
     public final long doneBytes() {
         return copy.doneBytes();
     }
 
-    /// How many there are.
+    /// The total number of bytes to process.
     public final long totalBytes() {
         return totalBytes;
     }

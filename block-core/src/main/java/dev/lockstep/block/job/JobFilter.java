@@ -21,31 +21,30 @@ import java.util.Objects;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// A filter that a job puts above a node while that is in use, and the job's own edges, which go
-/// with it.
+/// The filter that a job inserts above a node, with the job's own edges, which are removed with it.
 ///
 /// @param node the filter
-/// @param edges what [#connect] made
+/// @param edges the edges made by [#connect]
 record JobFilter(Graph graph, Node node, List<Gate> edges) {
     private static final Logger LOG = LoggerFactory.getLogger(JobFilter.class);
 
-    /// Makes the filter from the edge to what is below it.
+    /// Creates the filter's device from the edge to its child.
     interface Maker {
         BlockDevice over(Gate edge) throws BlockException;
     }
 
-    /// What a job writes whole: a target may get what lies below it only in the end, which would
-    /// not show through the rest of a cluster.
+    /// The unit in which a job writes. The target may get its backing image only at the end, and that would not
+    /// show through the rest of a partly written cluster.
     static int unit(Gate target) {
         return Math.max(
                 target.compressedUnit(),
                 Math.min(CopyBuffers.BYTES, target.capabilities().preferredBlockSize()));
     }
 
-    /// Makes a filter that nothing uses yet.
+    /// Creates a filter that is not inserted yet.
     ///
-    /// @param name what the filter is called; empty for a name that nobody chose
-    /// @param others its edges to other nodes, by role, which belong to it from now on
+    /// @param name the node name; empty to generate one
+    /// @param others further child edges by role, which the filter takes over
     static JobFilter make(Graph graph, Node below, String name, String driver, Map<String, Gate> others, Maker maker)
             throws BlockException {
         String called = name.isEmpty() ? graph.freshName() : name;
@@ -63,26 +62,25 @@ record JobFilter(Graph graph, Node node, List<Gate> edges) {
         }
     }
 
-    /// What it is above: another node than at first if that was opened again meanwhile. Once it is
-    /// gone, itself.
+    /// The filter's current child, which may have been reopened; the filter itself once it has been removed.
     Node below() {
         Node found = graph.target(Objects.requireNonNull(node.children().get("file")));
         return Objects.requireNonNullElse(found, node);
     }
 
-    /// The edges that go with it.
+    /// All edges that are removed with the filter.
     Collection<Gate> own() {
         List<Gate> own = new ArrayList<>(edges);
         own.addAll(node.children().values());
         return own;
     }
 
-    /// Has all users of the node below go through the filter.
+    /// Redirects the users of the child through the filter.
     void insert(Change change) throws BlockException {
         change.replace(below(), node);
     }
 
-    /// The same by itself; a filter that does not fit in is gone.
+    /// Inserts the filter in a change of its own, and removes the node if that fails.
     JobFilter inserted(Duration patience) throws BlockException {
         try (Change change = graph.change(patience, below(), node)) {
             insert(change);
@@ -94,7 +92,7 @@ record JobFilter(Graph graph, Node node, List<Gate> edges) {
         }
     }
 
-    /// Makes an edge for the job. If the node's users do not agree to it, the filter goes.
+    /// Makes an edge for the job. On a conflict the filter is removed.
     Gate connect(Node to, LiveOptions options, Access access) throws BlockException {
         try {
             Gate edge = graph.connect(to, options.user(), access);
@@ -109,10 +107,10 @@ record JobFilter(Graph graph, Node node, List<Gate> edges) {
         }
     }
 
-    /// Takes it away, if it is still there: its users go to what is below it. Requests are waited
-    /// for as long as they take, and let in again every now and then.
+    /// Removes the filter if it is still present, and redirects its users to its child. Retries until the requests
+    /// in flight have drained.
     ///
-    /// @param patience how long they are kept out at once
+    /// @param timeout how long each attempt may suspend new requests
     void remove(Duration patience) throws BlockException {
         if (!graph.nodes().contains(node)) {
             return;
@@ -136,9 +134,9 @@ record JobFilter(Graph graph, Node node, List<Gate> edges) {
         }
     }
 
-    /// Closes it and the job's edges. Nobody else uses it any more.
+    /// Closes the unused filter and the job's edges.
     ///
-    /// @throws BlockException if what nobody uses without it could not be closed
+    /// @throws BlockException if a node that only the filter used fails to close
     void end() throws BlockException {
         for (Gate edge : edges) {
             try {

@@ -7,10 +7,10 @@ import java.util.List;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 
-/// Jobs of which all succeed or none: each waits for the others when its work is done, and all are
-/// given up when one fails or is cancelled.
+/// The jobs of a grouped transaction, which all succeed or all fail. Each waits for the others when its work is
+/// done, and all are cancelled when one fails or is cancelled.
 public final class JobGroup {
-    /// Guards: all that follows. `changed` wakes jobs that wait for the others.
+    /// Guards the fields below. `changed` wakes jobs that wait for the others.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final Condition changed = lock.newCondition();
@@ -20,7 +20,7 @@ public final class JobGroup {
     private int committing;
     private boolean failed;
 
-    /// Counts on one more job, which is added before it starts: others may be done by then.
+    /// Announces one more job, so that the others wait for it even if they finish before it is added.
     public void expect() {
         lock.lock();
         try {
@@ -40,7 +40,7 @@ public final class JobGroup {
         }
     }
 
-    /// Waits until all have done their work.
+    /// Waits until all jobs have done their work.
     ///
     /// @throws BlockException if one has failed
     void awaitOthers() throws BlockException {
@@ -57,9 +57,9 @@ public final class JobGroup {
         }
     }
 
-    /// Waits until all may change the graph. From then on none can be given up.
+    /// Waits until all jobs may change the graph. None can be cancelled afterwards.
     ///
-    /// @throws BlockException if one was, or has failed
+    /// @throws BlockException if one was cancelled or has failed
     void beginCommit() throws BlockException {
         lock.lock();
         try {
@@ -79,7 +79,7 @@ public final class JobGroup {
         }
     }
 
-    /// Whether one has failed or was given up.
+    /// Whether a job has failed or was cancelled.
     boolean hasFailed() {
         lock.lock();
         try {
@@ -89,20 +89,20 @@ public final class JobGroup {
         }
     }
 
-    /// Fails if one has.
+    /// Throws if a job has failed or was cancelled.
     void throwIfFailed() throws BlockException {
         if (hasFailed()) {
             throw new BlockException(Kind.GONE, "another job of its transaction has failed");
         }
     }
 
-    /// Gives all of them up, if nobody has.
+    /// Cancels all jobs, once.
     void fail() {
         for (LiveJob job : giveUp()) {
             try {
                 job.cancel(true);
             } catch (BlockException _) {
-                // It is ending already.
+                // The job is already ending.
             }
         }
     }
@@ -121,7 +121,7 @@ public final class JobGroup {
         }
     }
 
-    /// The jobs, of which one was told to change the graph.
+    /// The jobs of the group.
     List<LiveJob> jobs() {
         lock.lock();
         try {

@@ -26,12 +26,12 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Where a job is in its life, and what it was told. Its threads ask here before every step: they
-/// wait for their turn, rest while the job is paused, and learn that it was cancelled.
+/// The status of a job and the commands that it has received. Its threads call it before each step to apply the
+/// rate limit, to pause, and to detect cancellation.
 final class JobState implements CopyControl {
     private static final Logger LOG = LoggerFactory.getLogger(JobState.class);
 
-    /// How long a job waits that tries again whatever happens.
+    /// The delay before a request is retried under `on-error=ignore`.
     private static final long AGAIN_NANOS = TimeUnit.MILLISECONDS.toNanos(200);
 
     private final LiveJob job;
@@ -40,7 +40,7 @@ final class JobState implements CopyControl {
     private final LiveListener listener;
     private volatile IntConsumer copied = _ -> {};
 
-    /// Guards: all that follows. `changed` wakes the job's threads.
+    /// Guards the fields below. `changed` wakes the job's threads.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final Condition changed = lock.newCondition();
@@ -52,15 +52,15 @@ final class JobState implements CopyControl {
     private int resting;
     private boolean givenUp;
 
-    /// Whether its first piece has had its turn. That is copied whatever comes meanwhile: who stops
-    /// a job as soon as it has begun finds the same each time, however busy the machine is.
+    /// Whether the first chunk has been admitted. It is always copied, so a job that is paused right after its
+    /// start shows the same progress regardless of load.
     private boolean begun;
 
     private boolean commits;
     private boolean reported;
     private @Nullable BlockException ignored;
 
-    /// @param leavesOut as [LiveWork#leavesOut] says
+    /// @param leavesOut see [LiveWork#leavesOut]
     JobState(LiveJob job, JobTerms terms, boolean leavesOut, LiveListener listener) {
         this.job = job;
         this.terms = terms;
@@ -69,7 +69,7 @@ final class JobState implements CopyControl {
         turns.limit(terms.bytesPerSecond());
     }
 
-    /// Tells somebody of every step of its copies, on their threads and outside the lock.
+    /// Sets a listener for each copy step. It runs on the copy's threads, outside the lock.
     void tellSteps(IntConsumer bytes) {
         copied = bytes;
     }
@@ -86,22 +86,22 @@ final class JobState implements CopyControl {
         return locked(turns::bytesPerSecond);
     }
 
-    /// Whether somebody has said that; a pause only until it is over.
+    /// Whether the job has received a verb; for a pause, whether it is still in effect.
     boolean wasTold(Verb verb) {
         return locked(() -> told.contains(verb));
     }
 
-    /// Whether it is to end at once, and its result is of no use.
+    /// Whether the job was cancelled, so that its result is invalid.
     boolean isGivenUp() {
         return locked(() -> givenUp);
     }
 
-    /// Counts it as given up, because another job of its group was or has failed.
+    /// Marks the job as cancelled because another job of its group failed or was cancelled.
     void abandon() {
         boolean _ = locked(() -> givenUp = true);
     }
 
-    /// Fails if something could not be read and was left out.
+    /// Throws if unreadable data was skipped.
     void throwIgnored() throws BlockException {
         BlockException cause = locked(() -> ignored);
         if (cause != null) {
@@ -118,7 +118,8 @@ final class JobState implements CopyControl {
         }
     }
 
-    /// Ends its life. Whoever asks for the status once he has heard of the end finds it ended.
+    /// Concludes the job. The lock ensures that a client that has received the final event also sees the final
+    /// status.
     void end() {
         lock.lock();
         try {
@@ -132,16 +133,16 @@ final class JobState implements CopyControl {
         }
     }
 
-    /// The lock is held, so that changes are told in their order.
+    /// Requires the lock, so that status changes are reported in order.
     private void become(Status next) {
         status = next;
         changed.signalAll();
         listener.changed(job, next);
     }
 
-    /// Takes an order.
+    /// Applies a verb.
     ///
-    /// @throws BlockException if the job cannot be told that now
+    /// @throws BlockException if the current status does not allow it
     void tell(Verb verb) throws BlockException {
         lock.lock();
         try {
@@ -165,9 +166,9 @@ final class JobState implements CopyControl {
         }
     }
 
-    /// Takes no order to give it up from now on: what it does to the graph is done or fails.
+    /// Rejects cancellation from now on, while the job changes the graph.
     ///
-    /// @throws BlockException if it was given up
+    /// @throws BlockException if the job was cancelled
     void beginCommit() throws BlockException {
         lock.lock();
         try {
@@ -178,7 +179,7 @@ final class JobState implements CopyControl {
         }
     }
 
-    /// What copies ask that end with the job, but neither rest nor slow down.
+    /// A control for copies that stop on cancellation but ignore pauses and the rate limit.
     CopyControl urgent() {
         return new CopyControl() {
             @Override
@@ -193,7 +194,7 @@ final class JobState implements CopyControl {
         };
     }
 
-    /// Ends it at once, ready or not.
+    /// Cancels the job even if it is ready.
     void giveUp() throws BlockException {
         lock.lock();
         try {
@@ -224,7 +225,7 @@ final class JobState implements CopyControl {
         return value.name().toLowerCase(Locale.ROOT).replace('_', '-');
     }
 
-    /// Returns when it has one of these.
+    /// Waits until the job has one of the statuses.
     void awaitStatus(Set<Status> wanted) {
         lock.lock();
         try {
@@ -236,7 +237,7 @@ final class JobState implements CopyControl {
         }
     }
 
-    /// Returns when it has one of these, or after that time.
+    /// Waits until the job has one of the statuses, or until the time-out.
     void awaitStatus(Set<Status> wanted, Duration patience) {
         lock.lock();
         try {
@@ -251,7 +252,7 @@ final class JobState implements CopyControl {
         }
     }
 
-    /// Returns when somebody has said that, or has given the job up.
+    /// Waits until the job receives a verb, and throws if it is cancelled first.
     void awaitOrder(Verb verb) throws BlockException {
         lock.lock();
         try {
@@ -264,9 +265,9 @@ final class JobState implements CopyControl {
         }
     }
 
-    /// Waits a moment for an order to end.
+    /// Waits up to `millis` for a command to complete or cancel.
     ///
-    /// @return whether there is one
+    /// @return whether one was received
     boolean endsWithin(long millis) throws BlockException {
         lock.lock();
         try {
@@ -289,9 +290,9 @@ final class JobState implements CopyControl {
         return told.contains(Verb.COMPLETE) || told.contains(Verb.CANCEL);
     }
 
-    /// Waits until the next step may be made.
+    /// Blocks while the job is paused.
     ///
-    /// @throws BlockException if the job was given up
+    /// @throws BlockException if the job was cancelled
     void rest() throws BlockException {
         lock.lock();
         try {
@@ -312,7 +313,7 @@ final class JobState implements CopyControl {
         throwIfGivenUp();
     }
 
-    /// A job is at rest once none of its workers does anything. The lock is held.
+    /// Enters the paused status once all workers are idle. Requires the lock.
     private void standStillIfAllRest() {
         if (told.contains(Verb.PAUSE) && resting >= Math.max(1, workers)) {
             standStill();
@@ -340,7 +341,7 @@ final class JobState implements CopyControl {
         }
     }
 
-    /// Beside a guest, whose server takes cores as well.
+    /// Few workers, since the guest's server needs the cores too.
     @Override
     public int workersPerCore() {
         return 2;
@@ -455,7 +456,7 @@ final class JobState implements CopyControl {
         }
     }
 
-    /// Reads what the lock guards.
+    /// A read of state that the lock guards.
     private interface Look<T extends @Nullable Object> {
         T at();
     }

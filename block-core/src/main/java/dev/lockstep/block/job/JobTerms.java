@@ -2,11 +2,11 @@ package dev.lockstep.block.job;
 
 import org.jspecify.annotations.Nullable;
 
-/// How a job goes on and ends.
+/// The options that all block jobs share.
 ///
-/// @param autoFinalize whether it changes the graph unasked
-/// @param autoDismiss whether it is forgotten unasked
-/// @param bytesPerSecond how fast it reads; 0 for no limit
+/// @param autoFinalize whether the job changes the graph without `job-finalize`
+/// @param autoDismiss whether the job is removed without `job-dismiss`
+/// @param bytesPerSecond the read rate limit; 0 for none
 /// @param group the jobs with which it succeeds or fails; null for none
 public record JobTerms(
         boolean autoFinalize,
@@ -15,6 +15,6 @@ public record JobTerms(
         OnError onSourceError,
         OnError onTargetError,
         @Nullable JobGroup group) {
-    /// A job that nobody has to look after, and that ends with the first failure.
+    /// Options for an ungrouped job that finalizes and dismisses itself and ends at the first error.
     public static final JobTerms ALONE = new JobTerms(true, true, 0, OnError.REPORT, OnError.REPORT, null);
 }

@@ -23,33 +23,33 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Work on disks that guests go on using, with the states and the verbs of QEMU's jobs.
+/// A block job: work on disks that are in use, with the states and verbs of QEMU's jobs.
 ///
-/// The work runs on a thread of its own, and its copies on more. All of them ask [#control] before
-/// every step.
+/// The job's [LiveWork] runs on a virtual thread, and its copies on further threads. A verb that the current status
+/// does not allow throws a [BlockException].
 public final class LiveJob {
     private static final Logger LOG = LoggerFactory.getLogger(LiveJob.class);
 
-    /// Where a job is in its life.
+    /// QEMU's job status.
     public enum Status {
         CREATED,
         RUNNING,
         PAUSED,
-        /// It may be completed, and keeps its result up to date until then.
+        /// The job can be completed, and keeps its target up to date until then.
         READY,
         /// Paused while ready.
         STANDBY,
-        /// The work is done.
+        /// The work is done; the job waits for the others of its group.
         WAITING,
-        /// What is left are changes of the graph.
+        /// Only the graph change remains.
         PENDING,
         ABORTING,
         CONCLUDED,
-        /// Nobody knows it any more.
+        /// The job has been dismissed.
         NULL
     }
 
-    /// What can be asked of a job, and when.
+    /// A command to a job.
     public enum Verb {
         CANCEL,
         PAUSE,
@@ -71,7 +71,7 @@ public final class LiveJob {
         }
     }
 
-    /// How the last request went that failed, since somebody let the job go on.
+    /// The last I/O error that paused the job; reset when it resumes.
     public enum IoStatus {
         OK,
         FAILED,
@@ -87,12 +87,12 @@ public final class LiveJob {
     private volatile @Nullable BlockException failure;
     private volatile Progress progress = new Progress(() -> 0, () -> 0);
 
-    /// How much is done, and how much there is.
+    /// Sources of the current and total progress, in bytes.
     private record Progress(LongSupplier done, LongSupplier total) {}
 
-    /// A job that [#start] begins.
+    /// Creates a job, which [#start] runs.
     ///
-    /// @param type as QEMU names it: `mirror`
+    /// @param type QEMU's name for the job type, such as `mirror`
     public LiveJob(String id, String type, JobTerms terms, LiveWork work, LiveListener listener) {
         this.id = id;
         this.type = type;
@@ -106,103 +106,103 @@ public final class LiveJob {
         listener.changed(this, CREATED);
     }
 
-    /// Begins the work.
+    /// Starts the job's thread.
     public void start() {
         state.move(RUNNING);
         Thread.ofVirtual().name("job-" + id).start(this::live);
     }
 
-    /// What people call it.
+    /// The job ID.
     public String id() {
         return id;
     }
 
-    /// What kind of job it is.
+    /// The job type, such as `mirror`.
     public String type() {
         return type;
     }
 
-    /// How it goes on and ends, but for its speed.
+    /// The options with which the job was created. See [#bytesPerSecond] for the current rate limit.
     public JobTerms terms() {
         return terms;
     }
 
-    /// Where it is in its life.
+    /// The current status.
     public Status status() {
         return state.status();
     }
 
-    /// The limit of its speed, 0 for none.
+    /// The rate limit; 0 for none.
     public long bytesPerSecond() {
         return state.bytesPerSecond();
     }
 
-    /// Whether somebody has paused it, or a failure has.
+    /// Whether a command or an I/O error has paused the job.
     public boolean isPaused() {
         return state.wasTold(Verb.PAUSE);
     }
 
-    /// Whether its requests succeed.
+    /// The job's I/O status.
     public IoStatus ioStatus() {
         return state.ioStatus();
     }
 
-    /// Whether it was given up.
+    /// Whether the job was cancelled.
     public boolean isCancelled() {
         return state.isGivenUp();
     }
 
-    /// Why it failed, or null.
+    /// The error that ended the job, or null.
     public @Nullable BlockException error() {
         return failure;
     }
 
-    /// Whether its target always has what the guest was told is written.
+    /// Whether every acknowledged guest write is on the target (`actively-synced`).
     public boolean isSynced() {
         return work.isSynced();
     }
 
-    /// How many bytes are dealt with.
+    /// The number of bytes processed.
     public long doneBytes() {
         return Math.min(progress.done.getAsLong(), totalBytes());
     }
 
-    /// How many there are at the moment.
+    /// The current estimate of the total number of bytes.
     public long totalBytes() {
         return progress.total.getAsLong();
     }
 
-    /// Lets it rest soon.
+    /// Pauses the job at its next step.
     ///
-    /// @throws BlockException if it cannot be asked that now, here and below
+    /// @throws BlockException if the current status does not allow it
     public void pause() throws BlockException {
         state.tell(Verb.PAUSE);
     }
 
-    /// Lets it go on.
+    /// Resumes a paused job.
     public void resume() throws BlockException {
         state.tell(Verb.RESUME);
     }
 
-    /// Limits its speed, 0 for no limit.
+    /// Sets the rate limit; 0 for none.
     public void setSpeed(long bytesPerSecond) throws BlockException {
         state.limit(bytesPerSecond);
     }
 
-    /// Says whether a guest's writes wait for the target from now on.
+    /// Sets whether guest writes wait for a mirror's target.
     public void setWriteBlocking(boolean wanted) throws BlockException {
         state.tell(Verb.CHANGE);
         work.setWriteBlocking(wanted);
     }
 
-    /// Ends one that is ready, with all that its work does to the graph.
+    /// Completes a ready job, including its graph change.
     public void complete() throws BlockException {
         state.tell(Verb.COMPLETE);
     }
 
-    /// Gives it up.
+    /// Cancels the job.
     ///
-    /// @param atOnce otherwise one that is ready ends well, but for the change of the graph
+    /// @param atOnce if false, a ready job completes successfully but without its graph change
     public void cancel(boolean atOnce) throws BlockException {
         if (atOnce) {
             state.giveUp();
@@ -217,65 +217,65 @@ public final class LiveJob {
         }
     }
 
-    /// Lets it change the graph, and all jobs of its group.
+    /// Finalizes the job and all others of its group, which lets them change the graph.
     public void finish() throws BlockException {
         state.tell(Verb.FINALIZE);
         JobGroup group = terms.group();
         for (LiveJob job : group == null ? List.<LiveJob>of() : group.jobs()) {
             if (!job.equals(this) && !job.terms.autoFinalize()) {
-                // Its work is done too, but its own thread may not have said so yet.
+                // Its work is done too, but its thread may not have changed the status yet.
                 job.state.awaitStatus(EnumSet.range(PENDING, NULL));
                 job.state.tell(Verb.FINALIZE);
             }
         }
     }
 
-    /// Lets it be forgotten.
+    /// Dismisses a concluded job.
     public void dismiss() throws BlockException {
         state.tell(Verb.DISMISS);
         state.move(NULL);
     }
 
-    /// Returns when it has ended.
+    /// Waits until the job has ended.
     public void awaitEnd() {
         state.awaitStatus(EnumSet.of(CONCLUDED, NULL));
     }
 
-    /// Returns when it has ended, or after that time: it may wait for a request that hangs.
+    /// Waits until the job has ended, or until the time-out, since a request may hang.
     public void awaitEnd(Duration patience) {
         state.awaitStatus(EnumSet.of(CONCLUDED, NULL), patience);
     }
 
-    /// Lets one that is giving up do so, or that time pass: what it waits for may hang.
+    /// If the job is aborting, waits until it has ended or until the time-out.
     public void letGiveUp(Duration patience) {
         if (status() == ABORTING) {
             state.awaitStatus(terms.autoDismiss() ? EnumSet.of(NULL) : EnumSet.of(CONCLUDED, NULL), patience);
         }
     }
 
-    /// What its copies ask before every step.
+    /// The control that the job's copies consult before each step.
     CopyControl control(WriteBehind target) {
         state.tellSteps(target::count);
         return state;
     }
 
-    /// Whether a job that is ready was told to give up the change of the graph.
+    /// Whether a ready job was cancelled softly, and so ends without its graph change.
     public boolean keepsGraph() {
         return state.wasTold(Verb.CANCEL);
     }
 
-    /// Shows how far the work is.
+    /// Sets the sources of the job's progress.
     void shows(LongSupplier done, LongSupplier total) {
         progress = new Progress(done, total);
     }
 
-    /// Makes a copy that looks at `size` bytes, and shows how far that is.
+    /// Runs a copy of `size` bytes and reports its progress as the job's.
     void run(DeviceCopy copy, long size) throws BlockException {
         shows(copy::doneBytes, () -> size);
         copy.run();
     }
 
-    /// Says that the job may be completed.
+    /// Makes the job ready for completion.
     void becomesReady() {
         if (status() == RUNNING && !isCancelled()) {
             state.move(READY);
@@ -283,16 +283,17 @@ public final class LiveJob {
         }
     }
 
-    /// Tells of a rest that is over at once. QEMU's jobs tell of one when the graph stands still
-    /// for them, and programs go by what they are told.
+    /// Emits `JOB_STATUS_CHANGE` for `paused` and then `running`, without pausing the job.
+    ///
+    /// QEMU emits this pair when it drains the graph for a job, and clients expect the same sequence.
     void tellsOfRest() {
         state.move(PAUSED);
         state.move(RUNNING);
     }
 
-    /// Waits a moment for an order to end.
+    /// Waits up to `millis` for a command to complete or cancel.
     ///
-    /// @return whether there is one
+    /// @return whether one was received
     boolean endsWithin(long millis) throws BlockException {
         return state.endsWithin(millis);
     }
@@ -330,9 +331,9 @@ public final class LiveJob {
         state.end();
     }
 
-    /// Cannot be given up any more from now on.
+    /// Rejects cancellation from now on.
     ///
-    /// @throws BlockException if it was
+    /// @throws BlockException if the job was cancelled
     void beginCommit() throws BlockException {
         state.beginCommit();
     }

@@ -3,22 +3,22 @@ package dev.lockstep.block.job;
 import dev.lockstep.block.copy.CopyControl.Side;
 import dev.lockstep.block.job.LiveJob.Status;
 
-/// Hears of a job, on its thread, in order. The calls return at once.
+/// Receives a job's events in order. The methods must not block.
 public interface LiveListener {
-    /// It has another status.
+    /// The job's status has changed.
     void changed(LiveJob job, Status status);
 
-    /// It has just become ready.
+    /// The job has become ready.
     void ready(LiveJob job);
 
-    /// It waits for [LiveJob#finish].
+    /// The job waits for [LiveJob#finish].
     void pending(LiveJob job);
 
-    /// A request of it has failed.
+    /// A request of the job has failed.
     ///
-    /// @param action what it does about that: [OnError#REPORT], [OnError#IGNORE] or [OnError#STOP]
+    /// @param action the job's reaction: [OnError#REPORT], [OnError#IGNORE] or [OnError#STOP]
     default void failed(LiveJob job, Side side, OnError action) {}
 
-    /// It has ended; [LiveJob#error] and [LiveJob#isCancelled] say how.
+    /// The job has ended. [LiveJob#error] and [LiveJob#isCancelled] give the outcome.
     void ended(LiveJob job);
 }

@@ -8,61 +8,59 @@ import dev.lockstep.block.graph.Node;
 import java.time.Duration;
 import org.jspecify.annotations.Nullable;
 
-/// What jobs on a graph have in common.
+/// The options that all job drivers share.
 ///
-/// @param job the job's name, for people who ask who uses a node
-/// @param layers how many images of the source's chain are copied, from the top: [#ALL], 1, or 0
-/// for
-///     none, if the job is only about what is written from now on
-/// @param requests how long its requests are at most, and how many there are at once
-/// @param filterName what the job's filter is called; empty for a name that nobody chose
-/// @param patience how long a change of the graph may wait for requests
+/// @param job the job ID, for messages that name a node's users
+/// @param layers how many images of the source's chain to copy, from the top: [#ALL], a count, or 0 to handle only
+///     new writes
+/// @param requests the size and number of concurrent requests
+/// @param filterName the node name of the job's filter; empty to generate one
+/// @param patience the time-out for draining requests before a graph change
 public record LiveOptions(
         Graph graph, String job, int layers, Requests requests, String filterName, Duration patience) {
-    /// Every image, and what none of them has.
+    /// The whole chain, including unallocated ranges.
     public static final int ALL = Integer.MAX_VALUE;
 
-    /// Copies that take data as it is: nobody looks for zeroes in it.
+    /// Copy options without zero detection.
     static final CopyOptions AS_IT_IS = new CopyOptions(
             CopyOptions.REQUEST_BYTES_DEFAULT, CopyOptions.WORKERS_DEFAULT, 0, 1, true, false, false, true, false);
 
-    /// Requests of a job.
+    /// The size and concurrency of a job's requests.
     ///
-    /// @param bytes a power of two
+    /// @param bytes the maximum size, a power of two
+    /// @param most the maximum number in flight
     public record Requests(int bytes, int most) {
         private static final int BYTES_MIN = 64 << 10;
 
-        /// Long enough to be worth their costs, and short enough to stay in a core's cache, and for
-        /// a guest that waits behind one.
+        /// Large enough to be efficient, and small enough to fit a core's cache and to delay the guest little.
         public static final Requests DEFAULT = new Requests(256 << 10, 2 * CopyOptions.WORKERS_DEFAULT);
 
-        /// Those of commits and streams, as long as QEMU's: it shows in how far one has come whose
-        /// speed is limited.
+        /// For commit and stream. The size is QEMU's, since it shows in the progress of a rate-limited job.
         public static final Requests IN_CHAINS = new Requests(512 << 10, CopyOptions.WORKERS_DEFAULT);
 
-        /// Some that come near to what is wanted.
+        /// The supported values that are closest to the given ones.
         public static Requests near(long bytes, long most) {
             long highest = Long.highestOneBit(Math.clamp(bytes, BYTES_MIN, DEFAULT.bytes));
             return new Requests((int) highest, Math.clamp(most, 1, DEFAULT.most));
         }
     }
 
-    /// How its copies are made.
+    /// Applies the request limits to copy options.
     CopyOptions copying(CopyOptions common) {
         return common.withRequests(requests.bytes(), requests.most());
     }
 
     /// Whether an extent of the source is copied.
     ///
-    /// @param below how many images lie above the source's own
+    /// @param below the number of images above the source
     boolean copies(Extent extent, int below) {
         int depth = extent.depth() - below;
         return layers == ALL || (depth > 0 && depth <= layers);
     }
 
-    /// Has requests fail that wait for a peer that is lost, of a target or of what is below it.
+    /// Fails the requests of a target or its descendants that wait for a disconnected peer.
     ///
-    /// @param disk the guest's, whose requests go on waiting, also where the target is above it
+    /// @param disk the guest's disk, whose requests keep waiting even if it is below the target
     void stopWaiting(@Nullable Node target, Node disk) {
         if (target != null && !graph.isAbove(disk, target)) {
             if (target.bare() instanceof Abortable abortable) {

@@ -3,43 +3,42 @@ package dev.lockstep.block.job;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.copy.CopyControl;
 
-/// What a job does.
+/// The driver of a block job: the work that a [LiveJob] runs.
 public interface LiveWork {
-    /// Works until all is done, or until a job that is ready is told to end.
+    /// Works until everything is copied, or until a ready job is completed.
     ///
-    /// @throws BlockException if it cannot be done, or if the job was given up
+    /// @throws BlockException on failure or cancellation
     void run(LiveJob job) throws BlockException;
 
-    /// Brings the result up to date, if it has waited for its end. The job can still be given up.
+    /// Brings the target up to date after the job has waited to be finalized. The job can still be cancelled.
     ///
-    /// @param control ends the copies then, and holds nothing up
+    /// @param control stops the copies on cancellation, and never delays them
     default void catchUp(CopyControl control) throws BlockException {}
 
-    /// Changes the graph, where the work needs that. The job cannot be given up any more.
+    /// Makes the job's graph change, if it has one. The job can no longer be cancelled.
     ///
-    /// @throws BlockException if it cannot; then [#abort] follows
+    /// @throws BlockException on failure; [#abort] is then called
     void commit() throws BlockException;
 
-    /// Leaves the graph as it was before the job.
+    /// Restores the graph to its state before the job.
     void abort();
 
-    /// Whether a guest's write is on the target too once it is answered, as all before it are.
+    /// Whether every acknowledged guest write is on the target.
     default boolean isSynced() {
         return false;
     }
 
-    /// Says whether a guest's writes wait for the target from now on. Any thread may.
+    /// Sets whether guest writes wait for the target. Thread-safe.
     ///
-    /// @throws BlockException if this work cannot be changed so
+    /// @throws BlockException if this driver does not support the change
     default void setWriteBlocking(boolean wanted) throws BlockException {
         throw new BlockException(BlockException.Kind.INVALID, "this job has no copy mode: only mirrors can be changed");
     }
 
-    /// The job was given up: requests to its target need not wait for a peer that is lost.
+    /// Called on cancellation, to fail target requests that wait for a disconnected peer.
     default void stopWaiting() {}
 
-    /// Whether what cannot be read may be left out, if failures are to be ignored: the job then
-    /// fails in the end. Otherwise it tries again.
+    /// Whether `on-error=ignore` skips unreadable data and fails the job at the end, instead of retrying.
     default boolean leavesOut() {
         return false;
     }

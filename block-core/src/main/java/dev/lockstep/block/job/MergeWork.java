@@ -11,8 +11,8 @@ import dev.lockstep.block.graph.Node;
 import java.io.UncheckedIOException;
 import java.util.Map;
 
-/// Brings what images inside a chain have into the image below them, while a guest writes to the
-/// image at the top. What is copied is still above the base, so that nobody sees a difference.
+/// The driver of an intermediate commit, which copies images in the middle of a chain into their base while the
+/// guest writes to the top image. The guest sees no change, since the copied images still cover the base.
 public final class MergeWork implements LiveWork {
     private final LiveOptions options;
     private final Gate reading;
@@ -20,11 +20,11 @@ public final class MergeWork implements LiveWork {
     private final Relink relink;
     private final JobFilter inserted;
 
-    /// Writes nothing yet.
+    /// Inserts the job's filter; nothing is written yet.
     ///
-    /// @param top the highest of the images, which nobody writes to
-    /// @param base what can be written to and lies below them
-    /// @param relink has the image above them lie on the base
+    /// @param top the highest image to commit, which must have no writer
+    /// @param base the writable image that receives the data
+    /// @param relink makes the base the backing image of the overlay above `top`
     public MergeWork(LiveOptions options, Node top, Node base, Relink relink) throws BlockException {
         this.options = options;
         this.relink = relink;
@@ -45,7 +45,7 @@ public final class MergeWork implements LiveWork {
         CopyOptions copying = options.copying(CommitJob.OPTIONS);
         CopyControl control = job.control(new WriteBehind(options.graph(), writing));
         job.run(CommitJob.copy(reading, options.layers(), writing, copying, control), reading.size());
-        // Beyond the end of the top a longer image above it has seen zeroes, not the base.
+        // A larger overlay read zeroes beyond the end of the top image, and must continue to.
         long seen = Math.min(writing.size(), longestAbove());
         if (seen > reading.size()) {
             writing.zero(reading.size(), seen - reading.size(), WriteFlag.UNMAP);

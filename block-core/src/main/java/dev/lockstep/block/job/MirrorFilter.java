@@ -14,40 +14,39 @@ import java.util.Set;
 import java.util.function.LongSupplier;
 import org.jspecify.annotations.Nullable;
 
-/// Notes what a guest writes to a disk that is being mirrored, or writes it to the mirror too.
+/// The filter of a mirror job, which marks guest writes as dirty or also sends them to the target.
 ///
-/// A write is noted once it is done, before it is answered: whoever takes the note then reads what
-/// was written. A write that goes to the mirror too does so in one order with others of its range;
-/// where a copy of the same place is under way it is only noted, since the copy may have read what
-/// was there before.
+/// A write is marked after it completes and before it is acknowledged, so the copy that takes the mark reads the
+/// new data. In write-blocking mode, overlapping writes reach both disks in the same order. A write to a range that
+/// is being copied is only marked, since the copy may have read the older data.
 final class MirrorFilter extends FilterDevice implements WriteTracker {
     private final DirtyClusters dirty;
     private final RangeLock ranges = new RangeLock();
 
-    /// Where writes go too; null while they are only noted.
+    /// The target in write-blocking mode; null in background mode.
     private volatile @Nullable Gate mirror;
 
-    /// Whether none is to be written to ever again.
+    /// Whether the job is ending, so that no more writes go to the target.
     private volatile boolean over;
 
-    /// What is copied whole, also if only a part of it was written.
+    /// The unit of copying in bytes.
     private volatile long unit = 1;
 
-    /// Whether the mirror must not get a part of a unit: the rest would hide what it is to show
-    /// from below.
+    /// Whether the target must receive whole units, since the rest of a partial one would hide its future backing
+    /// image.
     private volatile boolean wholeUnits;
 
     private final ClusterBitmap nothing;
 
     private volatile @Nullable BlockException failure;
 
-    /// What is being copied; null for everything.
+    /// The clusters of the current pass; null during the first pass, which copies everything.
     private volatile @Nullable ClusterBitmap copied;
 
-    /// Up to where that is done. Set before [#copied] changes.
+    /// The offset up to which the current pass is done. Set before [#copied] changes.
     private volatile LongSupplier copiedBytes = () -> 0;
 
-    /// Whether the mirror has refused a write that must not wait.
+    /// Whether the target has rejected a non-blocking write.
     private volatile boolean mirrorWaits;
 
     MirrorFilter(Gate source, int granularity) {
@@ -61,30 +60,30 @@ final class MirrorFilter extends FilterDevice implements WriteTracker {
         return !over;
     }
 
-    /// What was written since a copy last took note.
+    /// The ranges written since the current pass began.
     DirtyClusters dirty() {
         return dirty;
     }
 
-    /// How much was written that no copy has taken note of; 0 during the first, which copies all.
+    /// The bytes that are dirty for the next pass; 0 during the first pass.
     long laterBytes() {
         return copied == null ? 0 : dirty.bytes();
     }
 
-    /// Whether the mirror has all that was written, and gets what is.
+    /// Whether the target has all data and receives all writes.
     boolean isSynced() {
         return mirror != null && nothing.equals(copied) && dirty.bytes() == 0;
     }
 
-    /// Whether writes go to a mirror too.
+    /// Whether the filter is in write-blocking mode.
     boolean writesThrough() {
         return mirror != null;
     }
 
-    /// Has writes go to a mirror too, unless [#stopWriting] comes before or meanwhile. None is in
+    /// Switches to write-blocking mode, unless [#stopWriting] is called first or concurrently. No request may be in
     /// flight.
     ///
-    /// @param shallow whether the mirror gets something below it in the end
+    /// @param shallow whether the target gets a backing image at the end
     void writeTo(Gate target, boolean shallow) {
         unit = JobFilter.unit(target);
         wholeUnits = shallow;
@@ -94,14 +93,14 @@ final class MirrorFilter extends FilterDevice implements WriteTracker {
         }
     }
 
-    /// Returns when no write goes to a mirror any more.
+    /// Stops writing to the target and waits for such writes in flight.
     void stopWriting() {
         over = true;
         mirror = null;
         ranges.exclusive(0, size()).close();
     }
 
-    /// Why a write did not reach the mirror since this was last asked, or null.
+    /// Returns and clears the last error of a write to the target; null if there was none.
     @Nullable
     BlockException takeFailure() {
         BlockException cause = failure;
@@ -109,9 +108,9 @@ final class MirrorFilter extends FilterDevice implements WriteTracker {
         return cause;
     }
 
-    /// Begins a copy of what was written since the last.
+    /// Begins a pass and returns its clusters.
     ClusterBitmap beginCopy() {
-        // Writes in flight that looked at the old set hold their ranges.
+        // Writes in flight that saw the old bitmap hold their range locks.
         ClusterBitmap next = dirty.take();
         copiedBytes = () -> 0;
         copied = next;
@@ -119,13 +118,12 @@ final class MirrorFilter extends FilterDevice implements WriteTracker {
         return next;
     }
 
-    /// Learns how far the copy is that was begun last: what is written where that has been goes to
-    /// the mirror again.
+    /// Tracks the progress of the current pass. Writes behind it go to the target again.
     void follow(DeviceCopy copy) {
         copiedBytes = copy::doneBytes;
     }
 
-    /// The disk as copies read it: what was noted of a place before they read it is done with.
+    /// Wraps the disk for the copy, so that reading a range clears its dirty marks.
     BlockDevice read(Gate disk) {
         return new FilterDevice(disk) {
             @Override
@@ -142,7 +140,7 @@ final class MirrorFilter extends FilterDevice implements WriteTracker {
         };
     }
 
-    /// Ends the copy that was begun last; the first is one of everything.
+    /// Ends the current pass.
     void endCopy() {
         copied = nothing;
     }
@@ -206,12 +204,12 @@ final class MirrorFilter extends FilterDevice implements WriteTracker {
         change(offset, length, () -> super.discard(offset, length), target -> dirty.add(offset, length));
     }
 
-    /// What is done to the disk.
+    /// A request to the source.
     private interface OnDisk {
         void run() throws BlockException;
     }
 
-    /// What is done to the mirror.
+    /// A request to the target.
     private interface OnMirror {
         void run(Gate target) throws BlockException;
     }
@@ -232,7 +230,7 @@ final class MirrorFilter extends FilterDevice implements WriteTracker {
         }
     }
 
-    /// The guest's write has succeeded whatever becomes of the mirror.
+    /// Records a failure of the target, which never fails the guest's write.
     private boolean succeeds(OnMirror onMirror, Gate target) {
         try {
             onMirror.run(target);

@@ -5,15 +5,15 @@ import dev.lockstep.block.graph.Change;
 import dev.lockstep.block.graph.Node;
 import org.jspecify.annotations.Nullable;
 
-/// How a disk is mirrored.
+/// The options of a mirror job.
 ///
-/// @param replaced what the target takes the place of in the end; null for the source
-/// @param atOnce whether the guest's writes wait for the target too, so that the job becomes ready
-///     however much that writes
-/// @param shallow whether the target gets an image below it later, which it is to hide
-/// @param granularity how many bytes are noted as one when the guest writes, a power of two
-/// @param unmap whether zeroes may give up the target's space
-/// @param completion what is left to do to the target when it has all data
+/// @param replaced the node that the target replaces on completion; null for the source
+/// @param atOnce whether guest writes wait for the target (`write-blocking`), so that the job converges under any
+///     load
+/// @param shallow whether the target gets a backing image later, which its zeroes must hide
+/// @param granularity the dirty bitmap's granularity in bytes, a power of two
+/// @param unmap whether zeroing may deallocate space on the target
+/// @param completion the last step on the target once it has all data
 public record MirrorOptions(
         @Nullable Node replaced,
         boolean atOnce,
@@ -21,22 +21,22 @@ public record MirrorOptions(
         int granularity,
         boolean unmap,
         Completion completion) {
-    /// What is noted as one unless somebody has said otherwise.
+    /// The default granularity in bytes.
     public static final int GRANULARITY_DEFAULT = 64 << 10;
 
-    /// The target takes the source's place, and is written in the background.
+    /// A background mirror whose target replaces the source.
     public static final MirrorOptions BACKGROUND =
             new MirrorOptions(null, false, false, GRANULARITY_DEFAULT, true, (_, node) -> node);
 
-    /// The same with guests that wait for the target too.
+    /// A write-blocking mirror whose target replaces the source.
     public static final MirrorOptions WRITE_BLOCKING =
             new MirrorOptions(null, true, false, GRANULARITY_DEFAULT, true, (_, node) -> node);
 
-    /// Does to the target what is left to do when it has all data.
+    /// The last step on a target that has all data, such as attaching its backing image.
     public interface Completion {
-        /// Runs while nothing else uses the target.
+        /// Runs while the target is drained.
         ///
-        /// @return the target as it is then
+        /// @return the target, which may have been reopened
         Node of(Change change, Node target) throws BlockException;
     }
 }

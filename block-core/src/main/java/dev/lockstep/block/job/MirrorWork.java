@@ -25,19 +25,18 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Copies a disk to another node while a guest writes to it, keeps both equal, and in the end puts
-/// the other in its place.
+/// The driver of a mirror job, which copies a disk that is in use to a target and then switches its users to the
+/// target.
 ///
-/// First comes a copy of the whole, then, again and again, one of what was written during the last,
-/// which is less each time. When little is left the job is ready. At the end the guest waits for
-/// the copy of the rest, and both disks are the same at that moment.
+/// The first pass copies the whole disk. Each later pass copies what was written during the previous one. The job
+/// is ready when little is left. On completion the guest is suspended while the rest is copied.
 public final class MirrorWork implements LiveWork {
     private static final Logger LOG = LoggerFactory.getLogger(MirrorWork.class);
 
-    /// What is copied while the guest waits, at most if it lets that happen: some milliseconds.
+    /// The most dirty data to copy while the guest is suspended, which takes a few milliseconds.
     private static final long REST_BYTES = 4 << 20;
 
-    /// How long a job that has nothing to copy waits before it looks again.
+    /// The polling interval of a job that has nothing to copy.
     private static final long IDLE_MILLIS = 100;
 
     private final LiveOptions options;
@@ -54,9 +53,9 @@ public final class MirrorWork implements LiveWork {
     private @Nullable LiveJob job;
     private long done;
 
-    /// Begins to note what is written.
+    /// Inserts the filter and starts tracking writes.
     ///
-    /// @throws BlockException if one of the nodes is not free for this
+    /// @throws BlockException if another user of a node conflicts
     public MirrorWork(LiveOptions options, Node source, Node target, MirrorOptions mirror) throws BlockException {
         this.options = options;
         this.source = source;
@@ -112,7 +111,7 @@ public final class MirrorWork implements LiveWork {
         boolean ends = false;
         while (!ends) {
             BlockException lost = filter.takeFailure();
-            // What did not reach the mirror was noted, and is copied like the rest.
+            // A write that failed on the target was marked dirty, so the next pass copies it.
             if (lost != null && !control.repeats(Side.TARGET, lost)) {
                 throw lost;
             }
@@ -130,7 +129,7 @@ public final class MirrorWork implements LiveWork {
         flush(control);
     }
 
-    /// A failure counts as that of a write to the target.
+    /// Flushes the target. A failure is handled like a write error.
     private void flush(CopyControl control) throws BlockException {
         while (true) {
             try {
@@ -144,7 +143,7 @@ public final class MirrorWork implements LiveWork {
         }
     }
 
-    /// The other node, which may have been opened again meanwhile.
+    /// The current target node, which may have been reopened.
     private Node target() {
         return Objects.requireNonNull(options.graph().target(writing));
     }
@@ -166,10 +165,10 @@ public final class MirrorWork implements LiveWork {
         return new Selection.Part(extent.length(), options.copies(extent, 0));
     }
 
-    /// Copies what is chosen.
+    /// Runs one pass.
     ///
-    /// @param bytes how much that is at most
-    /// @param some whether there is anything that is not
+    /// @param bytes an upper bound on the selected bytes
+    /// @param some whether any range is not selected
     private void copy(Selection from, Gate to, long bytes, boolean some, CopyControl control) throws BlockException {
         CopyOptions copying = options.copying(LiveOptions.AS_IT_IS.with(false, some))
                 .withAllocation(!mirror.unmap())
@@ -219,26 +218,25 @@ public final class MirrorWork implements LiveWork {
         while (filter.dirty().bytes() > REST_BYTES) {
             copyDirty(reading, writing, control);
         }
-        // Otherwise the guest would wait for that too.
+        // Flush now, so that the guest need not wait for it during the switch.
         writing.flush();
     }
 
     @Override
     public void commit() throws BlockException {
         LiveJob running = Objects.requireNonNull(job);
-        // A change lets nobody through to the target, so that a write under way to it would never
-        // end.
+        // The change quiesces the target's edge, so a guest write that waits for it would never end.
         stopWriting();
         boolean pivots = !running.keepsGraph();
         Node replaced = mirror.replaced();
         Node other = replaced == null ? source : replaced;
         try (Change change = change(other)) {
             Node target = target();
-            // Nobody else is let through, and the edges of this job are shut with the others.
+            // The job's own edges are quiesced too, so copy through the change's gates.
             copyDirty(change.gate(source), change.gate(target), CopyControl.NONE);
             target.device().flush();
             if (pivots && target.device().size() > size()) {
-                // Its users get the length of what takes its place, which the filter cannot have.
+                // The users must get the target's size, and the filter cannot be resized.
                 change.replace(inserted.node(), source);
                 change.gate(source).resize(target.device().size());
                 change.remeasure();
@@ -246,7 +244,7 @@ public final class MirrorWork implements LiveWork {
             Node complete = pivots ? mirror.completion().of(change, target) : target;
             change.replace(inserted.node(), pivots && replaced == null ? complete : source);
             if (pivots && replaced == null) {
-                // Who has come to the disk since the job began.
+                // Users that connected to the source after the job began.
                 change.replace(source, complete, inserted.own());
             } else if (pivots && replaced != null) {
                 change.replace(replaced, complete);
@@ -256,7 +254,7 @@ public final class MirrorWork implements LiveWork {
         try {
             inserted.end();
         } catch (BlockException e) {
-            // The guest has left that disk, perhaps because it fails.
+            // The guest has left that disk, perhaps because it is failing.
             LOG.warn("node '{}' was mirrored, and has not closed well", source.name(), e);
         }
     }
@@ -269,8 +267,8 @@ public final class MirrorWork implements LiveWork {
         }
     }
 
-    /// Has the guest wait for the end. Requests that take longer than it should wait are left to
-    /// end first, and so is a change that reopens the target.
+    /// Suspends the guest for the switch. Retries if requests do not drain in time or the target is reopened
+    /// meanwhile.
     private Change change(Node other) throws BlockException {
         while (true) {
             Node target = target();

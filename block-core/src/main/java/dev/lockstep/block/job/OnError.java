@@ -2,20 +2,20 @@ package dev.lockstep.block.job;
 
 import dev.lockstep.block.BlockException.Kind;
 
-/// What a job does when a request of it fails.
+/// A job's reaction to an I/O error.
 public enum OnError {
-    /// It ends.
+    /// Fail the job.
     REPORT,
-    /// It tries again, or goes on without what could not be read where others see that.
+    /// Retry the request. A stream skips unreadable data instead.
     IGNORE,
-    /// It rests if there was no space, and ends otherwise.
+    /// Pause if the target is out of space, and fail otherwise.
     ENOSPC,
-    /// It rests until somebody lets it go on, and then tries again.
+    /// Pause, and retry when the job is resumed.
     STOP,
-    /// The same as `ENOSPC`.
+    /// An alias of `ENOSPC`.
     AUTO;
 
-    /// What it does about a failure: REPORT, IGNORE or STOP.
+    /// The reaction to one error: `REPORT`, `IGNORE` or `STOP`.
     OnError against(Kind failure) {
         return switch (this) {
             case REPORT, IGNORE, STOP -> this;

@@ -11,18 +11,18 @@ import java.nio.ByteBuffer;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
-/// Writes to an image that is to get another one below it later, whose data zeroes have to hide. An
-/// image takes no note of some zeroes as long as nothing is below it: they are written then.
+/// A sink whose zeroes hide a backing image that is attached later. An image without a backing image may skip a
+/// zero request; the zeroes are then written as data.
 ///
 /// @param sink writes to the image
 record OwnZeroes(Sink sink, Gate image) implements Sink {
-    /// Makes a range read as zeroes, whatever comes to lie below.
+    /// Makes a range read as zeroes regardless of any future backing image.
     static void put(Gate image, long offset, long length, Set<WriteFlag> flags) throws BlockException {
         image.zero(offset, length, flags);
         hide(image, offset, length, WriteFlag.NONE);
     }
 
-    /// @param flags how what the image does not have itself is zeroed; null to write it
+    /// @param flags the flags for zeroing the ranges that the image has not allocated; null to write zeroes as data
     private static void hide(Gate image, long offset, long length, @Nullable Set<WriteFlag> flags)
             throws BlockException {
         for (long at = offset; at < offset + length; ) {

@@ -2,17 +2,16 @@ package dev.lockstep.block.job;
 
 import java.util.concurrent.TimeUnit;
 
-/// When a job may read next, so that it reads no more than so many bytes a second. The job's lock
-/// guards it.
+/// Limits a job's read rate. Guarded by the job's lock.
 final class RateLimit {
     private static final double NANOS = TimeUnit.SECONDS.toNanos(1);
 
     private long bytesPerSecond;
     private long next = System.nanoTime();
 
-    /// Lets it read at once, and then no faster.
+    /// Sets the limit. The next read is admitted immediately.
     ///
-    /// @param limit 0 for none
+    /// @param limit bytes per second; 0 for none
     void limit(long limit) {
         bytesPerSecond = limit;
         next = System.nanoTime();
@@ -22,7 +21,7 @@ final class RateLimit {
         return bytesPerSecond;
     }
 
-    /// How long its next turn is away; 0 or less if it has come.
+    /// The time until the next read is admitted; 0 or less if it is now.
     long nanosLeft() {
         return bytesPerSecond == 0 ? 0 : next - System.nanoTime();
     }
@@ -31,7 +30,7 @@ final class RateLimit {
         next = System.nanoTime() + nanos(bytes);
     }
 
-    /// Takes back a part of the last turn.
+    /// Refunds bytes that were charged but not read.
     void giveBack(long bytes) {
         next -= nanos(bytes);
     }

@@ -18,13 +18,15 @@ import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// Copies into an image what is seen there and comes from below it, where the image that is to lie
-/// there differs. Afterwards the image reads the same above either.
+/// An offline rebase, which copies into an image the ranges where its old and new backing images differ. The image
+/// then has the same content on either.
 public final class RebaseJob extends Job {
     private static final CopyOptions OPTIONS = CopyOptions.DEFAULT.with(false, true);
 
-    /// @param image what is to get another backing image; nobody else writes to it
-    /// @param wanted what is to lie below it, or null for nothing
+    /// Prepares the rebase.
+    ///
+    /// @param image the image, which must have no other writer
+    /// @param wanted the new backing image, or null for none
     public RebaseJob(Gate image, @Nullable Gate wanted) {
         super(
                 new DeviceCopy(
@@ -36,13 +38,13 @@ public final class RebaseJob extends Job {
                 image.size());
     }
 
-    /// What the image has itself stays.
+    /// Selects the ranges that the image has not allocated itself.
     private static Selection.Part part(Extent extent) {
         return new Selection.Part(extent.length(), extent.depth() != 1);
     }
 
-    /// Writes what would otherwise be seen differently, block by block. They are compared at once,
-    /// and lie in the order of positions.
+    /// Writes the blocks that differ from the new backing image. They are compared in parallel and allocated in
+    /// order.
     private record Differing(Gate image, Backing wanted, Sink sink) implements Sink {
         @Override
         public boolean isOrdered() {
@@ -81,7 +83,7 @@ public final class RebaseJob extends Job {
             beginZero(offset, length).place();
         }
 
-        /// The image needs zeroes of its own only where something else is to lie below them.
+        /// Zeroes are stored only where the new backing image has other data.
         @Override
         public Put beginZero(long offset, long length) throws IOException {
             List<Put> puts = new ArrayList<>();
@@ -113,14 +115,14 @@ public final class RebaseJob extends Job {
             }
         }
 
-        /// What images mostly allocate as one.
+        /// The length up to the next boundary of the image's preferred block size.
         private int blockLength(long offset, long rest) {
             int block = image.capabilities().preferredBlockSize();
             return (int) Math.min(block - offset % block, rest);
         }
     }
 
-    /// Several of them, one after the other.
+    /// A sequence of writes.
     private record Together(List<Put> puts) implements Put {
         @Override
         public void place() throws IOException {

@@ -2,8 +2,7 @@ package dev.lockstep.block.job;
 
 import dev.lockstep.block.BlockException;
 
-/// Has an image lie on another one, in the graph and in its header, once a job has copied what was
-/// between them.
+/// Changes an image's backing image, in the graph and in its header, after a job has copied the images in between.
 @FunctionalInterface
 public interface Relink {
     void run() throws BlockException;

@@ -16,11 +16,10 @@ import java.nio.ByteBuffer;
 import java.util.Map;
 import java.util.Objects;
 
-/// Copies into an image what is seen there and comes from images below it, while a guest uses it.
-/// Afterwards it needs them no longer.
+/// The driver of a stream job, which copies data from backing images into an image that is in use.
 ///
-/// A filter copies what is read there: so the guest's own reads help, and a job that is begun again
-/// finds what the last one did.
+/// It reads through a copy-on-read filter, so guest reads contribute, and a restarted job skips what was already
+/// copied.
 public final class StreamWork implements LiveWork {
     private final LiveOptions options;
     private final boolean hasBase;
@@ -29,10 +28,10 @@ public final class StreamWork implements LiveWork {
     private final CopyOnReadDevice copier;
     private final Gate reading;
 
-    /// Begins to copy what the guest reads.
+    /// Inserts the copy-on-read filter.
     ///
-    /// @param hasBase whether there is a base
-    /// @throws BlockException if the image is not free for this
+    /// @param hasBase whether a backing image remains afterwards
+    /// @throws BlockException if another user of the image conflicts
     public StreamWork(LiveOptions options, Node image, boolean hasBase, Relink relink) throws BlockException {
         this.options = options;
         this.hasBase = hasBase;
@@ -50,7 +49,7 @@ public final class StreamWork implements LiveWork {
         reading = inserted.connect(inserted.node(), options, Access.shared(true));
     }
 
-    /// What is above the image while the job goes on.
+    /// The job's filter node.
     public Node filter() {
         return inserted.node();
     }
@@ -69,7 +68,7 @@ public final class StreamWork implements LiveWork {
         reading.flush();
     }
 
-    /// What is below stays there.
+    /// Skipped data is not lost: the backing images stay if the job fails.
     @Override
     public boolean leavesOut() {
         return true;
@@ -79,7 +78,7 @@ public final class StreamWork implements LiveWork {
         return new Selection.Part(extent.length(), extent.depth() > 1 && options.copies(extent, 0));
     }
 
-    /// An image where reading is to copy, and nobody looks at what was read.
+    /// A view of the image in which a read triggers the copy and returns no data.
     private static final class Fetched extends FilterDevice {
         private final Gate image;
         private final CopyOnReadDevice copier;
@@ -104,8 +103,8 @@ public final class StreamWork implements LiveWork {
         }
     }
 
-    /// What was read is where it belongs. Zeroes were not read: they are needed where the base may
-    /// have something else.
+    /// The sink of the copy. Data was already stored by the read. Zeroes must be stored too if a base remains,
+    /// since it may have other data there.
     private record Kept(Gate image, CopyOnReadDevice copier, boolean hasBase) implements Sink {
         @Override
         public void write(long offset, ByteBuffer bytes) {
@@ -122,7 +121,7 @@ public final class StreamWork implements LiveWork {
         }
     }
 
-    /// What used the image may have let go of it meanwhile: it stays open until it is by itself.
+    /// Keeps the image open until it is relinked, even if its users have gone.
     @Override
     public void commit() throws BlockException {
         Gate held = options.graph().connect(inserted.below(), options.user(), Access.shared(true));

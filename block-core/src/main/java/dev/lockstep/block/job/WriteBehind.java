@@ -6,24 +6,24 @@ import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import java.util.concurrent.atomic.AtomicLong;
 
-/// Has the drive work while a job copies. Left alone the kernel gathers gigabytes of dirty pages,
-/// for which the job's last flush waits, and so does a guest that flushes on the same drive.
+/// Starts writeback of a job's target at intervals. Otherwise the kernel accumulates gigabytes of dirty pages,
+/// which delay the job's final flush and any guest flush on the same drive.
 final class WriteBehind {
-    /// Enough for long requests to the drive.
+    /// The interval in bytes, large enough for long requests to the drive.
     private static final int STEP_BYTES = 8 << 20;
 
     private final Graph graph;
     private final Gate target;
     private final AtomicLong copiedBytes = new AtomicLong();
 
-    /// @param target an edge to what the job writes to
+    /// @param target an edge to the job's target
     WriteBehind(Graph graph, Gate target) {
         this.graph = graph;
         this.target = target;
     }
 
-    /// Counts what is copied. For the copy's workers, while they hold nothing that a guest needs: it
-    /// waits while the drive's queue is full.
+    /// Counts copied bytes. It blocks while the drive's queue is full, so the caller must hold nothing that a guest
+    /// needs.
     void count(int bytes) {
         if (copiedBytes.addAndGet(bytes) % STEP_BYTES < bytes) {
             start(target);

@@ -1,17 +1,19 @@
-/// Jobs on whole chains of images: what they read and write, without who opens the images.
+/// Block jobs and offline operations on backing chains.
 ///
-/// - [CommitJob] brings what lies above a base image into it, as `qemu-img commit` and QEMU's
-///   block-commit do.
-/// - [RebaseJob] makes an image independent of what lies below it, as far as something else that is
-/// to
-///   lie there differs, as `qemu-img rebase` does.
+/// A [LiveJob] works on disks that are in use, with QEMU's states and verbs. Its driver is a [LiveWork]:
 ///
-/// Both are a [Job], and copies ([dev.lockstep.block.copy.DeviceCopy]) from an image of which a
-/// [dev.lockstep.block.copy.Selection] shows a part. A job that was cut short has changed nothing
-/// that a guest sees in the image at the top: what is copied into a base is still above it, and
-/// what is copied into an image is what was seen there. Whoever runs a job flushes what it wrote
-/// before he gives up what it read: empties the top ([dev.lockstep.block.format.Layer#makeEmpty]),
-/// or records the other backing file.
+/// - [MirrorWork]: mirror, and active commit.
+/// - [BackupWork]: full, incremental and fleecing backups.
+/// - [StreamWork]: stream.
+/// - [MergeWork]: intermediate commit.
+///
+/// A [JobGroup] makes several jobs succeed or fail together. docs/design/graph.md describes the algorithms.
+///
+/// A [Job] works on images that have no other writer: [CommitJob] for `img commit` and [RebaseJob] for `img
+/// rebase`. Interrupting one does not change the top image's visible content. After it has run, the caller empties
+/// the top image ([dev.lockstep.block.format.Layer#makeEmpty]) or records the new backing file.
+///
+/// All of them copy a [dev.lockstep.block.copy.Selection] with [dev.lockstep.block.copy.DeviceCopy].
 @NullMarked
 package dev.lockstep.block.job;
 
