@@ -169,7 +169,7 @@ final class NodeCommands {
 
     /// The file names of the nodes as they are now.
     NodeNames nodeNames() {
-        return new NodeNames(graph, this::described);
+        return new NodeNames(graph, this::described, true);
     }
 
     /// Returns a report on the current nodes.

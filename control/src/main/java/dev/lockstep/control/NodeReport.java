@@ -36,7 +36,7 @@ record NodeReport(Graph graph, Function<Node, Options> options, Map<Node, CopyBe
                 saved.put(edge.target(), filter);
             }
         }
-        return new NodeReport(graph, options, saved, new NodeNames(graph, options));
+        return new NodeReport(graph, options, saved, new NodeNames(graph, options, false));
     }
 
     /// Describes one node.
