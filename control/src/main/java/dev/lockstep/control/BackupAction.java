@@ -21,7 +21,7 @@ import java.util.List;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 
-/// Keeps a disk as it is at the moment of a transaction, and begins to copy it.
+/// The transaction action that fixes a backup's point in time and starts its job.
 final class BackupAction implements TransactionAction {
     private final Names names;
     private final JobCommands jobs;
@@ -127,8 +127,8 @@ final class BackupAction implements TransactionAction {
         return Objects.requireNonNullElse(asked.bitmapMode(), BitmapMode.ON_SUCCESS);
     }
 
-    /// Copies what is marked, if that is wanted, and lets the bitmap begin anew. What a failed job
-    /// did not copy stays marked.
+    /// Freezes the backup's bitmap and, for an incremental backup, limits the copy to it. What a failed job did not
+    /// copy stays dirty.
     private void select(Change change, BackupWork begun, String name) throws IOException {
         DirtyBitmaps bitmaps = names.device(asked.device()).bitmaps();
         DirtyBitmap bitmap = bitmaps.find(name);

@@ -23,7 +23,7 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Edits the dirty bitmaps of nodes while these are in use, and tells of them.
+/// The commands that edit and report the dirty bitmaps of nodes in use.
 final class BitmapActions {
     private static final Logger LOG = LoggerFactory.getLogger(BitmapActions.class);
 
@@ -32,17 +32,17 @@ final class BitmapActions {
     /// Arguments of `block-dirty-bitmap-add`.
     record Addition(
             @Argument("The node.") String node,
-            @Argument("What the bitmap is called.") String name,
+            @Argument("The bitmap's name.") String name,
 
-            @Argument("How many bytes a bit stands for, a power of two from 512; a cluster of the"
-                    + " image unless it is given, but 4 to 64 KiB.")
+            @Argument("Bytes per bit: a power of two, at least 512. By default the image's cluster size,"
+                    + " clamped to 4 to 64 KiB.")
             @Nullable
             Long granularity,
 
-            @Argument(value = "Whether it is kept when the node is closed.", otherwise = "false")
+            @Argument(value = "Whether the bitmap is stored when the node is closed.", otherwise = "false")
             boolean persistent,
 
-            @Argument(value = "Whether it records nothing for now.", otherwise = "false")
+            @Argument(value = "Whether the bitmap starts disabled.", otherwise = "false")
             boolean disabled) {}
 
     /// Names a bitmap.
@@ -53,17 +53,17 @@ final class BitmapActions {
     /// Arguments of `block-dirty-bitmap-merge`.
     record Merge(
             @Argument("The node.") String node,
-            @Argument("The bitmap that is marked.") String target,
+            @Argument("The destination bitmap.") String target,
 
-            @Argument("The bitmaps whose marks it gets, of the node or of others.")
+            @Argument("The source bitmaps, of this node or of others.")
             List<MergedBitmap> bitmaps) {}
 
-    /// A change of a node's bitmaps.
+    /// An edit of a node's bitmaps.
     private interface Edit {
         void run(DirtyBitmaps bitmaps) throws IOException;
     }
 
-    /// A change of one of them.
+    /// An edit of one bitmap.
     private interface NamedEdit {
         void run(DirtyBitmaps bitmaps, String name) throws BlockException;
     }
@@ -75,7 +75,7 @@ final class BitmapActions {
     List<Command<?>> commands() {
         return List.of(new Command<>(
                 "x-debug-block-dirty-bitmap-sha256",
-                "Tells a hash of what a bitmap marks, for comparisons.",
+                "Returns the SHA-256 hash of a bitmap's content.",
                 Named.class,
                 asked -> {
                     Node node = names.node(asked.node(), asked.node());
@@ -89,26 +89,23 @@ final class BitmapActions {
         return List.of(
                 new ActionKind<>(
                         ActionKind.Type.BLOCK_DIRTY_BITMAP_ADD,
-                        "Makes a bitmap that records what is written from now on.",
+                        "Adds a dirty bitmap, which records writes from now on.",
                         Addition.class,
                         asked -> new Editing(
                                 names, asked.node(), asked.name(), List.of(), bitmaps -> add(bitmaps, asked))),
                 named(ActionKind.Type.BLOCK_DIRTY_BITMAP_REMOVE, "Removes a bitmap.", DirtyBitmaps::remove),
-                named(
-                        ActionKind.Type.BLOCK_DIRTY_BITMAP_CLEAR,
-                        "Takes all marks of a bitmap away.",
-                        DirtyBitmaps::clear),
+                named(ActionKind.Type.BLOCK_DIRTY_BITMAP_CLEAR, "Clears a bitmap.", DirtyBitmaps::clear),
                 named(
                         ActionKind.Type.BLOCK_DIRTY_BITMAP_ENABLE,
-                        "Has a bitmap record what is written from now on.",
+                        "Enables a bitmap.",
                         (bitmaps, name) -> bitmaps.enable(name, true)),
                 named(
                         ActionKind.Type.BLOCK_DIRTY_BITMAP_DISABLE,
-                        "Has a bitmap record nothing more.",
+                        "Disables a bitmap.",
                         (bitmaps, name) -> bitmaps.enable(name, false)),
                 new ActionKind<>(
                         ActionKind.Type.BLOCK_DIRTY_BITMAP_MERGE,
-                        "Marks in a bitmap what is marked in others.",
+                        "Merges other bitmaps into a bitmap.",
                         Merge.class,
                         asked -> new Editing(
                                 names,
@@ -142,7 +139,7 @@ final class BitmapActions {
     }
 
     private ActionKind<Named> named(ActionKind.Type type, String summary, NamedEdit edit) {
-        // Whether one records matters only once its node is written to, and is stored then.
+        // The enabled flag matters only once the node is written, and is stored then.
         boolean stored =
                 type != ActionKind.Type.BLOCK_DIRTY_BITMAP_ENABLE && type != ActionKind.Type.BLOCK_DIRTY_BITMAP_DISABLE;
         return new ActionKind<>(
@@ -155,8 +152,8 @@ final class BitmapActions {
                 }));
     }
 
-    /// Stores a node's persistent bitmaps, so that a crash before the next write does them no harm.
-    /// No request is in flight.
+    /// Stores a node's persistent bitmaps, so that they survive a crash before the next write. No request may be in
+    /// flight.
     static void store(Node node) {
         try {
             node.storeBitmaps();
@@ -165,7 +162,7 @@ final class BitmapActions {
         }
     }
 
-    /// Tells of one without a name, which is no one's but a filter's or a job's.
+    /// Reports an unnamed bitmap of a filter or job.
     static void addNameless(ArrayNode all, long bytes, long granularity, boolean recording) {
         all.addObject()
                 .put("count", bytes)
@@ -175,7 +172,7 @@ final class BitmapActions {
                 .put("persistent", false);
     }
 
-    /// Adds what queries tell of a node's bitmaps, the newest first.
+    /// Reports a node's bitmaps, newest first.
     static void add(ArrayNode all, DirtyBitmaps bitmaps) {
         for (DirtyBitmap bitmap : bitmaps.all().reversed()) {
             ClusterBitmap later = bitmap.later();
@@ -195,7 +192,7 @@ final class BitmapActions {
         }
     }
 
-    /// As QEMU has it: of all bits in words of 64, the lowest byte first.
+    /// Hashes the bits as QEMU does: in little-endian 64-bit words.
     private static String hash(ClusterBitmap bits) {
         try {
             MessageDigest digest = MessageDigest.getInstance("SHA-256");
@@ -209,10 +206,10 @@ final class BitmapActions {
         }
     }
 
-    /// Edits one bitmap.
+    /// The action that edits one bitmap.
     ///
-    /// @param name the bitmap, if its node has to store the change; else empty
-    /// @param sources what else must not change meanwhile
+    /// @param name the bitmap, if its node must store the edit; otherwise empty
+    /// @param sources other nodes that must not change meanwhile
     private record Editing(Names names, String node, String name, List<MergedBitmap> sources, Edit edit)
             implements TransactionAction {
         @Override

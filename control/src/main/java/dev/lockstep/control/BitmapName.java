@@ -6,19 +6,19 @@ import dev.lockstep.block.graph.Node;
 import dev.lockstep.qmp.QmpException;
 import org.jspecify.annotations.Nullable;
 
-/// A dirty bitmap as commands name it where it may be another node's. The name alone will do.
+/// A reference to a dirty bitmap, possibly of another node. A plain name refers to the command's own node.
 @TextFor("name")
 record BitmapName(
-        @Argument("The node that has it; the command's own unless it is given.") @Nullable
+        @Argument("The bitmap's node; by default that of the command.") @Nullable
         String node,
 
         @Argument("The bitmap.") String name) {
-    /// The node that has it.
+    /// The node that owns the bitmap.
     Node owner(Names names, Node own) throws QmpException {
         return node == null ? own : names.node(node, node);
     }
 
-    /// One of a node's bitmaps.
+    /// Looks the bitmap up among a node's bitmaps.
     static DirtyBitmap of(DirtyBitmaps bitmaps, String name) throws QmpException {
         DirtyBitmap found = bitmaps.find(name);
         if (found == null) {

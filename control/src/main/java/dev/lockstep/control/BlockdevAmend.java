@@ -15,30 +15,29 @@ import java.io.IOException;
 import java.util.List;
 import java.util.Objects;
 
-/// `x-blockdev-amend`: a job that changes the passwords of an encrypted image while it is in use.
+/// `x-blockdev-amend`: a job that changes the passphrases of an encrypted image that is in use.
 ///
-/// @param objects has the passwords
+/// @param objects holds the secrets
 record BlockdevAmend(Names names, NodeCommands nodes, JobCommands jobs, UserObjects objects) {
     /// Arguments of `x-blockdev-amend`.
     record Amending(
-            @Argument("What to call the job. It stays until job-dismiss.")
+            @Argument("The job ID. The job remains until `job-dismiss`.")
             String jobId,
 
             @Argument("The image.") String nodeName,
-            @Argument("What changes.") AmendedImage options,
+            @Argument("The changes.") AmendedImage options,
 
             @Argument(
-                    value = "Whether the last password may be removed, which loses all that"
-                            + " is encrypted, and one may take the place of another.",
+                    value = "Allows overwriting a key slot, and removing the last passphrase, which makes the data"
+                            + " unrecoverable.",
                     otherwise = "false")
             boolean force) {}
 
-    /// What changes of an image.
+    /// The changes to an image.
     record AmendedImage(
-            @Argument("Its format, `luks` or `qcow2`. Beside it stands what `lockstep img amend`"
-                    + " takes for an encrypted image: `state`, `new-secret`,"
-                    + " `old-secret`, `keyslot`, `iter-time`; for qcow2 within"
-                    + " `encrypt`. `secret` opens the image if that it was opened with does not any more.")
+            @Argument("`luks` or `qcow2`. The other members are those of `lockstep img amend`: `state`,"
+                    + " `new-secret`, `old-secret`, `keyslot` and `iter-time`, for qcow2 inside `encrypt`."
+                    + " `secret` unlocks the image if the secret that opened it is no longer valid.")
             String driver,
 
             Options all) {}
@@ -46,7 +45,7 @@ record BlockdevAmend(Names names, NodeCommands nodes, JobCommands jobs, UserObje
     Command<?> command() {
         return Command.action(
                 "x-blockdev-amend",
-                "Adds a password to an encrypted image that is in use, or removes one, as a job.",
+                "Starts a job that adds or removes a passphrase of an encrypted image in use.",
                 Amending.class,
                 this::amend);
     }
@@ -58,7 +57,7 @@ record BlockdevAmend(Names names, NodeCommands nodes, JobCommands jobs, UserObje
         String driver = all.text("driver");
         if (!driver.equals(image.driver()) || !List.of("luks", "qcow2").contains(driver)) {
             throw new QmpException(
-                    "Node '%s' is a '%s' node, and only passwords of 'luks' and 'qcow2' nodes can be amended: 'driver' says which"
+                    "Cannot amend node '%s' of driver '%s': only 'luks' and 'qcow2' are supported, and 'driver' must match the node"
                             .formatted(image.name(), image.driver()));
         }
         boolean whole = driver.equals("luks");

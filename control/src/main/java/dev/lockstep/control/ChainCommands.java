@@ -31,7 +31,7 @@ import java.util.Objects;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
-/// Begins jobs that make chains of images shorter while guests use them.
+/// `block-stream` and `block-commit`, which shorten backing chains that are in use.
 final class ChainCommands {
     private final Names names;
     private final Graph graph;
@@ -53,22 +53,24 @@ final class ChainCommands {
     record Stream(
             @Base JobArguments job,
 
-            @Argument("The image that takes the data: an export, or a node.")
+            @Argument("The image that receives the data: an export or a node.")
             String device,
 
-            @Argument("The file name of the image to stop above; all are copied without one.") @Nullable
+            @Argument("The file name of the base, which is not copied. Without a base the whole chain is" + " copied.")
+            @Nullable
             String base,
 
-            @Argument("The node to stop above.") @Nullable String baseNode,
+            @Argument("The base node, which is not copied.") @Nullable
+            String baseNode,
 
             @Base BackingName backing,
 
             @Argument("The lowest node to copy.") @Nullable String bottom,
 
-            @Argument(value = "What a failure does.", otherwise = "\"report\"")
+            @Argument(value = "The reaction to an I/O error.", otherwise = "\"report\"")
             OnError onError,
 
-            @Argument("What the job's filter above the image is called.") @Nullable
+            @Argument("The node name of the job's filter.") @Nullable
             String filterNodeName) {}
 
     /// Arguments of `block-commit`.
@@ -78,24 +80,24 @@ final class ChainCommands {
             @Argument("The image at the top of the chain: an export, or a node.")
             String device,
 
-            @Argument("The node that takes the data; the lowest unless it is given.") @Nullable
+            @Argument("The node that receives the data; by default the lowest image.") @Nullable
             String baseNode,
 
-            @Argument("The same by its file name.") @Nullable
+            @Argument("An alternative to the previous argument: the image's file name.") @Nullable
             String base,
 
-            @Argument("The highest node whose data is taken; the device unless it is given.") @Nullable
+            @Argument("The highest node to commit; by default the device.") @Nullable
             String topNode,
 
-            @Argument("The same by its file name.") @Nullable
+            @Argument("An alternative to the previous argument: the image's file name.") @Nullable
             String top,
 
             @Base BackingName backing,
 
-            @Argument(value = "What a failure does.", otherwise = "\"report\"")
+            @Argument(value = "The reaction to an I/O error.", otherwise = "\"report\"")
             OnError onError,
 
-            @Argument("What the job's filter above the disk is called.") @Nullable
+            @Argument("The node name of the job's filter.") @Nullable
             String filterNodeName) {}
 
     ChainCommands(Names names, NodeCommands nodes, JobCommands jobs) {
@@ -109,14 +111,14 @@ final class ChainCommands {
         return List.of(
                 Command.action(
                         "block-stream",
-                        "Copies into an image what is below it, while it is in use, and then cuts that off.",
+                        "Starts a stream job, which copies data from backing images into an image in use and then"
+                                + " removes them from its chain.",
                         Stream.class,
                         this::stream),
                 Command.action(
                         "block-commit",
-                        "Brings what images of a chain have into one below them, while the disk is"
-                                + " in use, and then takes them out. With the image at the top the"
-                                + " job becomes ready and waits for job-complete.",
+                        "Starts a commit job, which copies overlays into a lower image and then removes them from"
+                                + " the chain. A commit of the top image becomes ready and waits for `job-complete`.",
                         Commit.class,
                         this::commit));
     }
@@ -129,9 +131,8 @@ final class ChainCommands {
         ImageChain chain = ImageChain.of(graph, image);
         Node base = base(asked, chain);
         if (base == null && asked.backing().backingFile() != null) {
-            throw new QmpException(
-                    "Nothing stays below '%s' that 'backing-file' could name: leave it out, or give a base"
-                            .formatted(asked.device()));
+            throw new QmpException("Cannot use 'backing-file': '%s' will have no backing image. Omit it, or give a base"
+                    .formatted(asked.device()));
         }
         List<Node> copied = base == null
                 ? chain.nodes()
@@ -143,8 +144,8 @@ final class ChainCommands {
             }
         }
         if (!(image.bare() instanceof Layer)) {
-            throw new QmpException(
-                    "Node '%s' is a '%s' node, which can have no backing file".formatted(image.name(), image.driver()));
+            throw new QmpException("Node '%s' is a '%s' node, which does not support backing files"
+                    .formatted(image.name(), image.driver()));
         }
         if (base != null) {
             Below _ = recorded(image, base, asked.backing());
@@ -157,10 +158,10 @@ final class ChainCommands {
         String name = image.name();
         Relink freeze = makeWritable(image);
         Node streamed = device(asked.device());
-        ThawedWork<StreamWork> work = ThawedWork.of(
+        ReadWriteWork<StreamWork> work = ReadWriteWork.of(
                 freeze,
                 () -> new StreamWork(options, streamed, base != null, () -> {
-                    try (Change _ = rested(() -> graph.node(lowest) == null ? name : lowest)) {
+                    try (Change _ = beginChange(() -> graph.node(lowest) == null ? name : lowest)) {
                         relink(name, below(lowest), asked.backing());
                         freeze.run();
                     }
@@ -183,13 +184,13 @@ final class ChainCommands {
 
     private Relink makeWritable(Node image) throws QmpException {
         try {
-            return thaw(image);
+            return reopenReadWrite(image);
         } catch (BlockException e) {
             throw new QmpException("Block node is read-only");
         }
     }
 
-    /// The highest node that stays below the image, or null.
+    /// The highest node that remains below the image, or null.
     private @Nullable Node base(Stream asked, ImageChain chain) throws QmpException {
         if (asked.baseNode() != null) {
             return chain.named(names.node(null, asked.baseNode()).name());
@@ -202,13 +203,13 @@ final class ChainCommands {
                         graph, image(chain, asked.bottom(), null, chain.nodes().getFirst()));
     }
 
-    /// What now lies below a node.
+    /// The current backing image of a node, or null.
     private @Nullable Node below(String name) {
         Node node = graph.node(name);
         return node == null ? null : ImageChain.below(graph, node);
     }
 
-    /// @param device how the first of the nodes was called
+    /// @param device the name under which the command refers to the top node
     private void requireFree(List<Node> wanted, String device) throws QmpException {
         for (Node node : wanted) {
             jobs.requireFree(node.name(), node.equals(device(device)) ? device : node.name());
@@ -241,7 +242,7 @@ final class ChainCommands {
         }
         String id = jobs.id(asked.job(), asked.device(), names);
         LiveOptions options = options(id, layers, asked.filterNodeName());
-        Relink freeze = thaw(bottom);
+        Relink freeze = reopenReadWrite(bottom);
         chain = ImageChain.of(graph, device(asked.device()));
         Node base = chain.images().get(images.indexOf(bottom));
         Node highest = chain.images().get(images.indexOf(top));
@@ -250,14 +251,14 @@ final class ChainCommands {
         // Filters above the node that was named stay.
         Node first = image(chain, asked.topNode(), null, chain.nodes().getFirst());
         Relink relink = () -> {
-            try (Change _ = rested(highest::name)) {
+            try (Change _ = beginChange(highest::name)) {
                 for (Node above = above(highest); above != null; above = above(highest)) {
                     relink(above.name(), base, asked.backing());
                 }
                 freeze.run();
             }
         };
-        LiveWork work = ThawedWork.of(
+        LiveWork work = ReadWriteWork.of(
                 freeze,
                 () -> active
                         ? new MirrorWork(options, first, grown(base, first), MirrorOptions.BACKGROUND)
@@ -265,15 +266,16 @@ final class ChainCommands {
         jobs.start(id, "commit", asked.job().terms(new Failures(asked.onError(), asked.onError()), null), work, busy);
     }
 
-    /// The base takes the disk's place, and no image's header is changed.
+    /// An active commit replaces the disk by the base, and changes no image's header.
     private void checkActive(Commit asked, Node disk) throws QmpException {
         Node above = above(disk);
         if (above != null) {
-            throw new QmpException("Node '%s' lies below '%s': give it as 'top-node', and the highest image as 'device'"
-                    .formatted(disk.name(), above.name()));
+            throw new QmpException(
+                    "Node '%s' is a backing image of '%s': give it as 'top-node', and the highest image as 'device'"
+                            .formatted(disk.name(), above.name()));
         } else if (asked.backing().backingFile() != null) {
             throw new QmpException(
-                    "No image lies above '%s' that could take 'backing-file': leave it out".formatted(disk.name()));
+                    "Cannot use 'backing-file': '%s' has no overlay to record it. Omit it".formatted(disk.name()));
         }
     }
 
@@ -285,7 +287,7 @@ final class ChainCommands {
         return file == null ? otherwise : chain.ofFile(file, nodes.nodeNames());
     }
 
-    /// An image that lies on a node, or null.
+    /// An overlay whose backing image is `node`, or null.
     private @Nullable Node above(Node node) {
         return graph.edges().stream()
                 .filter(edge -> edge.target().equals(node) && edge.role().equals("backing"))
@@ -299,10 +301,10 @@ final class ChainCommands {
         return CopyCommands.options(graph, id, layers, LiveOptions.Requests.IN_CHAINS, filterName);
     }
 
-    /// Opens an image that is only read again for writing, and its file if that needs it.
+    /// Reopens a read-only image read-write, and its file if necessary.
     ///
-    /// @return what makes those read-only again, as far as they are still there
-    private Relink thaw(Node image) throws BlockException {
+    /// @return an action that makes them read-only again, if they still exist
+    private Relink reopenReadWrite(Node image) throws BlockException {
         if (!image.device().capabilities().readOnly()) {
             return () -> {};
         }
@@ -328,7 +330,7 @@ final class ChainCommands {
         }
     }
 
-    /// A base that is shorter than what is committed becomes as long.
+    /// Grows a base that is smaller than the image to commit.
     private Node grown(Node base, Node disk) throws BlockException {
         // The overlay's view of a volume that was extended still ends where the volume did.
         long before = graph.nodes().stream()
@@ -364,9 +366,9 @@ final class ChainCommands {
         return image;
     }
 
-    /// An image that is only read is opened for writing meanwhile: its header changes.
+    /// Changes an image's backing image. A read-only image is reopened read-write meanwhile, to update its header.
     private void relink(String name, @Nullable Node base, BackingName backing) throws BlockException {
-        Relink freeze = thaw(image(name));
+        Relink freeze = reopenReadWrite(image(name));
         try {
             link(image(name), base, backing);
         } finally {
@@ -374,10 +376,10 @@ final class ChainCommands {
         }
     }
 
-    /// Keeps others from changing a chain from an image upwards, as jobs do when they end. All is
-    /// copied by now: requests that hang are waited for as long as they take, and others let through
-    /// meanwhile. Another job that ends first may reopen the image, so it is looked up each time.
-    private Change rested(Supplier<String> name) throws BlockException {
+    /// Begins a change of the chain from an image upwards, at the end of a job. It retries until requests drain,
+    /// letting them through between attempts. Another job may reopen the image meanwhile, so it is looked up by
+    /// name each time.
+    private Change beginChange(Supplier<String> name) throws BlockException {
         while (true) {
             try {
                 return graph.change(Daemon.PATIENCE, image(name.get()));
@@ -405,7 +407,7 @@ final class ChainCommands {
     }
 
     private void link(Node image, @Nullable Node base, BackingName backing) throws BlockException {
-        try (Change change = rested(image::name)) {
+        try (Change change = beginChange(image::name)) {
             Options before = nodes.presentAlone(image);
             Option below = base == null ? new Option.Nothing() : new Option.Text(base.name());
             if (image.bare() instanceof Layer layer) {

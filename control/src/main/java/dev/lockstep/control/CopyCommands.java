@@ -16,9 +16,9 @@ import java.io.IOException;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// Begins jobs that copy disks while guests use them.
+/// The mirror and backup commands.
 final class CopyCommands {
-    /// The type of jobs that mirror.
+    /// The type of mirror jobs.
     static final String MIRROR = "mirror";
 
     private final Names names;
@@ -26,7 +26,7 @@ final class CopyCommands {
     private final NodeCommands nodes;
     private final TargetImages images;
 
-    /// What of a disk is copied, as it is asked for.
+    /// The `sync` argument.
     enum AskedSync {
         TOP,
         FULL,
@@ -35,52 +35,50 @@ final class CopyCommands {
         BITMAP
     }
 
-    /// What becomes of the bitmap of a backup.
+    /// When a backup clears its bitmap.
     enum BitmapMode {
         ON_SUCCESS,
         NEVER,
         ALWAYS
     }
 
-    /// When the target of a mirror is written.
+    /// When a mirror writes guest data to its target.
     enum CopyMode {
         BACKGROUND,
         WRITE_BLOCKING
     }
 
-    /// What mirrors take, wherever the copy goes.
+    /// The arguments that both mirror commands share.
     record Mirror(
             @Base JobArguments job,
 
             @Argument("The disk to copy: an export, or a node.")
             String device,
 
-            @Argument("A node that the target takes the place of in the end, instead of the disk.") @Nullable
+            @Argument("The node that the target replaces on completion; by default the disk.") @Nullable
             String replaces,
 
-            @Argument("What is copied: all, the top image's own data, or what is written from now on."
-                    + " The others are for backups.")
+            @Argument("What to copy: the whole chain (`full`), the top image (`top`), or only new writes"
+                    + " (`none`). The other values are for backups.")
             AskedSync sync,
 
-            @Argument(
-                    value = "How many bytes are copied again where the guest writes one, a power of two.",
-                    otherwise = "65536")
+            @Argument(value = "The granularity of dirty tracking in bytes, a power of two.", otherwise = "65536")
             long granularity,
 
-            @Argument("How many bytes are under way at once, at most.") @Nullable
+            @Argument("The maximum number of bytes in flight.") @Nullable
             Long bufSize,
 
             @Base Failures failures,
 
-            @Argument(value = "Whether the guest's writes wait for the target too.", otherwise = "\"background\"")
+            @Argument(value = "Whether guest writes also wait for the target.", otherwise = "\"background\"")
             CopyMode copyMode) {}
 
     /// Arguments of `blockdev-mirror`.
     record NodeMirror(
             @Base Mirror mirror,
-            @Argument("The node to copy it to.") String target,
+            @Argument("The target node.") String target,
 
-            @Argument("What the job's filter above the disk is called.") @Nullable
+            @Argument("The node name of the job's filter.") @Nullable
             String filterNodeName) {}
 
     /// Arguments of `drive-mirror`.
@@ -88,67 +86,65 @@ final class CopyCommands {
             @Base Mirror mirror,
             @Base TargetImages.Place place,
 
-            @Argument("What the target's node is called.") @Nullable
+            @Argument("The node name of the target.") @Nullable
             String nodeName,
 
-            @Argument(value = "Whether zeroes may give up the target's space.", otherwise = "true")
+            @Argument(value = "Whether zeroing may deallocate space on the target.", otherwise = "true")
             boolean unmap) {}
 
-    /// How requests of a backup are made.
+    /// The performance options of a backup.
     record Performance(
             @Argument("Advisory: permits copy offloading. Lockstep always reads and writes the data.") @Nullable
             Boolean useCopyRange,
 
-            @Argument("How many requests there are at once, at most.") @Nullable
+            @Argument("The maximum number of requests in flight.") @Nullable
             Long maxWorkers,
 
-            @Argument("How long they are, at most.") @Nullable
+            @Argument("The maximum request size in bytes.") @Nullable
             Long maxChunk,
 
-            @Argument("How many bytes are copied at once at least, a power of two; it counts from 64 KiB to 256 KiB.")
-            @Nullable
+            @Argument("The minimum unit of copying: a power of two, clamped to 64 to 256 KiB.") @Nullable
             Long minClusterSize) {}
 
-    /// What backups take, wherever the copy goes.
+    /// The arguments that both backup commands share.
     record Backup(
             @Base JobArguments job,
 
             @Argument("The disk to copy: an export, or a node.")
             String device,
 
-            @Argument("What is copied: all, the top image's own data, what a bitmap says, or what is overwritten.")
+            @Argument("What to copy: the whole chain (`full`), the top image (`top`), the dirty ranges of a"
+                    + " bitmap (`incremental`, `bitmap`), or only data that is about to be overwritten (`none`).")
             AskedSync sync,
 
-            @Argument("A dirty bitmap. With `incremental` and `bitmap` it says what is copied, and"
-                    + " it may begin anew with the backup.")
-            @Nullable
+            @Argument("A dirty bitmap. With `incremental` and `bitmap` it selects what is copied.") @Nullable
             String bitmap,
 
-            @Argument("When the bitmap is left with only what was not copied, and what was written"
-                    + " since the backup began. `incremental` has `on-success`; else it goes with every bitmap.")
+            @Argument("When the copied ranges are cleared in the bitmap. Required with a bitmap, except for"
+                    + " `incremental`, which implies `on-success`.")
             @Nullable
             BitmapMode bitmapMode,
 
-            @Argument(value = "Whether the target, a qcow2 image, keeps the data compressed.", otherwise = "false")
+            @Argument(value = "Whether to compress the data. The target must be a qcow2 image.", otherwise = "false")
             boolean compress,
 
             @Base Failures failures,
 
-            @Argument("What the job's filter above the disk is called.") @Nullable
+            @Argument("The node name of the job's filter.") @Nullable
             String filterNodeName,
 
             @Argument(
-                    value =
-                            "Whether what was copied is discarded on the disk: for a `snapshot-access`, which then frees its space.",
+                    value = "Whether to discard copied ranges on the source, which frees the space of a"
+                            + " `snapshot-access` node. The source needs `discard=unmap`.",
                     otherwise = "false")
             boolean discardSource,
 
-            @Argument("How requests are made.") @Nullable Performance xPerf) {}
+            @Argument("Performance options.") @Nullable Performance xPerf) {}
 
     /// Arguments of `blockdev-backup`.
     record NodeBackup(
             @Base Backup backup,
-            @Argument("The node to copy it to.") String target) {}
+            @Argument("The target node.") String target) {}
 
     /// Arguments of `drive-backup`.
     record FileBackup(@Base Backup backup, @Base TargetImages.Place place) {}
@@ -164,12 +160,12 @@ final class CopyCommands {
         return List.of(
                 new ActionKind<>(
                         ActionKind.Type.BLOCKDEV_BACKUP,
-                        "Copies a disk as it is now, while it is in use.",
+                        "Starts a point-in-time backup of a disk in use to a node.",
                         NodeBackup.class,
                         asked -> new BackupAction(names, jobs, asked.backup(), named(asked.target()))),
                 new ActionKind<>(
                         ActionKind.Type.DRIVE_BACKUP,
-                        "Copies a disk as it is now to an image that is made for it.",
+                        "Starts a point-in-time backup of a disk in use to an image file.",
                         FileBackup.class,
                         asked -> new BackupAction(
                                 names,
@@ -182,12 +178,13 @@ final class CopyCommands {
         return List.of(
                 Command.action(
                         "blockdev-mirror",
-                        "Copies a disk to a node while it is in use, and then puts that in its place.",
+                        "Starts a mirror of a disk in use to a node, which replaces the disk on completion.",
                         NodeMirror.class,
                         asked -> start(asked.mirror(), named(asked.target()), asked.filterNodeName(), true)),
                 Command.action(
                         "drive-mirror",
-                        "Copies a disk to an image that is made for it, and then puts that in its place.",
+                        "Starts a mirror of a disk in use to an image file, which replaces the disk on"
+                                + " completion.",
                         FileMirror.class,
                         this::mirror));
     }
@@ -273,8 +270,7 @@ final class CopyCommands {
                 List.of(source, target.node()));
     }
 
-    /// Whether whoever reads a part of a disk reads what the disk has, so that a copy of the disk
-    /// can take its place.
+    /// Whether `part` has the same content as `disk`, so that a copy of the disk may replace it.
     private boolean shows(Node disk, Node part) {
         Graph graph = names.graph();
         if (disk.equals(part)) {
@@ -283,7 +279,7 @@ final class CopyCommands {
             Node below = NodeNames.isFilter(disk) ? NodeNames.below(graph, disk) : null;
             return below != null && shows(below, part);
         }
-        // A copy that is damaged is to be repaired, which nobody else may see.
+        // A damaged quorum child may be replaced only if nothing else reads it.
         return graph.users(part).size() == 1
                 && disk.children().values().stream()
                         .map(graph::target)

@@ -11,24 +11,22 @@ import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.Collection;
 
-/// What a job does that makes an image or changes one: a single step, after which the job stays
-/// until `job-dismiss`.
+/// The driver of a job that creates or amends an image in one step. The job remains until `job-dismiss`.
 record ImageWork(Step step) implements LiveWork {
-    /// It takes as long as it takes.
+    /// The job's work, which cannot be interrupted.
     interface Step {
         void run() throws IOException;
     }
 
-    /// Begins such a job.
+    /// Starts the job.
     ///
-    /// @param nodes what it has to do with
+    /// @param nodes the nodes that are busy while it runs
     static void start(JobCommands jobs, String id, String type, Collection<Node> nodes, Step step) throws QmpException {
         JobTerms terms = new JobTerms(true, false, 0, OnError.REPORT, OnError.REPORT, null);
         jobs.start(id, type, terms, new ImageWork(step), nodes);
     }
 
-    /// Whether older commands and events know a job: those that have to do with images are none to
-    /// them.
+    /// Whether the `block-job-*` commands and events apply to a job. They do not apply to create and amend jobs.
     static boolean isOnDisk(LiveJob job) {
         return !job.type().equals("create") && !job.type().equals("amend");
     }

@@ -7,7 +7,7 @@ import dev.lockstep.block.qcow2.layout.SnapshotEntry;
 import dev.lockstep.qmp.QmpException;
 import java.util.List;
 
-/// Makes a snapshot inside an image.
+/// The transaction action that creates an internal snapshot.
 record InternalSnapshotAction(Names names, SnapshotCommands.NewInternal asked) implements TransactionAction {
     @Override
     public List<Node> prepare() throws QmpException {

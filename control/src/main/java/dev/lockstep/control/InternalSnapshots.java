@@ -8,11 +8,11 @@ import dev.lockstep.qmp.QmpException;
 import java.time.Instant;
 import org.jspecify.annotations.Nullable;
 
-/// The snapshots inside a node's image. No request is in flight there.
+/// The internal snapshots of a drained node.
 ///
-/// @param device what its user called the node
+/// @param device the name under which the command refers to the node
 record InternalSnapshots(String device, Node node) {
-    /// Makes one.
+    /// Creates a snapshot.
     void create(String name) throws QmpException, BlockException {
         if (name.isEmpty()) {
             throw new QmpException("Name is empty");
@@ -23,7 +23,7 @@ record InternalSnapshots(String device, Node node) {
         SnapshotEntry _ = image().createSnapshot(name, Instant.now());
     }
 
-    /// Deletes the one of this id and this name, as far as they are given.
+    /// Deletes the snapshot that matches the ID and the name, where they are given.
     SnapshotEntry delete(@Nullable String id, @Nullable String name) throws QmpException, BlockException {
         SnapshotEntry found = find(id, name);
         if (found == null) {

@@ -5,25 +5,25 @@ import dev.lockstep.block.job.JobTerms;
 import dev.lockstep.block.job.OnError;
 import org.jspecify.annotations.Nullable;
 
-/// What every job takes.
+/// The arguments that all block jobs share.
 record JobArguments(
-        @Argument("What the job is called; the device's name unless it is given.") @Nullable
+        @Argument("The job ID; by default the device's name.") @Nullable
         String jobId,
 
-        @Argument(value = "Bytes a second, 0 for no limit.", otherwise = "0")
+        @Argument(value = "The rate limit in bytes per second; 0 for none.", otherwise = "0")
         long speed,
 
-        @Argument(value = "Whether the job changes the graph, or ends, without job-finalize.", otherwise = "true")
+        @Argument(value = "Whether the job finalizes without `job-finalize`.", otherwise = "true")
         boolean autoFinalize,
 
-        @Argument(value = "Whether the job is forgotten without job-dismiss.", otherwise = "true")
+        @Argument(value = "Whether the job is removed without `job-dismiss`.", otherwise = "true")
         boolean autoDismiss) {
-    /// What jobs between two disks do when a request fails.
+    /// The error policies of a job with a source and a target.
     record Failures(
-            @Argument(value = "What a failure to read does.", otherwise = "\"report\"")
+            @Argument(value = "The reaction to a read error.", otherwise = "\"report\"")
             OnError onSourceError,
 
-            @Argument(value = "What a failure to write does.", otherwise = "\"report\"")
+            @Argument(value = "The reaction to a write error.", otherwise = "\"report\"")
             OnError onTargetError) {}
 
     JobTerms terms(Failures failures, @Nullable JobGroup group) {

@@ -31,13 +31,13 @@ import java.util.stream.Collectors;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// The jobs that there are, and what may be asked of each. The commands exist twice: `job-pause`
-/// and its kin, and the older `block-job-pause` and its kin, which call the job a device.
+/// The daemon's jobs and the commands that control them. Most commands exist twice: as `job-*`, and as the legacy
+/// `block-job-*`, which call the job ID `device`.
 final class JobCommands implements LiveListener {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.daemon");
 
-    /// How long a query waits for a job that gives up.
-    private static final Duration GIVING_UP = Duration.ofMillis(200);
+    /// How long a query waits for an aborting job.
+    private static final Duration ABORT_TIMEOUT = Duration.ofMillis(200);
 
     private static final String CHANGED = "JOB_STATUS_CHANGE";
     private static final String READY = "BLOCK_JOB_READY";
@@ -46,7 +46,7 @@ final class JobCommands implements LiveListener {
     private static final String CANCELLED = "BLOCK_JOB_CANCELLED";
     private static final String ERROR = "BLOCK_JOB_ERROR";
 
-    /// What clients may hear of jobs.
+    /// The events that jobs emit.
     static final List<String> EVENTS = List.of(CHANGED, READY, PENDING, COMPLETED, CANCELLED, ERROR);
 
     private final BiConsumer<String, ObjectNode> event;
@@ -54,25 +54,25 @@ final class JobCommands implements LiveListener {
     /// The newest first.
     private final List<LiveJob> jobs = new CopyOnWriteArrayList<>();
 
-    /// The names that jobs have, or are about to have.
+    /// The job IDs that are in use or reserved.
     private final Set<String> taken = ConcurrentHashMap.newKeySet();
 
-    /// By job, the names of nodes that nothing else may change meanwhile.
+    /// The names of the nodes that each job keeps busy, by job ID.
     private final Map<String, Set<String>> busy = new ConcurrentHashMap<>();
 
     /// Names a job.
     record Named(@Argument("The job.") String id) {}
 
-    /// Names a job as older commands do.
-    record Older(@Argument("The job.") String device) {}
+    /// Names a job in the legacy commands.
+    record LegacyJobArgs(@Argument("The job.") String device) {}
 
     /// Arguments of `block-job-cancel`.
     record Cancelling(
             @Argument("The job.") String device,
 
             @Argument(
-                    value = "Whether one that is ready is given up too; otherwise it ends"
-                            + " well, and nothing is put in another's place.",
+                    value = "Whether to abort a ready job too. Otherwise it completes successfully without switching"
+                            + " to its target.",
                     otherwise = "false")
             boolean force) {}
 
@@ -80,7 +80,7 @@ final class JobCommands implements LiveListener {
     record Speed(
             @Argument("The job.") String device,
 
-            @Argument("How many bytes it may read a second; 0 for no limit.")
+            @Argument("The rate limit in bytes per second; 0 for none.")
             long speed) {}
 
     /// The kinds of jobs that can be changed.
@@ -91,13 +91,13 @@ final class JobCommands implements LiveListener {
     /// Arguments of `block-job-change`.
     record Changing(
             @Argument("The job.") String id,
-            @Argument("Its kind.") Changeable type,
+            @Argument("The job type.") Changeable type,
 
-            @Argument("The mode from now on; there is no way back to `background`.")
+            @Argument("The new copy mode. A mirror cannot return to `background`.")
             CopyMode copyMode) {}
 
-    /// Something that is asked of a job.
-    private interface Wish {
+    /// A command to a job.
+    private interface JobVerb {
         void of(LiveJob job) throws BlockException;
     }
 
@@ -108,58 +108,59 @@ final class JobCommands implements LiveListener {
 
     List<Command<?>> commands() {
         List<Command<?>> all = new ArrayList<>();
-        wish(all, "pause", "Lets a job rest.", LiveJob::pause);
-        wish(all, "resume", "Lets a job that rests go on.", LiveJob::resume);
-        wish(all, "complete", "Ends a job that is ready.", LiveJob::complete);
-        for (boolean older : List.of(false, true)) {
-            String prefix = older ? "block-job-" : "job-";
+        addVerb(all, "pause", "Pauses a job.", LiveJob::pause);
+        addVerb(all, "resume", "Resumes a paused job.", LiveJob::resume);
+        addVerb(all, "complete", "Completes a ready job.", LiveJob::complete);
+        for (boolean legacy : List.of(false, true)) {
+            String prefix = legacy ? "block-job-" : "job-";
             all.add(Command.action(
                     prefix + "finalize",
-                    "Lets a job that waits for that change the graph.",
+                    "Lets a pending job make its graph change.",
                     Named.class,
-                    named -> (older ? findOlder(named.id()) : find(named.id())).finish()));
+                    named -> (legacy ? findLegacy(named.id()) : find(named.id())).finish()));
             all.add(Command.action(
                     prefix + "dismiss",
-                    "Forgets a job that has ended.",
+                    "Removes a concluded job.",
                     Named.class,
-                    named -> (older ? findOlder(named.id()) : find(named.id())).dismiss()));
+                    named -> (legacy ? findLegacy(named.id()) : find(named.id())).dismiss()));
         }
         all.add(Command.action(
                 "job-cancel",
-                "Gives a job up.",
+                "Cancels a job.",
                 Named.class,
                 named -> find(named.id()).cancel(true)));
         all.add(Command.action(
                 "block-job-cancel",
-                "Gives a job up, or ends one that is ready without its last step.",
+                "Cancels a job. A ready job completes instead, without switching to its target.",
                 Cancelling.class,
-                asked -> findOlder(asked.device()).cancel(asked.force())));
+                asked -> findLegacy(asked.device()).cancel(asked.force())));
         all.add(Command.action(
                 "block-job-set-speed",
-                "Limits how fast a job reads.",
+                "Sets a job's rate limit.",
                 Speed.class,
-                asked -> findOlder(asked.device()).setSpeed(checkSpeed(asked.speed()))));
+                asked -> findLegacy(asked.device()).setSpeed(checkSpeed(asked.speed()))));
         all.add(Command.action(
                 "block-job-change",
-                "Has the guest's writes wait for the target of a running mirror, so that it converges under any load.",
+                "Switches a running mirror to `write-blocking`, so that it converges under any load.",
                 Changing.class,
-                asked -> findOlder(asked.id()).setWriteBlocking(asked.copyMode() == CopyMode.WRITE_BLOCKING)));
-        all.add(Command.query("query-jobs", "Tells of all jobs.", _ -> infos(JobCommands::info, _ -> true)));
+                asked -> findLegacy(asked.id()).setWriteBlocking(asked.copyMode() == CopyMode.WRITE_BLOCKING)));
+        all.add(Command.query("query-jobs", "Lists all jobs.", _ -> infos(JobCommands::info, _ -> true)));
         all.add(Command.query(
                 "query-block-jobs",
-                "Tells of all jobs on disks, in more detail.",
+                "Lists the block jobs, in more detail.",
                 _ -> infos(JobCommands::blockInfo, ImageWork::isOnDisk)));
         return all;
     }
 
-    private void wish(List<Command<?>> all, String verb, String summary, Wish wish) {
-        all.add(Command.action("job-" + verb, summary, Named.class, named -> wish.of(find(named.id()))));
-        all.add(Command.action("block-job-" + verb, summary, Older.class, named -> wish.of(findOlder(named.device()))));
+    private void addVerb(List<Command<?>> all, String verb, String summary, JobVerb action) {
+        all.add(Command.action("job-" + verb, summary, Named.class, named -> action.of(find(named.id()))));
+        all.add(Command.action(
+                "block-job-" + verb, summary, LegacyJobArgs.class, named -> action.of(findLegacy(named.device()))));
     }
 
-    /// The name of a new job on a disk, which nothing else has.
+    /// Validates a new job's arguments and returns its ID.
     ///
-    /// @throws QmpException if the job cannot be as it is wanted
+    /// @throws QmpException if the ID is invalid or in use, or the speed is negative
     String id(JobArguments wanted, String device, Names names) throws QmpException {
         checkSpeed(wanted.speed());
         String id = wanted.jobId();
@@ -174,7 +175,7 @@ final class JobCommands implements LiveListener {
         return id;
     }
 
-    /// Fails if there is a job of this name.
+    /// Fails if a job ID is in use.
     void requireUnused(String id) throws QmpException {
         if (named(id).isPresent() || taken.contains(id)) {
             throw used(id);
@@ -185,14 +186,14 @@ final class JobCommands implements LiveListener {
         return new QmpException("Job ID '%s' already in use".formatted(id));
     }
 
-    /// Keeps a name for a job that [#startPromised] begins, or until [#release].
+    /// Reserves a job ID until [#startPromised] or [#release].
     void promise(String id) throws QmpException {
         if (named(id).isPresent() || !taken.add(id)) {
             throw used(id);
         }
     }
 
-    /// Ends a [#promise]: the job will never begin.
+    /// Releases a reserved job ID.
     void release(String id) {
         boolean _ = taken.remove(id);
     }
@@ -204,7 +205,7 @@ final class JobCommands implements LiveListener {
         return speed;
     }
 
-    /// Whether one job has to do with both nodes, so that a link between them has to stay.
+    /// Whether one job uses both nodes, in which case the link between them is frozen.
     boolean haveBoth(Node one, Node other) {
         return jobs.stream().anyMatch(job -> has(job, one.name()) && has(job, other.name()));
     }
@@ -214,9 +215,9 @@ final class JobCommands implements LiveListener {
                 && busy.getOrDefault(job.id(), Set.of()).contains(node);
     }
 
-    /// Fails if a job has to do with a node.
+    /// Fails if a job uses a node.
     ///
-    /// @param called what whoever asks calls the node
+    /// @param called the name under which the command refers to the node
     void requireFree(String node, String called) throws QmpException {
         for (LiveJob job : jobs) {
             if (has(job, node)) {
@@ -226,10 +227,10 @@ final class JobCommands implements LiveListener {
         }
     }
 
-    /// Begins a job.
+    /// Starts a job.
     ///
-    /// @param nodes what it has to do with
-    /// @throws QmpException if another has taken its name meanwhile; then the work is given up
+    /// @param nodes the nodes that are busy while it runs
+    /// @throws QmpException if the ID was taken meanwhile; the work is then aborted
     void start(String id, String type, JobTerms terms, LiveWork work, Collection<Node> nodes) throws QmpException {
         try {
             promise(id);
@@ -240,19 +241,19 @@ final class JobCommands implements LiveListener {
         startPromised(id, type, terms, work, nodes);
     }
 
-    /// Begins a job whose name is kept for it.
+    /// Starts a job whose ID is reserved.
     void startPromised(String id, String type, JobTerms terms, LiveWork work, Collection<Node> nodes) {
         busy.put(id, nodes.stream().map(Node::name).collect(Collectors.toUnmodifiableSet()));
         new LiveJob(id, type, terms, work, this).start();
     }
 
-    /// Ends all jobs at once, and returns when they are over, or wait for requests that hang.
+    /// Cancels all jobs and waits for them, up to a time-out for each.
     void close() {
         for (LiveJob job : jobs) {
             try {
                 job.cancel(true);
             } catch (BlockException _) {
-                // It is ending already.
+                // The job is already ending.
             }
             job.awaitEnd(Daemon.PATIENCE);
         }
@@ -262,7 +263,7 @@ final class JobCommands implements LiveListener {
         return find(id, new QmpException("Job not found"));
     }
 
-    private LiveJob findOlder(String id) throws QmpException {
+    private LiveJob findLegacy(String id) throws QmpException {
         QmpException unknown = new QmpException(ErrorClass.DEVICE_NOT_ACTIVE, "Block job '%s' not found".formatted(id));
         LiveJob found = find(id, unknown);
         if (!ImageWork.isOnDisk(found)) {
@@ -275,7 +276,7 @@ final class JobCommands implements LiveListener {
         return named(id).orElseThrow(() -> otherwise);
     }
 
-    /// Asking for the status waits for a job that is telling of its end: who has heard that finds its name free.
+    /// Reading the status waits for a job's last status change, so a client that has received it finds the ID free.
     private Optional<LiveJob> named(String id) {
         return jobs.stream()
                 .filter(job -> job.id().equals(id) && job.status() != Status.NULL)
@@ -338,7 +339,7 @@ final class JobCommands implements LiveListener {
                 .put("speed", job.bytesPerSecond());
     }
 
-    /// How one job is told of.
+    /// Formats one job for a query.
     private interface Shown {
         ObjectNode of(LiveJob job);
     }
@@ -346,8 +347,8 @@ final class JobCommands implements LiveListener {
     private ArrayNode infos(Shown info, Predicate<LiveJob> wanted) {
         ArrayNode all = Json.array();
         for (LiveJob job : jobs) {
-            // QEMU answers nobody meanwhile, so clients never see a job of which nothing is left.
-            job.letGiveUp(GIVING_UP);
+            // QEMU answers no query while a job aborts, so clients do not expect that status.
+            job.letGiveUp(ABORT_TIMEOUT);
             if (job.status() != Status.NULL && wanted.test(job)) {
                 all.add(info.of(job));
             }
@@ -381,7 +382,7 @@ final class JobCommands implements LiveListener {
         return putEnd(info, job);
     }
 
-    /// Adds why a job does not succeed.
+    /// Adds the error of a failed or cancelled job.
     private static ObjectNode putEnd(ObjectNode info, LiveJob job) {
         boolean ends = job.status().compareTo(Status.ABORTING) >= 0;
         return ends && job.isCancelled() ? info.put("error", "Operation canceled") : putError(info, job);
@@ -392,10 +393,10 @@ final class JobCommands implements LiveListener {
         return error == null ? info : info.put("error", text(error, ImageWork.isOnDisk(job)));
     }
 
-    /// Programs know failed requests by the host's words; what failed where is in the log.
+    /// Clients match I/O errors by their `strerror` text. The log has the details.
     private static String text(BlockException error, boolean onDisk) {
         if (onDisk && error.kind() == BlockException.Kind.DENIED && error.getCause() instanceof BlockException cause) {
-            // A backup that has lost its moment tells what kept it from copying.
+            // A backup whose snapshot broke reports the error that broke it.
             return text(cause, true);
         }
         return switch (error.kind()) {
@@ -406,7 +407,7 @@ final class JobCommands implements LiveListener {
         };
     }
 
-    /// A value as the protocol has it.
+    /// The QMP name of an enum constant.
     static String name(Enum<?> value) {
         return value.name().toLowerCase(Locale.ROOT);
     }

@@ -15,13 +15,13 @@ import java.util.List;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 
-/// Makes an overlay, and puts it above a node.
+/// The transaction action that creates an overlay and puts it above a node.
 final class NewOverlayAction implements TransactionAction {
     private final Names names;
     private final NodeCommands nodes;
     private final SnapshotCommands.NewOverlay asked;
 
-    /// Those of the overlay.
+    /// The overlay's options.
     private Options options = Options.EMPTY;
 
     private @Nullable Node overlay;
@@ -77,13 +77,13 @@ final class NewOverlayAction implements TransactionAction {
         options = OverlayAction.insert(nodes, change, base, above, options);
     }
 
-    /// The base is not written to any more.
+    /// Stores the bitmaps of the base, which gets no more writes.
     @Override
     public void settle() {
         BitmapActions.store(Objects.requireNonNull(covered));
     }
 
-    /// The overlay belongs to the node's users; where there were none, to the monitor.
+    /// The overlay closes with its users. If it has none, the monitor owns it.
     @Override
     public void succeeded() {
         nodes.reopenReadOnly(Objects.requireNonNull(covered));

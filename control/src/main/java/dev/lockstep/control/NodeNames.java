@@ -65,14 +65,16 @@ final class NodeNames {
 
     private final Graph graph;
     private final Function<Node, Options> options;
-private final boolean comparesFormats;
+    private final boolean comparesFormats;
     private final Map<Node, String> plainNames = new HashMap<>();
     private final Map<Node, String> reported = new HashMap<>();
 
     /// @param options returns the options with which a node was opened, or none if they are unknown
     /// @param comparesFormats whether a backing file that is open in another format than the recorded one counts as
-///     overridden. QEMU's queries ignore this, and so do ours; a name that is recorded must not
-NodeNames(Graph graph, Function<Node, Options> options, boolean comparesFormats) { this.comparesFormats = comparesFormats; this.graph = graph;
+    ///     overridden. QEMU's queries ignore this, and so do ours; a name that is recorded must not
+    NodeNames(Graph graph, Function<Node, Options> options, boolean comparesFormats) {
+        this.comparesFormats = comparesFormats;
+        this.graph = graph;
         this.options = options;
     }
 
@@ -218,7 +220,8 @@ NodeNames(Graph graph, Function<Node, Options> options, boolean comparesFormats)
             return recorded != null || child != null;
         }
         String format = format(shown(child).driver());
-        if (comparesFormats && !recorded.name().startsWith("json:")
+        if (comparesFormats
+                && !recorded.name().startsWith("json:")
                 && !recorded.format().isEmpty()
                 && !format(recorded.format()).equals(format)) {
             return true;

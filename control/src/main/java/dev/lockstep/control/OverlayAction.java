@@ -9,7 +9,7 @@ import java.util.List;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 
-/// Puts a node that is open already above another.
+/// The transaction action that puts an existing node above another as its overlay.
 final class OverlayAction implements TransactionAction {
     private final Names names;
     private final NodeCommands nodes;
@@ -22,8 +22,7 @@ final class OverlayAction implements TransactionAction {
         this.asked = asked;
     }
 
-    /// Whether somebody reads what the overlay shows. A job that writes to it does not: what it has
-    /// copied may get its base last.
+    /// Whether the overlay has a user other than a job. A job's target may get its backing image late.
     private boolean isUsed(Node overlay) {
         return names.graph().edges().stream()
                 .anyMatch(edge -> edge.parent() == null
@@ -57,7 +56,7 @@ final class OverlayAction implements TransactionAction {
         Options _ = insert(nodes, change, base, overlay, nodes.options(overlay));
     }
 
-    /// The base is not written to any more.
+    /// Stores the bitmaps of the base, which gets no more writes.
     @Override
     public void settle() throws QmpException {
         BitmapActions.store(Objects.requireNonNull(covered));
@@ -70,10 +69,10 @@ final class OverlayAction implements TransactionAction {
         }
     }
 
-    /// Leads all users of a node to an overlay, and the overlay to the node.
+    /// Makes `base` the backing image of `overlay`, and redirects its users to the overlay.
     ///
-    /// @param options those of the overlay, which has no backing node
-    /// @return those that it has then
+    /// @param options the overlay's options, without a backing image
+    /// @return its options with the backing image
     static Options insert(NodeCommands nodes, Change change, Node base, Node overlay, Options options)
             throws BlockException {
         Options above = options.with("backing", base.name());

@@ -13,20 +13,19 @@ import dev.lockstep.qmp.QmpException;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// Snapshots: overlays that take the writes from now on, and those inside qcow2 images.
+/// The commands for external snapshots (overlays) and internal qcow2 snapshots.
 final class SnapshotCommands {
     private final Names names;
     private final NodeCommands nodes;
 
     /// Arguments of `blockdev-snapshot`.
     record Overlaying(
-            @Argument("The node or device whose present contents are kept.")
-            String node,
+            @Argument("The node or device to snapshot.") String node,
 
-            @Argument("The node that takes the writes from now on; it has no backing node yet.")
+            @Argument("The overlay node, which must not have a backing image yet.")
             String overlay) {}
 
-    /// Where the overlay comes from.
+    /// Whether the command creates its image or uses an existing one.
     enum NewImageMode {
         EXISTING,
         ABSOLUTE_PATHS
@@ -37,36 +36,36 @@ final class SnapshotCommands {
             @Argument("The export or device, or a node.") @Nullable
             String device,
 
-            @Argument("The node; one of the two has to be given.") @Nullable
+            @Argument("The node. Either this or `device` is required.") @Nullable
             String nodeName,
 
-            @Argument("The file that takes the writes from now on.")
-            String snapshotFile,
+            @Argument("The overlay's file name.") String snapshotFile,
 
-            @Argument("What its node is called; has to be given with `node-name`.") @Nullable
+            @Argument("The overlay's node name. Required with `node-name`.") @Nullable
             String snapshotNodeName,
 
-            @Argument(value = "Its format.", otherwise = "\"qcow2\"")
+            @Argument(value = "The overlay's format.", otherwise = "\"qcow2\"")
             String format,
 
             @Argument(
-                    value = "`existing` takes the image that is there; else it is made, in place of what is there.",
+                    value = "`existing` uses the existing image. Otherwise a new image is created, and an existing"
+                            + " file is overwritten.",
                     otherwise = "\"absolute-paths\"")
             NewImageMode mode) {}
 
     /// Arguments of `blockdev-snapshot-internal-sync`.
     record NewInternal(
-            @Argument("The export, device or node; its image is a qcow2 one.")
+            @Argument("The export, device or node. It must be a qcow2 image.")
             String device,
 
-            @Argument("What the snapshot is called.") String name) {}
+            @Argument("The snapshot's name.") String name) {}
 
     /// Arguments of `blockdev-snapshot-delete-internal-sync`.
     record InternalDeletion(
             @Argument("The export, device or node.") String device,
             @Argument("The snapshot's id.") @Nullable String id,
 
-            @Argument("Its name; one of the two has to be given.") @Nullable
+            @Argument("The snapshot's name. Either this or `id` is required.") @Nullable
             String name) {}
 
     /// Arguments of `change-backing-file`.
@@ -74,10 +73,10 @@ final class SnapshotCommands {
             @Argument("The export, device or node at the top.")
             String device,
 
-            @Argument("The node below it whose image is changed.")
+            @Argument("The node in its chain whose header is changed.")
             String imageNodeName,
 
-            @Argument("The name that is written there. Nobody looks whether there is such a file.")
+            @Argument("The backing file name to record. It is not checked.")
             String backingFile) {}
 
     SnapshotCommands(Names names, NodeCommands nodes) {
@@ -89,18 +88,18 @@ final class SnapshotCommands {
         return List.of(
                 new ActionKind<>(
                         ActionKind.Type.BLOCKDEV_SNAPSHOT,
-                        "Puts an overlay above a node while it is in use: all its users then write"
-                                + " to the overlay.",
+                        "Takes an external snapshot with an existing overlay node, which receives all later"
+                                + " writes.",
                         Overlaying.class,
                         asked -> new OverlayAction(names, nodes, asked)),
                 new ActionKind<>(
                         ActionKind.Type.BLOCKDEV_SNAPSHOT_SYNC,
-                        "Makes an overlay and puts it above a node while it is in use.",
+                        "Takes an external snapshot with a new overlay file, which receives all later writes.",
                         NewOverlay.class,
                         asked -> new NewOverlayAction(names, nodes, asked)),
                 new ActionKind<>(
                         ActionKind.Type.BLOCKDEV_SNAPSHOT_INTERNAL_SYNC,
-                        "Keeps the present contents of a disk inside its image.",
+                        "Takes an internal snapshot.",
                         NewInternal.class,
                         asked -> new InternalSnapshotAction(names, asked)));
     }
@@ -109,12 +108,12 @@ final class SnapshotCommands {
         return List.of(
                 new Command<>(
                         "blockdev-snapshot-delete-internal-sync",
-                        "Deletes a snapshot inside an image, and tells what it was.",
+                        "Deletes an internal snapshot and returns its description.",
                         InternalDeletion.class,
                         this::delete),
                 Command.action(
                         "change-backing-file",
-                        "Writes another name of its backing file into an image.",
+                        "Changes the backing file name in an image's header.",
                         BackingChange.class,
                         this::changeBacking));
     }
@@ -145,7 +144,7 @@ final class SnapshotCommands {
         String format = NewOverlayImage.formatOf(names.graph(), backing);
         try (Change change = names.graph().change(Daemon.PATIENCE, image)) {
             boolean frozen = image.device().capabilities().readOnly();
-            // What the image lies on stays the same, whatever its header says from now on.
+            // The open backing image stays the same, whatever the header now names.
             Options options = frozen ? nodes.presentAlone(image) : Options.EMPTY;
             Options writable = options.without("read-only").without("auto-read-only");
             Node open = frozen ? nodes.reopen(change, image, options, writable) : image;

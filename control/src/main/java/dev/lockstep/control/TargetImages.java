@@ -15,28 +15,29 @@ import java.io.IOException;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
-/// Opens the images that `drive-mirror` and `drive-backup` copy to. They close with their last
-/// user.
+/// Creates and opens the targets of `drive-mirror` and `drive-backup`. They close with their last user.
 record TargetImages(Names names, NodeCommands nodes) {
-    /// What QEMU takes for a format too: the bytes as they are.
+    /// Protocols that QEMU also accepts as a format, meaning raw.
     private static final Set<String> PROTOCOLS = Set.of("file", "host_device", "nbd", "gluster", "rbd");
 
-    /// Where a copy goes.
+    /// The arguments that locate a target.
     record Place(
-            @Argument("The image to copy to, by its file name.")
-            String target,
+            @Argument("The target's file name.") String target,
 
-            @Argument("Its format; that of the disk for a new one, else what its file says.") @Nullable
+            @Argument("The target's format. By default that of the disk for a new image; an existing image is"
+                    + " probed.")
+            @Nullable
             String format,
 
             @Argument(
-                    value = "`existing` takes the image that is there; else it is made, in place of what is there.",
+                    value = "`existing` uses the existing image. Otherwise a new image is created, and an existing"
+                            + " file is overwritten.",
                     otherwise = "\"absolute-paths\"")
             NewImageMode mode) {}
 
-    /// What a disk is copied to.
+    /// The target of a job.
     ///
-    /// @param completion puts below it what it is to have there in the end
+    /// @param completion attaches its backing image at the end
     record Target(Node node, MirrorOptions.Completion completion) {}
 
     /// Finds the target for a disk, or opens it.
@@ -44,7 +45,7 @@ record TargetImages(Names names, NodeCommands nodes) {
         Target of(Node disk, Sync sync) throws IOException;
     }
 
-    /// The image below a node's own, or null.
+    /// The backing image of a node's image, or null.
     @Nullable
     Node below(Node source) {
         Gate backing = source.children().get("backing");
@@ -54,11 +55,11 @@ record TargetImages(Names names, NodeCommands nodes) {
         return found == null || edge == backing ? found : below(found);
     }
 
-    /// Opens the target of a copy.
+    /// Opens a target, creating it first if the mode asks for that.
     ///
-    /// @param source the disk
-    /// @param alone whether there is to be no image below it yet
-    /// @param name what its node is called; null for a name that nobody chose
+    /// @param source the disk to copy
+    /// @param alone whether to attach the backing image only on completion
+    /// @param name the node name; null to generate one
     Target open(Node source, Sync sync, Place place, boolean alone, @Nullable String name) throws IOException {
         if (name != null && names.graph().node(name) != null) {
             throw new QmpException("Duplicate nodes with node-name='%s'".formatted(name));
@@ -87,14 +88,14 @@ record TargetImages(Names names, NodeCommands nodes) {
         }
         options = options.with("node-name", name == null ? names.graph().freshName() : name);
         if (format.equals("raw")) {
-            // What a guest writes to one whose format nobody has told must not change that.
+            // A target whose format was probed stays guarded against writes that would change the result.
             options = place.format() == null && !made ? options : options.with("driver", format);
             return new Target(open(options), (_, node) -> node);
         }
         options = options.with("driver", format);
         Options without = options.with("backing", new Option.Nothing());
         Options whole = !made ? options : below == null ? without : options.with("backing", below.name());
-        // Zeroes are written where an image that was there before has something below it.
+        // For a full copy, an existing image keeps its backing image, so that zeroes are written over it.
         return alone && (made || sync != Sync.FULL)
                 ? new Target(open(without), (change, node) -> nodes.reopen(change, node, without, whole))
                 : new Target(open(whole), (_, node) -> node);

@@ -18,13 +18,13 @@ import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import org.jspecify.annotations.Nullable;
 
-/// Makes images that take the writes to a disk that is in use, or a copy of it.
+/// Creates the overlays of live snapshots and the targets of jobs.
 public final class NewOverlayImage {
     private NewOverlayImage() {}
 
-    /// What an image says of what lies below it.
+    /// A backing image as an overlay records it.
     ///
-    /// @param file its name, which does not depend on where the image lies
+    /// @param file its name, which is valid in any directory
     public record Below(String file, String format) {
         /// A node of a graph.
         ///
@@ -36,7 +36,7 @@ public final class NewOverlayImage {
             if (name.isEmpty()) {
                 throw new BlockException(
                         Kind.INVALID,
-                        "node '%s' has no file name that an image could tell: make the overlay first, and take it as it is (mode=existing)"
+                        "node '%s' has no file name to record: create the overlay first and use mode=existing"
                                 .formatted(node.name()));
             }
             return new Below(
@@ -47,7 +47,7 @@ public final class NewOverlayImage {
         }
     }
 
-    /// The format of a node's image, looked for below filters.
+    /// The format of the first image at or below a node.
     public static String formatOf(Graph graph, Node node) {
         Gate file = node.children().get("file");
         Node below = file == null ? null : graph.target(file);
@@ -57,9 +57,9 @@ public final class NewOverlayImage {
         return below == null || node.driver().equals("raw") ? "raw" : formatOf(graph, below);
     }
 
-    /// The format that an image has, as far as its first bytes tell.
+    /// Probes the format of an image.
     ///
-    /// @param image how it is opened: its `file`
+    /// @param image options whose `file` locates it
     public static String formatOf(Options image) throws IOException {
         try (OpenImage opened = OpenImage.open(file(image), Inherited.NOTHING, Drivers.all())) {
             Gate gate = opened.connect(true);
@@ -73,11 +73,11 @@ public final class NewOverlayImage {
         return image.find("file") instanceof Options found ? found : image;
     }
 
-    /// Makes an empty image, in place of what its file held.
+    /// Creates an empty image, replacing the content of its file.
     ///
-    /// @param image how it is opened: its `file`
-    /// @param below what lies below it; null for nothing
-    /// @throws BlockException if there are no such images
+    /// @param image options whose `file` locates it
+    /// @param below its backing image, or null
+    /// @throws BlockException if the format is not supported for this purpose
     public static void make(Options image, String format, long bytes, @Nullable Below below) throws IOException {
         DiskFormat other = Formats.find(format);
         boolean alone = other != null || format.equals("raw");
@@ -85,7 +85,7 @@ public final class NewOverlayImage {
             throw new BlockException(
                     Kind.UNSUPPORTED,
                     below == null
-                            ? "no image of the format '%s' is made here: make it first, and take it as it is (mode=existing)"
+                            ? "cannot create an image of the format '%s' here: create it first and use mode=existing"
                                     .formatted(format)
                             : "an overlay is a qcow2 or a qed image, not one of the format '%s'".formatted(format));
         }

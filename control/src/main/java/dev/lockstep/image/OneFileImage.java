@@ -13,9 +13,9 @@ import dev.lockstep.block.open.Options;
 import java.io.IOException;
 import java.util.Map;
 
-/// Makes an image in a file that is open already, and touches no other.
+/// The files of a new image that must fit into one open file.
 ///
-/// @param filename of that file
+/// @param filename the name of that file
 public record OneFileImage(Gate file, String filename) implements ImageFiles {
     /// Makes it in place of what the file held.
     ///
@@ -44,7 +44,9 @@ public record OneFileImage(Gate file, String filename) implements ImageFiles {
     @Override
     public void make(String name, Writing writing) throws BlockException {
         throw new BlockException(
-                Kind.UNSUPPORTED, "this image would need the file '%s' too: make it with img create".formatted(name));
+                Kind.UNSUPPORTED,
+                "cannot create this image in one node: it also needs the file '%s'. Use 'lockstep img create'"
+                        .formatted(name));
     }
 
     @Override

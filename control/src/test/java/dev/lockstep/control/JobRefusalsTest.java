@@ -27,12 +27,12 @@ class JobRefusalsTest extends WrittenDisk {
 
     @Test
     void arguments_that_make_no_sense() throws Exception {
-        refused("block-stream", "'device': 'disk', 'backing-file': 'x'", "Nothing stays below");
+        refused("block-stream", "'device': 'disk', 'backing-file': 'x'", "will have no backing image");
         refused("block-stream", "'device': 'disk', 'base': '%s'".formatted(file("top")), "not a backing image");
         refused("block-stream", "'device': 'disk', 'bottom': 'mid', 'base-node': 'source'", "at the same time");
         refused("block-commit", "'device': 'disk', 'top': 'x', 'top-node': 'mid'", "at the same time");
-        refused("block-commit", "'device': 'disk', 'backing-file': 'x'", "No image lies above");
-        refused("block-commit", "'device': 'mid', 'job-id': 'j'", "lies below 'top'");
+        refused("block-commit", "'device': 'disk', 'backing-file': 'x'", "has no overlay");
+        refused("block-commit", "'device': 'mid', 'job-id': 'j'", "is a backing image of 'top'");
         refused("blockdev-mirror", COPY + ", 'job-id': ''", "job ID");
         refused("blockdev-mirror", COPY + ", 'buf-size': -1", "negative");
         refused("blockdev-backup", COPY + ", 'x-perf': {'max-workers': 0}", "allows no request");

@@ -27,10 +27,10 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Keeps the persistent bitmaps of an image in a file beside it, as docs/bitmap-file.md has it. The
-/// file exists while there are such bitmaps.
+/// Stores an image's persistent bitmaps in a side file, in the format of docs/bitmap-file.md. The file exists only
+/// while there are such bitmaps.
 public final class BitmapFile implements BitmapKeeper {
-    /// What its name has after that of the image.
+    /// The suffix that is appended to the image's file name.
     public static final String SUFFIX = ".bitmaps";
 
     private static final Logger LOG = LoggerFactory.getLogger(BitmapFile.class);
@@ -42,8 +42,7 @@ public final class BitmapFile implements BitmapKeeper {
     private static final int INCONSISTENT = 2;
     private static final int COUNT_MAX = 65_535;
 
-    /// What the field at [#IN_USE_OFFSET] says of the bitmaps: that those which record miss a
-    /// write, or that all may lack an edit.
+    /// Values of the in-use flag: enabled bitmaps may lack a write, or all bitmaps may lack an edit.
     private static final int WRITTEN = 1;
 
     private static final int EDITED = 2;
@@ -55,10 +54,10 @@ public final class BitmapFile implements BitmapKeeper {
 
     private final boolean readOnly;
 
-    /// Whether the file was read or made here. Another one is left alone.
+    /// Whether this object read or created the file. Any other file is never modified.
     private boolean own;
 
-    /// When the image was written to last as far as the file goes.
+    /// The image's modification time as recorded in the file.
     private long storedNanos;
 
     private BitmapFile(Path image, BlockDevice disk) {
@@ -68,11 +67,10 @@ public final class BitmapFile implements BitmapKeeper {
         bitmaps = new DirtyBitmaps(disk.description(), disk.size(), Long.MAX_VALUE, this);
     }
 
-    /// That of an image, and what is in it; null if the image is not a file. One that cannot be
-    /// used keeps nobody from the disk: it counts for nothing and stays as it is, and a warning
-    /// tells of it.
+    /// Opens the side file of an image; returns null if the image is not a regular file. An unusable side file is
+    /// logged, ignored and left unchanged.
     ///
-    /// @param image the image's file, as people name it
+    /// @param image the image's file name
     public static @Nullable BitmapFile beside(String image, BlockDevice disk) throws BlockException {
         BitmapFile beside;
         try {
@@ -88,20 +86,20 @@ public final class BitmapFile implements BitmapKeeper {
         if (Files.exists(beside.file)) {
             try {
                 if (!beside.readOnly && !Files.isWritable(beside.file)) {
-                    throw new IOException("it cannot be written to");
+                    throw new IOException("the file is not writable");
                 }
                 kept = beside.read(disk.size());
                 beside.storedNanos = beside.imageNanos();
                 beside.own = true;
             } catch (IOException e) {
-                LOG.warn("{}: the disk is without these bitmaps: {}", beside.file, e.toString());
+                LOG.warn("{}: cannot load the bitmaps, so the disk opens without them: {}", beside.file, e.toString());
             }
         }
         beside.bitmaps.load(kept, true);
         return beside;
     }
 
-    /// The bitmaps themselves.
+    /// The bitmaps in memory.
     public DirtyBitmaps live() {
         return bitmaps;
     }
@@ -111,12 +109,13 @@ public final class BitmapFile implements BitmapKeeper {
         if (!own && Files.exists(file)) {
             throw new BlockException(
                     Kind.INVALID,
-                    "%s was not made for this disk, or cannot be used: move it away, and open the disk again"
+                    "cannot add a persistent bitmap: %s is damaged or belongs to another disk. Move it away and reopen the disk"
                             .formatted(file));
         }
         if (kept >= COUNT_MAX) {
             throw new BlockException(
-                    Kind.UNSUPPORTED, "%s: %d bitmaps are the most that are possible".formatted(file, COUNT_MAX));
+                    Kind.UNSUPPORTED,
+                    "cannot add a bitmap to %s: the limit is %d. Remove one first".formatted(file, COUNT_MAX));
         }
     }
 
@@ -138,7 +137,7 @@ public final class BitmapFile implements BitmapKeeper {
         }
     }
 
-    /// Stores them, if they are not as they were stored. Nothing writes to the image.
+    /// Stores the bitmaps if they have changed. No write may be in flight.
     public void store() throws BlockException {
         if (bitmaps.isStored() && isCurrent()) {
             return;
@@ -159,8 +158,7 @@ public final class BitmapFile implements BitmapKeeper {
         bitmaps.stored();
     }
 
-    /// Whether the image was not written to since: closing it may write tables that no guest has
-    /// asked for.
+    /// Whether the recorded modification time is still right. Closing an image may write metadata.
     private boolean isCurrent() {
         try {
             return !own || readOnly || storedNanos == imageNanos();
@@ -177,7 +175,7 @@ public final class BitmapFile implements BitmapKeeper {
         return new BlockException(Kind.IO, "%s: %s".formatted(file, cause.getMessage()), cause);
     }
 
-    /// The file is replaced as a whole.
+    /// Replaces the file atomically.
     private void write(List<DirtyBitmap> kept) throws IOException {
         Path fresh = file.resolveSibling(file.getFileName() + ".new");
         try (FileChannel channel = FileChannel.open(
@@ -220,7 +218,7 @@ public final class BitmapFile implements BitmapKeeper {
         try (InputStream raw = Files.newInputStream(file)) {
             ByteBuffer header = ByteBuffer.wrap(raw.readNBytes(HEADER_BYTES));
             if (header.remaining() < HEADER_BYTES || header.getLong() != MAGIC) {
-                throw new IOException("it is no file of bitmaps");
+                throw new IOException("it is not a bitmap side file");
             }
             int version = header.getInt();
             if (version != VERSION) {
@@ -243,16 +241,16 @@ public final class BitmapFile implements BitmapKeeper {
                 room -= bitmap.allocatedBytes();
                 kept.add(bitmap);
             }
-            // Only the end of the stream has its checksum.
+            // Reading to the end of the stream verifies its checksum.
             if (in.read() >= 0) {
-                throw new IOException("it is longer than its bitmaps");
+                throw new IOException("it has data after the last bitmap");
             }
             return kept;
         }
     }
 
-    /// @param current whether nobody wrote to the disk since
-    /// @param fits whether the disk has the length that it had, and no edit is missing
+    /// @param current whether the disk has not been written since the bitmap was stored
+    /// @param fits whether the disk's size is unchanged and no edit is missing
     private static DirtyBitmap read(DataInputStream in, long size, long room, boolean current, boolean fits)
             throws IOException {
         int nameBytes = in.readUnsignedShort();
@@ -279,7 +277,7 @@ public final class BitmapFile implements BitmapKeeper {
         return DirtyBitmap.read(name, granularityBits, enabled, consistent, bits);
     }
 
-    /// When the image was written to last.
+    /// The image's modification time.
     private long imageNanos() throws IOException {
         return Files.getLastModifiedTime(image).to(TimeUnit.NANOSECONDS);
     }

@@ -2,17 +2,16 @@ package dev.lockstep.block.bitmap;
 
 import dev.lockstep.block.BlockException;
 
-/// Keeps the persistent bitmaps of a disk while nobody has it open. Which are stored when is a
-/// matter of each.
+/// The storage of a disk's persistent bitmaps. Each implementation decides when to store them.
 public interface BitmapKeeper {
-    /// Checks whether one more can be kept.
+    /// Checks that one more bitmap can be stored.
     ///
-    /// @param granularityBits one bit of it stands for `1 << granularityBits` bytes
-    /// @param kept how many there are
+    /// @param granularityBits the base-2 logarithm of its granularity
+    /// @param kept the number of persistent bitmaps so far
     /// @throws BlockException if it cannot
     void checkAddition(int granularityBits, int kept) throws BlockException;
 
-    /// Says durably of those that record that they are in use, and not to be believed before they
-    /// are stored again. Called before something is written to the disk.
+    /// Durably marks the enabled bitmaps as in use, so that they are inconsistent after a crash. Called before the
+    /// first write to the disk.
     void begin() throws BlockException;
 }

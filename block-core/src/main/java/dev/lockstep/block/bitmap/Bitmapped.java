@@ -2,16 +2,16 @@ package dev.lockstep.block.bitmap;
 
 import dev.lockstep.block.BlockException;
 
-/// A device that marks its bitmaps and keeps the persistent ones itself.
+/// A device that marks its own dirty bitmaps and stores the persistent ones.
 public interface Bitmapped {
-    /// Its bitmaps.
+    /// The device's bitmaps.
     ///
-    /// @throws BlockException if what is kept of them is not possible
+    /// @throws BlockException if the stored bitmaps are invalid
     DirtyBitmaps bitmaps() throws BlockException;
 
-    /// Stores the persistent ones, which can be believed then until the next write. No request that
-    /// writes is in flight.
+    /// Stores the persistent bitmaps, which are then consistent on disk until the next write. No write may be in
+    /// flight.
     ///
-    /// @throws BlockException if that failed: then they are not believed after a crash
+    /// @throws BlockException on failure; the bitmaps are then inconsistent after a crash
     void storeBitmaps() throws BlockException;
 }

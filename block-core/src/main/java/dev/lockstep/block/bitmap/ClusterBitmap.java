@@ -7,14 +7,14 @@ import java.util.concurrent.atomic.AtomicReferenceArray;
 import java.util.stream.LongStream;
 import org.jspecify.annotations.Nullable;
 
-/// A sparse row of bits that many threads use at once.
+/// A sparse, thread-safe bitmap.
 ///
-/// Every bit is changed atomically; a call that concerns several is not atomic as a whole. What was
-/// written before a bit was set is visible to whoever finds it set.
+/// Each bit changes atomically; an operation on a range is not atomic as a whole. Setting a bit happens before any
+/// read that finds it set.
 ///
-/// Memory is allocated in pieces of 64 Ki bits (8 KiB), plus a table of 4 to 8 bytes a piece. A piece
-/// that was never set, or that one call set entirely, takes no memory and is skipped in one step.
-/// 16 TiB in clusters of 64 KiB take from 32 KiB to 32 MiB.
+/// Memory is allocated in pieces of 64 Ki bits (8 KiB), plus a table of 4 to 8 bytes a piece. A piece that was
+/// never set, or that one call set entirely, takes no memory and is skipped in one step. 16 TiB in clusters of 64
+/// KiB take from 32 KiB to 32 MiB.
 public final class ClusterBitmap {
     private static final int PIECE_BITS_LOG2 = 16;
     private static final long PIECE_BITS = 1L << PIECE_BITS_LOG2;
@@ -29,7 +29,7 @@ public final class ClusterBitmap {
     private final AtomicLong count = new AtomicLong();
     private volatile AtomicReferenceArray<long @Nullable []> pieces;
 
-    /// A row of `size` clear bits.
+    /// Creates a bitmap of `size` clear bits.
     public ClusterBitmap(long size) {
         if (size < 0 || size > PIECE_BITS * Integer.MAX_VALUE / 2) {
             throw new IllegalArgumentException("a bitmap of %d bits".formatted(size));
@@ -45,12 +45,12 @@ public final class ClusterBitmap {
         return copy;
     }
 
-    /// How many bits there are.
+    /// The number of bits.
     public long size() {
         return size;
     }
 
-    /// How many are set.
+    /// The number of set bits.
     public long count() {
         return count.get();
     }
@@ -99,7 +99,7 @@ public final class ClusterBitmap {
         return changed;
     }
 
-    /// Sets every bit that is set in `other`, as far as there are such bits here.
+    /// Sets every bit that is set in `other`, up to this bitmap's size.
     public void setAll(ClusterBitmap other) {
         long common = Math.min(size, other.size);
         for (long at = other.nextSet(0); at < common; ) {
@@ -109,12 +109,11 @@ public final class ClusterBitmap {
         }
     }
 
-    /// Sets every bit that has to do with one that is set in `other`, where bits of both stand for
-    /// parts of the same disk.
+    /// Sets every bit that overlaps a set bit of `other`, a bitmap of the same disk with another granularity.
     ///
-    /// @param otherUnit how many bytes one of the other's stands for
-    /// @param unit how many bytes one of these stands for
-    /// @param bytes how long the disk is
+    /// @param otherUnit bytes per bit of `other`
+    /// @param unit bytes per bit of this bitmap
+    /// @param bytes the disk's size
     public void cover(ClusterBitmap other, long otherUnit, long unit, long bytes) {
         for (long at = other.nextSet(0); at < other.size; ) {
             long end = other.nextClear(at);
@@ -143,8 +142,7 @@ public final class ClusterBitmap {
         return changed;
     }
 
-    /// Clears everything at once, in time that depends on the size of the table alone. Nobody
-    /// changes a bit meanwhile.
+    /// Clears all bits, in time proportional to the table. No other thread may change a bit meanwhile.
     public void clear() {
         pieces = emptyTable();
         count.set(0);
@@ -210,8 +208,7 @@ public final class ClusterBitmap {
         return from < size ? word(from) : 0;
     }
 
-    /// Sets those of the 64 bits from `from` on, a multiple of 64, that are set in a word, as far
-    /// as there are such bits.
+    /// Sets the bits of `word` at position `from`, a multiple of 64, up to this bitmap's size.
     void setWord64(long from, long word) {
         for (long left = word; left != 0; left &= left - 1) {
             long at = from + Long.numberOfTrailingZeros(left);

@@ -8,7 +8,7 @@ import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
-/// Which parts of a disk were written to since some moment. Any thread may look at it and mark;
+/// A dirty bitmap: the ranges of a disk that were written since a point in time. Any thread may read and mark it;
 /// [DirtyBitmaps] edits it.
 @SuppressWarnings("deprecation")
 public final class DirtyBitmap extends PersistentBitmap {
@@ -23,14 +23,14 @@ public final class DirtyBitmap extends PersistentBitmap {
     private final boolean persistent;
     private volatile boolean consistent;
 
-    /// How many exports and jobs have it.
+    /// The number of exports and jobs that use it.
     private final AtomicInteger users = new AtomicInteger();
 
     private final AtomicReference<State> state;
 
-    /// What edits replace.
+    /// The state that an edit replaces as a whole.
     ///
-    /// @param later what was written since the bitmap was frozen; null if it is not
+    /// @param later the writes since the bitmap was frozen; null if it is not frozen
     record State(Marks marks, boolean enabled, @Nullable ClusterBitmap later) {
         ClusterBitmap target() {
             return later == null ? marks.bits : later;
@@ -51,26 +51,26 @@ public final class DirtyBitmap extends PersistentBitmap {
         }
     }
 
-    /// What is marked.
+    /// The marks, in memory and in storage.
     static final class Marks {
         final ClusterBitmap bits;
 
-        /// More of them, or those that were read from there; null if all are in memory alone.
+        /// The stored marks, which may not have been loaded yet; null if all are in memory only.
         final @Nullable StoredMarks stored;
 
-        /// Guards: `loaded`, and reading what is stored once.
+        /// Guards `loaded`, so that the stored marks are read once.
         private final ReentrantLock loading = new ReentrantLock();
 
         private volatile boolean loaded;
 
-        /// @param loaded whether what is stored is among the bits
+        /// @param loaded whether `bits` includes the stored marks
         Marks(ClusterBitmap bits, @Nullable StoredMarks stored, boolean loaded) {
             this.bits = bits;
             this.stored = stored;
             this.loaded = loaded;
         }
 
-        /// Marks that are in memory alone.
+        /// Marks that exist only in memory.
         static Marks of(ClusterBitmap bits) {
             return new Marks(bits, null, true);
         }
@@ -101,10 +101,10 @@ public final class DirtyBitmap extends PersistentBitmap {
         this.state = new AtomicReference<>(state);
     }
 
-    /// One that is kept somewhere.
+    /// Creates a persistent bitmap whose bits are loaded on demand.
     ///
-    /// @param diskBytes how long the disk is
-    /// @param consistent whether it can be believed
+    /// @param diskBytes the disk's size
+    /// @param consistent whether it was stored cleanly
     public static DirtyBitmap kept(
             String name, int granularityBits, long diskBytes, boolean enabled, boolean consistent, StoredMarks stored) {
         long count = consistent ? count(diskBytes, granularityBits) : 0;
@@ -112,64 +112,64 @@ public final class DirtyBitmap extends PersistentBitmap {
         return new DirtyBitmap(name, granularityBits, true, consistent, new State(marks, enabled, null));
     }
 
-    /// One that was kept, with all its bits.
+    /// Creates a persistent bitmap from bits that were already read.
     static DirtyBitmap read(String name, int granularityBits, boolean enabled, boolean consistent, ClusterBitmap bits) {
         return new DirtyBitmap(name, granularityBits, true, consistent, new State(Marks.of(bits), enabled, null));
     }
 
-    /// One that records from now on.
+    /// Creates an empty, enabled bitmap.
     static DirtyBitmap fresh(String name, int granularityBits, long diskBytes, boolean persistent) {
         Marks none = Marks.of(new ClusterBitmap(count(diskBytes, granularityBits)));
         return new DirtyBitmap(name, granularityBits, persistent, true, new State(none, true, null));
     }
 
-    /// How many bits a disk takes.
+    /// The number of bits for a disk.
     public static long count(long diskBytes, int granularityBits) {
         return Math.ceilDiv(diskBytes, 1L << granularityBits);
     }
 
-    /// Its name, which no other bitmap of the disk has.
+    /// The name, which is unique on its disk.
     @Override
     public String name() {
         return name;
     }
 
-    /// How many bytes of the disk a bit stands for, a power of two from 512 to 2 GiB.
+    /// Bytes per bit: a power of two from 512 to 2 GiB.
     @Override
     public long granularity() {
         return 1L << granularityBits;
     }
 
-    /// The power of two that [#granularity] is.
+    /// The base-2 logarithm of [#granularity].
     public int granularityBits() {
         return granularityBits;
     }
 
-    /// Whether it is kept when the disk is closed.
+    /// Whether it is stored when the disk is closed.
     public boolean isPersistent() {
         return persistent;
     }
 
-    /// Whether it records what is written to the disk, now or by the next who writes.
+    /// Whether it records writes.
     @Override
     public boolean isEnabled() {
         return state.get().enabled;
     }
 
-    /// Whether its bits can be believed: whoever had it in use last has saved it.
+    /// Whether it is valid. It is not if its last user failed to store it.
     @Override
     public boolean isConsistent() {
         return consistent;
     }
 
-    /// Whether an export or a job has it, so that it cannot be edited.
+    /// Whether an export or a job uses it, which prevents edits.
     public boolean isBusy() {
         return users.get() > 0;
     }
 
-    /// Counts a user, who calls [#release] once.
+    /// Registers a user, which must call [#release] once.
     ///
-    /// @throws BlockException if it has one already, or cannot be believed
+    /// @throws BlockException if the bitmap is busy or inconsistent
     public void use() throws BlockException {
         checkConsistent();
         if (!users.compareAndSet(0, 1)) {
@@ -182,24 +182,24 @@ public final class DirtyBitmap extends PersistentBitmap {
         int _ = users.decrementAndGet();
     }
 
-    /// Its bits; they change as the disk does. Reads them from where they are kept the first time.
+    /// The live bits, which are loaded from storage on first use.
     ///
-    /// @throws BlockException if they cannot be read or believed
+    /// @throws BlockException if they cannot be read or are inconsistent
     @Override
     public ClusterBitmap bits() throws BlockException {
         checkConsistent();
         return state.get().marks.all();
     }
 
-    /// What was written since it was frozen; null if it is not.
+    /// The writes since [#freeze]; null if the bitmap is not frozen.
     public @Nullable ClusterBitmap later() {
         return state.get().later;
     }
 
-    /// Keeps what is marked as it is until [#thaw], which the caller owes: what is written from now
-    /// on is marked apart. No request is in flight.
+    /// Freezes the current marks until the caller calls [#thaw]. Later writes are marked separately. No request may
+    /// be in flight.
     ///
-    /// @throws BlockException if somebody uses it, or it cannot be read or believed
+    /// @throws BlockException if the bitmap is busy, unreadable or inconsistent
     public ClusterBitmap freeze() throws BlockException {
         ClusterBitmap frozen = bits();
         use();
@@ -210,7 +210,7 @@ public final class DirtyBitmap extends PersistentBitmap {
 
     /// Ends [#freeze]. Requests may be in flight.
     ///
-    /// @param left what of the frozen marks stays; null for all
+    /// @param left the frozen marks to keep; null for all
     public void thaw(@Nullable ClusterBitmap left) {
         State frozen = state.getAndUpdate(now -> thawed(now, left));
         ClusterBitmap added = left == null ? frozen.later : left;
@@ -226,7 +226,7 @@ public final class DirtyBitmap extends PersistentBitmap {
         return new State(marks, now.enabled, null);
     }
 
-    /// Whether it has to be told what is written.
+    /// Whether writes must be marked in it.
     boolean isRecording() {
         return consistent && state.get().enabled;
     }
@@ -244,7 +244,7 @@ public final class DirtyBitmap extends PersistentBitmap {
         return now.marks.bits.allocatedBytes() + (now.later == null ? 0 : now.later.allocatedBytes());
     }
 
-    /// Marks a range, which is not empty.
+    /// Marks a non-empty range.
     void mark(long offset, long length) {
         if (!consistent) {
             return;
@@ -253,14 +253,14 @@ public final class DirtyBitmap extends PersistentBitmap {
         do {
             seen = state.get();
             ClusterBitmap bits = seen.target();
-            // One that was not resized yet is looked at again when it was.
+            // A bitmap that is being resized is marked again afterwards.
             long end = Math.min(bits.size(), ((offset + length - 1) >> granularityBits) + 1);
             long from = Math.min(end, offset >> granularityBits);
             long _ = bits.set(from, end);
         } while (!seen.equals(state.get()));
     }
 
-    /// What was marked and may not be stored yet, for whoever keeps it.
+    /// The marks in memory, which may not have been stored yet.
     public ClusterBitmap marked() {
         State now = state.get();
         if (now.later == null) {
@@ -271,23 +271,23 @@ public final class DirtyBitmap extends PersistentBitmap {
         return all;
     }
 
-    /// Where [#marked] adds to what is stored; null if it has to be stored anew.
+    /// The stored marks that [#marked] adds to; null if the bitmap must be stored in full.
     public @Nullable StoredMarks stored() {
         return state.get().marks.stored;
     }
 
-    /// Notes where all that is marked is stored now.
+    /// Records where all marks are now stored.
     public void storedAs(StoredMarks place) {
         State _ = state.updateAndGet(now -> now.with(now.marks.keptIn(place)));
     }
 
-    /// Goes with a disk of another length: what is new is not marked.
+    /// Adapts to a new disk size. An added range is clean.
     void resize(long diskBytes) {
         long count = consistent ? count(diskBytes, granularityBits) : 0;
         State _ = state.updateAndGet(now -> now.resized(count));
     }
 
-    /// Whether it goes on as one that was read anew from where it was stored.
+    /// Whether `now`, read from storage after a reopen, is the continuation of this bitmap.
     boolean continues(@Nullable DirtyBitmap now) {
         boolean same = now != null && now.consistent == consistent && now.granularityBits == granularityBits;
         if (now != null && same) {
@@ -297,7 +297,7 @@ public final class DirtyBitmap extends PersistentBitmap {
         return same;
     }
 
-    /// What edits replace.
+    /// The current state.
     State state() {
         return state.get();
     }
@@ -306,7 +306,7 @@ public final class DirtyBitmap extends PersistentBitmap {
         state.set(by);
     }
 
-    /// Checks that it can be edited.
+    /// Throws if the bitmap cannot be edited.
     void checkFree() throws BlockException {
         checkConsistent();
         if (isBusy()) {
@@ -323,8 +323,7 @@ public final class DirtyBitmap extends PersistentBitmap {
         if (!consistent) {
             throw new BlockException(
                     Kind.INVALID,
-                    ("the bitmap '%s' is inconsistent, since who used it last did not save it: it"
-                                    + " can only be removed")
+                    ("the bitmap '%s' is inconsistent because it was not stored cleanly; it" + " can only be removed")
                             .formatted(name));
         }
     }

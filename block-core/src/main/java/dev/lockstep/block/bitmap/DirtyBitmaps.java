@@ -17,15 +17,14 @@ import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/// The dirty bitmaps of a disk that is open.
-///
-/// They are edited while no request is in flight. Edits are in memory until the disk is closed.
+/// The dirty bitmaps of an open disk. Edits require that no request is in flight, and stay in memory until the
+/// bitmaps are stored.
 public final class DirtyBitmaps {
     /// A bitmap cannot be added or enabled if all enabled ones, fully set, would take more bytes than
     /// this. An image that already has more is opened, and its bitmaps are limited by [MarkBudget].
     public static final long RECORDING_BYTES_MAX = 1L << 30;
 
-    /// As QEMU has it where a disk has no clusters.
+    /// QEMU's default for a disk without clusters.
     private static final int GRANULARITY_DEFAULT = 64 << 10;
 
     private static final int NAME_BYTES_MAX = 1023;
@@ -36,31 +35,30 @@ public final class DirtyBitmaps {
     private volatile long size;
     private volatile List<DirtyBitmap> bitmaps = List.of();
 
-    /// Those that record, apart: writes ask for them.
+    /// The enabled bitmaps, for the write path.
     private volatile DirtyBitmap[] recording = {};
 
     /// Null unless the recording bitmaps could exceed [#RECORDING_BYTES_MAX].
     private volatile @Nullable MarkBudget budget;
 
-    /// Guards: telling the keeper that a write comes.
+    /// Serializes the call of [BitmapKeeper#begin].
     private final ReentrantLock beginning = new ReentrantLock();
 
-    /// Whether the disk may be written to, as far as bitmaps matter.
+    /// Whether a write may proceed without [#beforeWrite].
     private volatile boolean ready;
 
-    /// Whether something was written since they were stored.
+    /// Whether the disk was written since the bitmaps were stored.
     private volatile boolean begun;
 
-    /// Whether something was edited since they were stored.
+    /// Whether a bitmap was edited since they were stored.
     private volatile boolean edited;
 
-    /// None yet.
+    /// Creates an empty set.
     ///
-    /// @param disk what it is called in messages
-    /// @param size of the disk in bytes
-    /// @param clusterBytes what a bit stands for unless something else is asked for, but at least 4
-    ///     KiB and at most 64 KiB
-    /// @param keeper keeps persistent ones; null if there can be none
+    /// @param disk the disk's name, for messages
+    /// @param size the disk's size in bytes
+    /// @param clusterBytes the default granularity, which is clamped to 4 KiB to 64 KiB
+    /// @param keeper stores persistent bitmaps; null if they are not supported
     public DirtyBitmaps(String disk, long size, long clusterBytes, @Nullable BitmapKeeper keeper) {
         this.disk = disk;
         this.size = size;
@@ -68,12 +66,12 @@ public final class DirtyBitmaps {
         defaultGranularity = Math.clamp(clusterBytes, 4096, GRANULARITY_DEFAULT);
     }
 
-    /// None yet, and none that is persistent.
+    /// Creates an empty set that does not support persistent bitmaps.
     public DirtyBitmaps(String disk, long size) {
         this(disk, size, GRANULARITY_DEFAULT, null);
     }
 
-    /// Adds those that are kept somewhere.
+    /// Adds bitmaps that were found in storage.
     ///
     /// @param writable unused
     public void load(List<DirtyBitmap> kept, boolean writable) throws BlockException {
@@ -81,7 +79,7 @@ public final class DirtyBitmaps {
         stored();
     }
 
-    /// All of them, the oldest first.
+    /// All bitmaps, oldest first.
     public List<DirtyBitmap> all() {
         return bitmaps;
     }
@@ -103,7 +101,7 @@ public final class DirtyBitmaps {
         return Objects.requireNonNull(found);
     }
 
-    /// Marks what was written, or may be.
+    /// Marks a range that has been or may be written.
     public void mark(long offset, long length) {
         if (length > 0) {
             MarkBudget limit = budget;
@@ -121,13 +119,12 @@ public final class DirtyBitmaps {
         return recording.length > 0;
     }
 
-    /// Whether something may be written to the disk at once; otherwise [#beforeWrite] comes first.
+    /// Whether a write may proceed without calling [#beforeWrite].
     public boolean isReady() {
         return ready;
     }
 
-    /// Has what is kept of those that record say that it is in use. Nothing is written to the disk
-    /// before it returns.
+    /// Marks the enabled bitmaps as in use in storage. No write may reach the disk before this returns.
     public void beforeWrite() throws BlockException {
         if (ready) {
             return;
@@ -144,20 +141,20 @@ public final class DirtyBitmaps {
         }
     }
 
-    /// Ends a [DirtyBitmap#freeze] of one of them, as [DirtyBitmap#thaw] does.
+    /// Calls [DirtyBitmap#thaw] on one of the bitmaps.
     public void thaw(DirtyBitmap bitmap, @Nullable ClusterBitmap left) {
         bitmap.thaw(left);
         edited = true;
     }
 
-    /// Notes that all that are persistent are kept as they are, until the next write or edit.
+    /// Records that all persistent bitmaps are stored, until the next write or edit.
     public void stored() {
         ready = false;
         begun = false;
         edited = false;
     }
 
-    /// Whether they are.
+    /// Whether the persistent bitmaps are unchanged since they were stored.
     public boolean isStored() {
         return !begun && !edited;
     }
@@ -167,9 +164,9 @@ public final class DirtyBitmaps {
         return edited;
     }
 
-    /// Makes a bitmap that records from now on.
+    /// Adds an enabled bitmap.
     ///
-    /// @param granularity how many bytes a bit stands for; 0 for what suits the disk
+    /// @param granularity bytes per bit; 0 for the disk's default
     public void add(String name, long granularity, boolean persistent) throws BlockException {
         long unit = granularity == 0 ? defaultGranularity : granularity;
         int unitBits = Long.numberOfTrailingZeros(unit);
@@ -202,14 +199,14 @@ public final class DirtyBitmaps {
         put(bitmaps.stream().filter(each -> !each.equals(gone)).toList());
     }
 
-    /// Takes all marks away.
+    /// Clears all bits of a bitmap.
     public void clear(String name) throws BlockException {
         DirtyBitmap bitmap = editable(name);
         ClusterBitmap none = new ClusterBitmap(bitmap.bits().size());
         edit(bitmap, bitmap.state().with(Marks.of(none)));
     }
 
-    /// Has it record what is written from now on, or not any more.
+    /// Enables or disables a bitmap.
     public void enable(String name, boolean enabled) throws BlockException {
         DirtyBitmap bitmap = editable(name);
         if (enabled && !bitmap.isEnabled()) {
@@ -218,10 +215,9 @@ public final class DirtyBitmaps {
         edit(bitmap, new State(bitmap.state().marks(), enabled, null));
     }
 
-    /// Marks in a bitmap what is marked in another, which may be of another disk, and have another
-    /// granularity.
+    /// Merges `source` into the named bitmap. The source may belong to another disk and have another granularity.
     ///
-    /// @param sourceSize how long the disk is that the other one is about
+    /// @param sourceSize the size of the source's disk
     public void merge(String name, DirtyBitmap source, long sourceSize) throws BlockException {
         DirtyBitmap bitmap = editable(name);
         source.checkFree();
@@ -256,12 +252,12 @@ public final class DirtyBitmaps {
         edit(bitmap, bitmap.state().with(Marks.of(bits)));
     }
 
-    /// How long the disk is.
+    /// The disk's size in bytes.
     public long size() {
         return size;
     }
 
-    /// Returns what takes the edits back that follow.
+    /// Returns an action that rolls back all later edits.
     public Runnable undoing() {
         Map<DirtyBitmap, State> before = new LinkedHashMap<>();
         bitmaps.forEach(bitmap -> before.put(bitmap, bitmap.state()));
@@ -271,8 +267,8 @@ public final class DirtyBitmaps {
         };
     }
 
-    /// Goes with a disk that has another length by now: what is marked beyond it is forgotten, and
-    /// what is new is not marked. All bits are in memory.
+    /// Adapts to a new disk size: marks beyond it are dropped, and an added range is clean. All bits must be in
+    /// memory.
     public void resize(long bytes) {
         if (bytes != size) {
             size = bytes;
@@ -281,8 +277,7 @@ public final class DirtyBitmaps {
         }
     }
 
-    /// Goes on with the bitmaps of the same disk as it was open before. Those of them that are
-    /// persistent are kept, and were stored.
+    /// Takes over the bitmaps of the same disk after a reopen. The persistent ones must have been stored.
     public void succeed(DirtyBitmaps before) {
         List<DirtyBitmap> all = new ArrayList<>();
         for (DirtyBitmap old : before.bitmaps) {

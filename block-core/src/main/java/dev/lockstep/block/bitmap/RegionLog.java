@@ -22,27 +22,24 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Which regions of a disk may differ from its copy elsewhere, on stable storage. After a crash or
-/// a power cut only these have to be compared.
+/// The file of a write-intent bitmap: a durable record of the regions in which a disk may differ from its replica.
+/// Only these need to be resynchronised after a crash.
 ///
-/// A region is marked before the first write into it reaches the disk, which costs that write a
-/// sync. It stays marked while it is written to; whoever knows that the copy has caught up clears
-/// it later. A clear that is not stored yet costs a comparison, never more.
+/// A region is marked before the first write to it reaches the disk, which costs that write a sync. The caller
+/// clears the mark once the replica has caught up. A clear that is lost only causes an extra comparison.
 ///
-/// The log names the state of the copy that it speaks of ([#baseline]). Of any other copy it says
-/// nothing: there everything may differ.
+/// The marks are relative to one generation of the replica ([#baseline]). Any other replica may differ everywhere.
 ///
-/// **The file.** A header of 4 KiB: "LSREGION", a version, the disk's bytes, the baseline (16
-/// bytes), a CRC-32C of the other fields, and where each further disk begins if several follow each
-/// other, little-endian. Then sectors of 512 bytes, each with the bits of 4032 regions, lowest
-/// first, and 8 bytes with a CRC-32C of those bits and the sector's index. All regions of a sector
-/// whose checksum fails, after a torn write or damage, count as marked. Version 1 had no sectors and
-/// no checksums there; it is converted when it is opened.
+/// **Format** (little-endian). The 4 KiB header holds "LSREGION", the version, the disk size, the baseline (16
+/// bytes), a CRC-32C of the other fields, and the start offsets of further disks if several are concatenated. Each
+/// following 512-byte sector holds the bits of 4032 regions, lowest first, and 8 bytes with a CRC-32C of those bits
+/// and the sector's index. If a sector's checksum fails, after a torn write or damage, all its regions count as
+/// marked. Version 1 had no sector checksums and is converted on opening.
 public final class RegionLog implements Closeable {
-    /// How much of the disk a mark covers.
+    /// The size of a region.
     public static final int REGION_BYTES = 4 << 20;
 
-    /// The baseline of a log that speaks of no copy yet.
+    /// The baseline of a log that refers to no replica.
     public static final UUID NOTHING = new UUID(0, 0);
 
     private static final long MAGIC = 0x4e4f_4947_4552_534cL;
@@ -62,16 +59,16 @@ public final class RegionLog implements Closeable {
     private final long diskBytes;
     private final long[] starts;
 
-    /// What the file is to say.
+    /// The marks in memory, which the file is to receive.
     private final ClusterBitmap marked;
 
     /// The regions whose marks are on stable storage.
     private final ClusterBitmap durable;
 
-    /// The regions written to since [#rests] was asked.
+    /// The regions written since the last call of [#rests] for them.
     private final ClusterBitmap written;
 
-    /// The pages of the file that are to be written. A mark changes first, then this.
+    /// The pages that must be written. Set after the marks in them change.
     private final ClusterBitmap changed;
 
     private final Flusher flusher = Flusher.retrying(this::store);
@@ -89,11 +86,10 @@ public final class RegionLog implements Closeable {
         changed = new ClusterBitmap(Math.ceilDiv(regions, (long) PAGE_BITS));
     }
 
-    /// Opens the log of a disk, or begins one in which everything is marked. Of a disk that has
-    /// become longer since, the new part is marked.
+    /// Opens a disk's log, or creates one with all regions marked. If the disk has grown, the new part is marked.
     ///
-    /// @param starts where the second disk begins, and each one after it, if several follow each other
-    /// @throws BlockException also if the file is something else
+    /// @param starts the offsets of the second and later disks, if several are concatenated
+    /// @throws BlockException also if the file is not a write-intent bitmap
     public static RegionLog open(Path path, long diskBytes, long... starts) throws BlockException {
         FileOptions options = FileOptions.of(path);
         FileDevice file = Files.exists(path) ? FileDevice.open(options) : FileDevice.create(options, 0);
@@ -113,7 +109,7 @@ public final class RegionLog implements Closeable {
         }
     }
 
-    /// The same in a device of at least [#fileBytes], which belongs to the log.
+    /// Opens a log on a device of at least [#fileBytes], and takes ownership of the device.
     public static RegionLog open(BlockDevice file, long diskBytes, long... starts) throws BlockException {
         ByteBuffer header = readHeader(file);
         RegionLog log = new RegionLog(file, diskBytes, starts);
@@ -137,8 +133,8 @@ public final class RegionLog implements Closeable {
         return log;
     }
 
-    /// Marks what disks have gained, and the places that marked regions have moved to. The old marks
-    /// stay, so that this can be done again after a crash.
+    /// Marks the ranges that disks have gained and the new positions of marked regions. The old marks stay, so this
+    /// can be repeated after a crash.
     private void grow(long[] before) throws BlockException {
         long[] now = bounds(header(baseline));
         for (int disk = starts.length; disk >= 0; disk--) {
@@ -164,7 +160,7 @@ public final class RegionLog implements Closeable {
         }
     }
 
-    /// Where a header has each disk begin, and the last one end.
+    /// The start offset of each disk in a header, followed by the end of the last.
     private long[] bounds(ByteBuffer header) {
         long[] bounds = new long[starts.length + 2];
         for (int disk = 0; disk < starts.length; disk++) {
@@ -174,30 +170,31 @@ public final class RegionLog implements Closeable {
         return bounds;
     }
 
-    /// The header after its magic, or zeroes as far as the file has none yet.
+    /// Reads the header and checks its magic. A new file yields zeroes.
     private static ByteBuffer readHeader(BlockDevice file) throws BlockException {
         ByteBuffer header = page();
         file.read(0, header.limit((int) Math.min(PAGE_BYTES, file.size())));
         boolean isNew = Zeroes.fill(header.clear());
         if (header.getLong() != MAGIC && !isNew) {
             throw new BlockException(
-                    Kind.INVALID, "%s is no region log: name another place for it".formatted(file.description()));
+                    Kind.INVALID,
+                    "%s is not a write-intent bitmap: choose another path for it".formatted(file.description()));
         }
         return header;
     }
 
-    /// How long the log of a disk is.
+    /// The file size for a disk of this size.
     static long fileBytes(long diskBytes) {
         long regions = Math.ceilDiv(diskBytes, (long) REGION_BYTES);
         return PAGE_BYTES + Math.ceilDiv(regions, (long) PAGE_BITS) * PAGE_BYTES;
     }
 
-    /// The state of the copy from which only marked regions may differ.
+    /// The generation of the replica to which the marks refer.
     public UUID baseline() {
         return baseline;
     }
 
-    /// Marks everything, and speaks of another copy from then on. Nobody clears anything meanwhile.
+    /// Marks all regions and switches to another generation. No thread may clear a mark meanwhile.
     public void rebase(UUID copy) throws BlockException {
         mark(0, diskBytes);
         name(copy);
@@ -209,13 +206,12 @@ public final class RegionLog implements Closeable {
         baseline = copy;
     }
 
-    /// Speaks of no copy any more: there were changes that could not be marked.
+    /// Drops the baseline, because there were writes that could not be marked.
     public void disown() throws BlockException {
         name(NOTHING);
     }
 
-    /// Says that the disk is as a copy, which it speaks of from then on. Nobody writes to it
-    /// meanwhile.
+    /// Clears all marks and sets the baseline: the disk equals that replica. No write may be in progress.
     public void settle(UUID copy) throws BlockException {
         for (long region = nextMarked(0); region < regions(); region = nextMarked(region + 1)) {
             clear(region);
@@ -224,7 +220,7 @@ public final class RegionLog implements Closeable {
         name(copy);
     }
 
-    /// How many regions there are.
+    /// The number of regions.
     public long regions() {
         return marked.size();
     }
@@ -234,7 +230,7 @@ public final class RegionLog implements Closeable {
         return marked.nextSet(from);
     }
 
-    /// Notes that a range is about to be written to, if that can be done without waiting.
+    /// Marks a range that is about to be written, if that needs no I/O.
     public boolean markNow(long offset, long length) {
         long from = offset / REGION_BYTES;
         long to = Math.ceilDiv(offset + length, (long) REGION_BYTES);
@@ -245,8 +241,7 @@ public final class RegionLog implements Closeable {
         return true;
     }
 
-    /// Notes that a range is about to be written to. On return that is on stable storage; who waits
-    /// for it shares a sync with others.
+    /// Durably marks a range that is about to be written. Concurrent callers share a sync.
     public void mark(long offset, long length) throws BlockException {
         if (length == 0 || markNow(offset, length)) {
             return;
@@ -263,13 +258,13 @@ public final class RegionLog implements Closeable {
         } while (!marked.allSet(from, to));
     }
 
-    /// Whether nobody has written to a region since this was asked last.
+    /// Whether a region has not been written since the previous call for it.
     public boolean rests(long region) {
         return !written.clear(region);
     }
 
-    /// Says that a region is as it is in the copy. Nobody writes to it meanwhile. The next sync
-    /// stores that.
+    /// Clears the mark of a region that is in sync. No write to it may be in progress. The next sync stores the
+    /// change.
     public void clear(long region) {
         // In this order, or a mark that ends meanwhile would leave it durable and not marked.
         marked.clear(region);
@@ -277,14 +272,14 @@ public final class RegionLog implements Closeable {
         changed.set(region / PAGE_BITS);
     }
 
-    /// Stores what was cleared.
+    /// Stores the cleared marks.
     public void flush() throws BlockException {
         if (changed.count() > 0) {
             flusher.flush();
         }
     }
 
-    /// Closes the file, without a flush. Who still marks or clears something fails.
+    /// Closes the file without a flush. Later attempts to store marks fail.
     @Override
     public void close() throws BlockException {
         file.fail(new BlockException(Kind.GONE, file.description() + " was closed"));
@@ -363,7 +358,7 @@ public final class RegionLog implements Closeable {
         return header.putLong(CHECKED_BYTES, checksum(header)).clear();
     }
 
-    /// What a header says of these disks; [#NOTHING] if it is damaged, or one of them was longer.
+    /// The baseline in a header; [#NOTHING] if the header is damaged or a disk has shrunk.
     private UUID baseline(ByteBuffer header) {
         long[] before = bounds(header);
         long[] now = bounds(header(NOTHING));

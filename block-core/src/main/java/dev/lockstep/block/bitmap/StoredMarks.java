@@ -2,11 +2,11 @@ package dev.lockstep.block.bitmap;
 
 import dev.lockstep.block.BlockException;
 
-/// Marks of a bitmap that lie where it is kept, until somebody asks for them.
+/// The stored bits of a persistent bitmap, which are loaded on demand.
 @FunctionalInterface
 public interface StoredMarks {
-    /// Sets every bit that is set there.
+    /// Sets the stored bits in `bits`.
     ///
-    /// @throws BlockException if they cannot be read or believed
+    /// @throws BlockException if they cannot be read or are invalid
     void addTo(ClusterBitmap bits) throws BlockException;
 }

@@ -1,34 +1,33 @@
 package dev.lockstep.block.bitmap;
 
-/// Which clusters were sent to a copy that has not said yet that it has them. What is sent is
-/// numbered in ascending order, and the copy confirms everything up to a number.
+/// Tracks the clusters that were sent to a replica and not yet acknowledged. Not thread-safe.
 ///
-/// A cluster may be remembered longer than it need be, until about as much again was confirmed as
-/// was under way when it was sent. It is not for several threads at once.
+/// Writes have ascending sequence numbers, and an acknowledgement covers everything up to a number. A cluster may
+/// stay tracked for about one more window of writes than necessary.
 public final class Unconfirmed {
-    /// What was sent up to the number `boundary`.
+    /// The clusters sent up to sequence number `boundary`.
     private ClusterBitmap older;
 
     private long boundary;
 
-    /// What was sent after it.
+    /// The clusters sent after `boundary`.
     private ClusterBitmap newer;
 
     private long newest;
 
-    /// Nothing sent to a disk of so many clusters.
+    /// Creates an empty tracker for a disk of this many clusters.
     public Unconfirmed(long clusters) {
         older = new ClusterBitmap(clusters);
         newer = new ClusterBitmap(clusters);
     }
 
-    /// Clusters `from` to before `to` are sent under a number, no smaller than any before.
+    /// Records that the clusters from `from` to before `to` were sent. Sequence numbers must not decrease.
     public void add(long from, long to, long number) {
         newer.set(from, to);
         newest = number;
     }
 
-    /// The copy has everything up to a number.
+    /// Records an acknowledgement of everything up to a sequence number.
     public void confirm(long number) {
         while (number >= boundary && older.count() + newer.count() > 0) {
             older = newer;
@@ -37,12 +36,12 @@ public final class Unconfirmed {
         }
     }
 
-    /// Whether the copy has all that was sent of the clusters `from` to before `to`.
+    /// Whether all writes to the clusters from `from` to before `to` are acknowledged.
     public boolean noneSet(long from, long to) {
         return older.noneSet(from, to) && newer.noneSet(from, to);
     }
 
-    /// Nothing more will be confirmed: adds all that was not to a set, and forgets it.
+    /// Moves all unacknowledged clusters into `lost`, after the connection has ended.
     public void moveTo(ClusterBitmap lost) {
         lost.setAll(older);
         lost.setAll(newer);

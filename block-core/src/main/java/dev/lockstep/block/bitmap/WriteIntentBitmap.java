@@ -175,9 +175,7 @@ public final class WriteIntentBitmap implements Closeable {
             FolderSync.around(file);
         } catch (IOException e) {
             listener.notInvalidated(new BlockException(
-                    BlockException.Kind.IO,
-                    "%s cannot be written, nor removed: %s".formatted(file, FileErrors.reason(e)),
-                    e));
+                    BlockException.Kind.IO, "cannot write or delete %s: %s".formatted(file, FileErrors.reason(e)), e));
         }
     }
 

@@ -1,15 +1,13 @@
-/// Which parts of a disk.
+/// Dirty bitmaps and write-intent bitmaps.
 ///
-/// A [dev.lockstep.block.bitmap.ClusterBitmap] has a bit for every cluster of a disk and may be
-/// read and changed by many threads at once. It is sparse: bits that were never set cost nothing,
-/// so that the map of a large disk of which little is marked is small.
+/// [dev.lockstep.block.bitmap.ClusterBitmap] is the sparse, thread-safe bitmap on which the others are built.
 ///
-/// [dev.lockstep.block.bitmap.DirtyBitmaps] are those that a user made on one disk, to learn what
-/// was written since. Writes mark them, and are never held up by one another. All else happens
-/// while no request is in flight; it replaces what a bitmap has as a whole, so that it can be taken
-/// back, and so that a mark that comes at that very moment is made again in what replaced it. A
-/// format that keeps bitmaps itself is [dev.lockstep.block.bitmap.Bitmapped]; those of other disks
-/// are marked by the gates that lead there.
+/// [dev.lockstep.block.bitmap.DirtyBitmaps] are the bitmaps that a user has added to a disk. Writes mark them
+/// without blocking each other. Edits happen while no request is in flight and replace a bitmap's state as a whole,
+/// so they can be rolled back, and a concurrent mark is repeated in the new state. A format that stores bitmaps
+/// itself implements [dev.lockstep.block.bitmap.Bitmapped]; for other disks the gates do the marking.
+///
+/// [dev.lockstep.block.bitmap.RegionLog] durably records where a disk may differ from its replica.
 @NullMarked
 package dev.lockstep.block.bitmap;
 

@@ -3,42 +3,40 @@ package dev.lockstep.block.copy;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Zeroes;
-import dev.lockstep.block.copy.Walk.Piece;
+import dev.lockstep.block.copy.ChunkIterator.Piece;
 import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
 import java.util.OptionalLong;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.LongAdder;
 
-/// Compares the beginnings of two devices, which nobody writes to meanwhile.
-///
-/// What both say reads as zeroes is equal without being read.
+/// Compares the first bytes of two devices that have no writer. Ranges that both report as zero are not read.
 public final class Comparison {
     private final Gate left;
     private final Gate right;
     private final CopyOptions options;
-    private final Walk walk;
+    private final ChunkIterator walk;
     private final AtomicLong firstDifference = new AtomicLong(Long.MAX_VALUE);
     private final LongAdder done = new LongAdder();
 
-    /// A comparison of the first `length` bytes, which [#run] makes once.
+    /// Prepares a comparison of the first `length` bytes.
     public Comparison(Gate left, Gate right, long length, CopyOptions options) {
         this.left = left;
         this.right = right;
         this.options = options;
-        walk = new Walk(left, length, options);
+        walk = new ChunkIterator(left, length, options);
     }
 
-    /// Compares.
+    /// Runs the comparison. Call it once.
     ///
-    /// @return the position of the first byte that differs, or nothing if none does
+    /// @return the offset of the first differing byte, or empty if there is none
     public OptionalLong run() throws BlockException {
-        new Workers(Lanes.threads(options.workers()), this::worker).run();
+        new Workers(QueueDepths.threads(options.workers()), this::worker).run();
         long first = firstDifference.get();
         return first == Long.MAX_VALUE ? OptionalLong.empty() : OptionalLong.of(first);
     }
 
-    /// How many bytes are dealt with.
+    /// The number of bytes processed.
     public long doneBytes() {
         return done.sum();
     }
@@ -48,7 +46,7 @@ public final class Comparison {
         return () -> step(buffer);
     }
 
-    /// Pieces come in order, so that nothing after a difference is of interest.
+    /// Chunks come in order, so those after a difference can be skipped.
     private boolean step(ByteBuffer buffer) throws BlockException {
         Piece piece = walk.next();
         if (piece == null || piece.offset() > firstDifference.get()) {
@@ -73,7 +71,7 @@ public final class Comparison {
     }
 
     private void checkZero(Piece piece, ByteBuffer buffer) throws BlockException {
-        Walk other = new Walk(right, piece.offset(), piece.offset() + piece.length(), options);
+        ChunkIterator other = new ChunkIterator(right, piece.offset(), piece.offset() + piece.length(), options);
         for (Piece part = other.next(); part != null; part = other.next()) {
             if (part.zero()) {
                 continue;

@@ -2,48 +2,47 @@ package dev.lockstep.block.copy;
 
 import dev.lockstep.block.BlockException;
 
-/// A say in a copy while it runs: it can hold the copy up, slow it down, and have requests that
-/// failed made again. All of the copy's workers call it, at once.
+/// Controls a running copy: pauses it, limits its rate, and decides whether failed requests are retried. All
+/// workers call it concurrently.
 public interface CopyControl {
-    /// Lets a copy run, and end with its first failure.
+    /// Never delays a copy, and ends it at the first error.
     CopyControl NONE = new CopyControl() {};
 
-    /// What failed.
+    /// The device on which a request failed.
     enum Side {
         SOURCE,
         TARGET
     }
 
-    /// How many workers begin for each core. More of them get a larger share of the cores where
-    /// others want them too.
+    /// The initial number of workers per core. More workers get a larger share of contended cores.
     default int workersPerCore() {
         return 1;
     }
 
-    /// A worker begins to take part.
+    /// Called when a worker starts.
     default void join() {}
 
-    /// It takes part no more.
+    /// Called when a worker ends.
     default void leave() {}
 
-    /// Whether workers are to finish what they have under way before they [#await] their next turn.
+    /// Whether workers must finish their requests in flight before they call [#await].
     default boolean isHeld() {
         return false;
     }
 
-    /// Returns when a worker may take its next piece.
+    /// Blocks until a worker may take its next chunk.
     ///
-    /// @param bytes how much there is to copy in it at most
-    /// @throws BlockException if the copy is to end
+    /// @param bytes the maximum size of the chunk
+    /// @throws BlockException to end the copy
     default void await(int bytes) throws BlockException {}
 
-    /// Takes back a part of what was awaited: there was less to copy.
+    /// Refunds the part of an [#await] that the chunk did not need.
     default void giveBack(long bytes) {}
 
-    /// Judges a failed request.
+    /// Handles a failed request.
     ///
-    /// @return whether it is made again; otherwise the piece is left out
-    /// @throws BlockException if the copy is to end
+    /// @return true to retry it, false to skip the chunk
+    /// @throws BlockException to end the copy
     default boolean repeats(Side side, BlockException cause) throws BlockException {
         throw cause;
     }

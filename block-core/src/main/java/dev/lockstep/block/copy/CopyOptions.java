@@ -1,18 +1,15 @@
 package dev.lockstep.block.copy;
 
-/// How a copy is made.
+/// The options of a copy.
 ///
-/// @param requestBytes the longest read or write; a power of two
-/// @param workers the most requests in flight; with one, the copy is in the order of positions
-/// @param sparseBytes blocks of so many zero bytes within data are zeroed and not written, or 0 to
-///     write all data as it is
-/// @param alignment data is read and written from a multiple of this to another, or to the end; a
-///     power of two, at most a request's length
-/// @param useExtents whether the source is asked what reads as zeroes; otherwise all is read
-/// @param targetIsZero whether the target is known to read as zeroes, so that zeroes are left out
-/// @param allocate whether zeroes take space on the target, as far as it can do that
-/// @param topLayerOnly whether what the source's backing images have is left out, since the target
-///     has it too
+/// @param requestBytes the maximum size of a read or write; a power of two
+/// @param workers the maximum number of requests in flight; 1 copies sequentially
+/// @param sparseBytes the block size for zero detection; 0 writes all data as it is
+/// @param alignment the alignment of data requests; a power of two, at most `requestBytes`
+/// @param useExtents whether to skip ranges that the source reports as zero, instead of reading them
+/// @param targetIsZero whether the target already reads as zeroes, so that zeroes need not be written
+/// @param allocate whether zeroed ranges are allocated on the target, where it supports that
+/// @param topLayerOnly whether to skip the data of the source's backing images
 public record CopyOptions(
         int requestBytes,
         int workers,
@@ -31,48 +28,47 @@ public record CopyOptions(
     /// Enough to keep two sides busy; 16 MiB of buffers at the default length.
     public static final int WORKERS_DEFAULT = 16;
 
-    /// What file systems allocate.
+    /// The usual block size of file systems.
     public static final int SPARSE_BYTES_DEFAULT = 4096;
 
-    /// The defaults, for a target of which nothing is known.
+    /// The defaults, which assume nothing about the target.
     public static final CopyOptions DEFAULT = new CopyOptions(
             REQUEST_BYTES_DEFAULT, WORKERS_DEFAULT, SPARSE_BYTES_DEFAULT, 1, true, false, false, false, false);
 
-    /// Checks the numbers.
+    /// Validates the sizes.
     public CopyOptions {
         if (Integer.bitCount(requestBytes) != 1 || requestBytes < 1) {
-            throw new IllegalArgumentException("a request's length is a power of two");
+            throw new IllegalArgumentException("the request size must be a power of two");
         }
         if (workers < 1) {
             throw new IllegalArgumentException("a copy needs a worker");
         }
         if (sparseBytes < 0) {
-            throw new IllegalArgumentException("zero blocks have a length, or 0");
+            throw new IllegalArgumentException("the block size for zero detection must not be negative");
         }
         if (Integer.bitCount(alignment) != 1 || alignment < 1 || alignment > requestBytes) {
-            throw new IllegalArgumentException("an alignment is a power of two within a request");
+            throw new IllegalArgumentException("the alignment must be a power of two, at most the request size");
         }
     }
 
-    /// The same for a target that reads as zeroes.
+    /// Returns a copy for a target that reads as zeroes.
     public CopyOptions withTargetIsZero() {
         return with(true, topLayerOnly);
     }
 
-    /// The same for a target that may read as zeroes, and may have what the source's backing images
-    /// have.
+    /// Returns a copy with other values of `targetIsZero` and `topLayerOnly`.
     public CopyOptions with(boolean isZero, boolean topOnly) {
         return new CopyOptions(
                 requestBytes, workers, sparseBytes, alignment, useExtents, isZero, allocate, topOnly, anyOrder);
     }
 
-    /// The same with requests of another length, and another number of them.
+    /// Returns a copy with another request size and number of workers.
     public CopyOptions withRequests(int bytes, int most) {
         return new CopyOptions(
                 bytes, most, sparseBytes, alignment, useExtents, targetIsZero, allocate, topLayerOnly, anyOrder);
     }
 
-    /// The same for a target where zeroes take space, or do not.
+    /// Returns a copy with another value of `allocate`.
     public CopyOptions withAllocation(boolean wanted) {
         return new CopyOptions(
                 requestBytes,
@@ -86,7 +82,7 @@ public record CopyOptions(
                 anyOrder);
     }
 
-    /// The same for a target that is best written in whole blocks of so many bytes, a power of two.
+    /// Returns a copy for a target that prefers whole blocks of this size, a power of two.
     public CopyOptions withAlignment(int bytes) {
         return new CopyOptions(
                 Math.max(requestBytes, bytes),

@@ -3,10 +3,10 @@ package dev.lockstep.block.copy;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Pending;
+import dev.lockstep.block.copy.ChunkIterator.Content;
+import dev.lockstep.block.copy.ChunkIterator.Piece;
 import dev.lockstep.block.copy.CopyControl.Side;
 import dev.lockstep.block.copy.Sink.Put;
-import dev.lockstep.block.copy.Walk.Content;
-import dev.lockstep.block.copy.Walk.Piece;
 import dev.lockstep.block.graph.Gate;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -16,67 +16,66 @@ import java.util.List;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 
-/// Copies the beginning of one device to another, which has room for it. What the source's other
-/// users write meanwhile may or may not be copied.
+/// Copies the first bytes of a device to a target that is large enough. Concurrent writes to the source may or may
+/// not be copied.
 public final class DeviceCopy {
     private final Gate source;
     private final Sink sink;
     private final SparseSink sparse;
     private final CopyOptions options;
-    private final Walk walk;
+    private final ChunkIterator walk;
     private final Workers workers;
     private final WriteOrder order;
-    private final Lanes lanes;
-    private final Frontier frontier = new Frontier();
+    private final QueueDepths lanes;
+    private final ProgressWatermark frontier = new ProgressWatermark();
     private final CopyControl control;
 
-    /// A copy of the first `length` bytes, which [#run] makes once.
+    /// Prepares a copy of the first `length` bytes to a gate.
     public DeviceCopy(Gate source, Gate target, long length, CopyOptions options) {
         this(source, Sink.of(target, options), length, options);
     }
 
-    /// The same to where bytes are treated in another way.
+    /// Prepares a copy to a [Sink].
     public DeviceCopy(Gate source, Sink sink, long length, CopyOptions options) {
         this(source, sink, length, options, CopyControl.NONE);
     }
 
-    /// The same with somebody who has a say in it.
+    /// Prepares a copy to a [Sink] under a [CopyControl].
     public DeviceCopy(Gate source, Sink sink, long length, CopyOptions options, CopyControl control) {
         this.source = source;
         this.control = control;
         this.options = options;
         this.sink = sink;
         sparse = new SparseSink(sink, options.allocate() ? 0 : options.sparseBytes());
-        walk = new Walk(source, length, options);
+        walk = new ChunkIterator(source, length, options);
         order = new WriteOrder(sink.isOrdered() ? options.workers() : 1);
-        lanes = Lanes.of(options.workers(), source, sink);
+        lanes = QueueDepths.of(options.workers(), source, sink);
         workers = new Workers(lanes.count(), control.workersPerCore(), Lane::new);
     }
 
-    /// Copies. It does not flush.
+    /// Runs the copy, without a final flush. Call it once.
     ///
-    /// @throws BlockException if anything could not be read or written; the target is then no copy
-    ///     of anything
+    /// @throws BlockException on an I/O error; the target's content is then undefined
     public void run() throws BlockException {
         workers.run();
     }
 
-    /// Ends the copy soon; [#run] throws the cause.
+    /// Makes [#run] throw `cause` soon.
     public void cancel(BlockException cause) {
         workers.stop(cause);
     }
 
-    /// Up to where all is dealt with.
+    /// The offset up to which the copy is complete.
     public long doneBytes() {
         return frontier.reached().position();
     }
 
-    /// How much of that was not to be copied.
+    /// How many of the [#doneBytes] were skipped because they were not selected.
     public long leftOutBytes() {
         return frontier.reached().leftOut();
     }
 
-    /// The next piece, when its turn has come.
+    /// Waits for the control's permission and returns the next chunk.
     private @Nullable Piece next() throws BlockException {
         int most = options.requestBytes();
         control.await(most);
@@ -102,8 +101,7 @@ public final class DeviceCopy {
         }
     }
 
-    /// What one worker has under way, in the order of positions: reads that were begun, and writes
-    /// whose end is still to be awaited.
+    /// The requests that one worker has in flight, in order: started reads, and writes that it has not awaited yet.
     private final class Lane implements Workers.Work {
         private final Deque<Request> free = new ArrayDeque<>();
         private final Deque<Request> reading = new ArrayDeque<>();
@@ -138,7 +136,7 @@ public final class DeviceCopy {
             return request != null;
         }
 
-        /// Has no more than so many writes under way.
+        /// Waits until at most `pending` writes are in flight.
         private void finish(int pending) throws IOException {
             while (writing.size() > pending) {
                 writing.element().finish();
@@ -146,7 +144,7 @@ public final class DeviceCopy {
             }
         }
 
-        /// Those who wait for the turn of a piece that could not even be read wait no longer.
+        /// Releases the workers that wait for the turn of a chunk that could not be read.
         @Override
         public void end() {
             if (!reading.isEmpty()) {
@@ -158,14 +156,14 @@ public final class DeviceCopy {
         }
     }
 
-    /// A piece on its way from the source to the sink, in a buffer that the next one uses again.
+    /// One chunk in transit, with a buffer that is reused for later chunks.
     private final class Request {
         private final Deque<Pending> pending = new ArrayDeque<>();
         private @Nullable ByteBuffer buffer;
         private @Nullable Piece piece;
         private List<Put> puts = List.of();
 
-        /// Begins to read where the source can do that.
+        /// Starts the read, if the source is asynchronous.
         void begin(Piece next) throws BlockException {
             piece = next;
             if (next.content() == Content.DATA && source.beginsRequests()) {
@@ -180,9 +178,9 @@ public final class DeviceCopy {
             return buffer.clear().limit((int) data.length());
         }
 
-        /// Writes, or begins to, when it is this piece's turn.
+        /// Waits for this chunk's turn and starts its write.
         ///
-        /// @return false if that will never be
+        /// @return false if the copy has ended before that turn
         boolean write() throws IOException {
             Piece data = Objects.requireNonNull(piece);
             boolean passed = false;
@@ -211,12 +209,12 @@ public final class DeviceCopy {
             };
         }
 
-        /// What was read, which stays there until it is written.
+        /// The data that was read, which is valid until the write has finished.
         private ByteBuffer bytes() {
             return Objects.requireNonNull(buffer).duplicate().rewind();
         }
 
-        /// @return whether it was; otherwise it is to be left out
+        /// @return false if the chunk could not be read and is skipped
         private boolean read(Piece data) throws BlockException {
             try {
                 readOnce(data);
@@ -235,7 +233,7 @@ public final class DeviceCopy {
             }
         }
 
-        /// What is in the page cache is read here, which costs no other thread.
+        /// Tries a non-blocking read first, which avoids a thread switch for cached data.
         private void readOnce(Piece data) throws BlockException {
             if (!pending.isEmpty()) {
                 pending.remove().await();
@@ -268,7 +266,7 @@ public final class DeviceCopy {
             }
         }
 
-        /// Waits until it is written.
+        /// Waits for the write.
         void finish() throws IOException {
             while (!pending.isEmpty()) {
                 try {
@@ -281,7 +279,7 @@ public final class DeviceCopy {
             frontier.done(Objects.requireNonNull(piece));
         }
 
-        /// Writes the whole piece after a part of it has failed, if that is wanted.
+        /// Rewrites the whole chunk after part of it failed, if the control asks for a retry.
         private void writeAgain(BlockException failure) throws IOException {
             Piece data = Objects.requireNonNull(piece);
             BlockException cause = failure;
@@ -299,7 +297,7 @@ public final class DeviceCopy {
             }
         }
 
-        /// Waits until nobody uses the buffer.
+        /// Waits until no request uses the buffer.
         void giveUp() {
             while (!pending.isEmpty()) {
                 try {

@@ -9,10 +9,10 @@ import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// An image that says of what is to be copied that it has it itself (depth 1), and of the rest that
-/// it lies below (depth 2), so that a copy of the top layer alone copies just the former.
+/// A view of an image that reports the selected ranges at depth 1 and the rest at depth 2. A copy with
+/// `topLayerOnly` then copies exactly the selection.
 public final class Selection extends FilterDevice {
-    /// That it lies below, for what is left out.
+    /// The depth of ranges that are not selected.
     private static final int BELOW = 2;
 
     /// Marked ranges that lie this close together share one request for extents.
@@ -26,21 +26,21 @@ public final class Selection extends FilterDevice {
     /// Bytes per bit of [#candidates].
     private final long unit;
 
-    /// Says what of an extent is to be copied.
+    /// Decides which parts of an extent are selected.
     @FunctionalInterface
     public interface Choice {
-        /// Looks at the beginning of an extent, and tells how much of it is alike.
+        /// Returns the first part of an extent that is entirely selected or entirely unselected.
         Part of(Extent extent) throws BlockException;
     }
 
-    /// The beginning of an extent.
+    /// The first part of an extent.
     ///
-    /// @param length at least 1
+    /// @param length in bytes, at least 1
     public record Part(long length, boolean taken) {}
 
-    /// Takes what is marked.
+    /// Selects the ranges whose bits are set.
     ///
-    /// @param unit how many bytes a bit stands for
+    /// @param unit bytes per bit
     public static Part marked(Extent extent, ClusterBitmap bits, long unit) {
         long bit = extent.offset() / unit;
         boolean taken = bits.get(bit);
@@ -49,7 +49,7 @@ public final class Selection extends FilterDevice {
         return new Part(Math.min(extent.end(), after * unit) - extent.offset(), taken);
     }
 
-    /// An image of which a choice is to be copied.
+    /// Creates a view of `image`.
     public Selection(Gate image, Choice choice) {
         this(image, choice, null, 1);
     }

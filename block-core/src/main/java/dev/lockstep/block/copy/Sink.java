@@ -11,7 +11,7 @@ import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
 
-/// Where the bytes of a copy go.
+/// The destination of a copy.
 public interface Sink {
     /// Writes all of the buffer's remaining bytes.
     void write(long offset, ByteBuffer bytes) throws IOException;
@@ -19,19 +19,19 @@ public interface Sink {
     /// Makes a range read as zeroes.
     void zero(long offset, long length) throws IOException;
 
-    /// Whether data lies in the order in which it is [Put#place]d, so that a copy should do that in
-    /// the order of positions.
+    /// Whether the target's layout follows the order of [Put#place] calls, so that a copy should make them in
+    /// order.
     default boolean isOrdered() {
         return false;
     }
 
-    /// Whether a write goes on by itself once it was begun, see [Put#write].
+    /// Whether [Put#write] is asynchronous.
     default boolean beginsRequests() {
         return false;
     }
 
-    /// Begins what [#write] does as a whole. What takes long and can be done in any order is done
-    /// here. The bytes stay as they are until the end.
+    /// Prepares a [#write], doing the slow work that needs no order, such as compression. The buffer must not
+    /// change until the write has ended.
     default Put begin(long offset, ByteBuffer bytes) throws IOException {
         return new Put() {
             @Override
@@ -45,8 +45,7 @@ public interface Sink {
         };
     }
 
-    /// Begins what [#zero] does as a whole. It has a turn as well, because it may change where what
-    /// comes after it lies.
+    /// Prepares a [#zero]. It is ordered too, since it may affect where later data is allocated.
     default Put beginZero(long offset, long length) throws IOException {
         return new Put() {
             @Override
@@ -61,30 +60,30 @@ public interface Sink {
         };
     }
 
-    /// A write that was begun. Its methods are called one after the other.
+    /// A prepared write. Its methods are called in the order of their declaration.
     interface Put extends AutoCloseable {
-        /// Decides where it lies.
+        /// Allocates space for the write.
         void place() throws IOException;
 
-        /// Writes it, or begins to: the bytes are the sink's until the end was awaited.
+        /// Starts the write. The buffer belongs to the sink until the result has been awaited.
         Pending write() throws IOException;
 
-        /// Gives its memory back.
+        /// Releases its memory.
         @Override
         default void close() {}
     }
 
-    /// The device behind a gate, treated as the options say.
+    /// A sink that writes to a gate.
     static Sink of(Gate target, CopyOptions options) {
         return new PlainSink(target, options);
     }
 
-    /// The same with data compressed, in whole units: whoever copies to it has aligned it to them.
+    /// A sink that writes compressed clusters. The copy must be aligned to them.
     static Sink compressing(Gate target, CopyOptions options) {
         return new CompressingSink(target, options);
     }
 
-    /// Writes as it is.
+    /// Writes data uncompressed.
     record PlainSink(Gate target, CopyOptions options) implements Sink {
         @Override
         public void write(long offset, ByteBuffer bytes) throws IOException {
@@ -110,8 +109,7 @@ public interface Sink {
             }
         }
 
-        /// An image that has nothing, nor any image below it, need not say so for terabytes. What a
-        /// top layer has is never so much, and is kept as it is.
+        /// Skips ranges that no layer has allocated, which avoids terabytes of zero clusters.
         private void zeroIfThere(Extent there) throws BlockException {
             if (there.depth() != 0) {
                 target.zero(there.offset(), there.length(), WriteFlag.UNMAP);
@@ -128,7 +126,7 @@ public interface Sink {
             return target.beginsRequests();
         }
 
-        /// Where the place cannot be had beforehand, writing in turn decides it.
+        /// If space cannot be allocated in advance, the write itself is ordered.
         @Override
         public Put begin(long offset, ByteBuffer bytes) {
             return new Put() {
@@ -151,7 +149,7 @@ public interface Sink {
         }
     }
 
-    /// Compresses what it writes, and stores it in turn, since that is quick.
+    /// Compresses in parallel and stores the results in order, which is fast.
     record CompressingSink(Gate target, CopyOptions options) implements Sink {
         @Override
         public void write(long offset, ByteBuffer bytes) throws IOException {

@@ -7,14 +7,14 @@ import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
 
-/// Writes data, and zeroes what is zero in it: runs of blocks, counted from the target's beginning.
+/// Writes data, and turns runs of zero blocks in it into zero requests. Blocks are aligned to the target's start.
 ///
-/// @param blockBytes the blocks' length, or 0 to write everything
+/// @param blockBytes the block size, or 0 to write everything as data
 record SparseSink(Sink sink, int blockBytes) {
-    /// A run of blocks that are alike.
+    /// A run of blocks that are all zero or all data.
     private record Run(long offset, ByteBuffer bytes, boolean zero) {}
 
-    /// Puts the buffer's remaining bytes at `offset`, one after the other.
+    /// Writes the buffer's remaining bytes at `offset`, synchronously.
     void put(long offset, ByteBuffer bytes) throws IOException {
         while (bytes.hasRemaining()) {
             Run run = next(offset, bytes);
@@ -27,7 +27,7 @@ record SparseSink(Sink sink, int blockBytes) {
         }
     }
 
-    /// Begins to put them there.
+    /// Prepares the writes for the buffer's remaining bytes.
     List<Put> begin(long offset, ByteBuffer bytes) throws IOException {
         List<Put> puts = new ArrayList<>();
         while (bytes.hasRemaining()) {

@@ -2,7 +2,7 @@ package dev.lockstep.block.copy;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.CopyBuffers;
-import dev.lockstep.block.copy.Walk.Piece;
+import dev.lockstep.block.copy.ChunkIterator.Piece;
 import dev.lockstep.block.graph.Gate;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -10,27 +10,26 @@ import java.nio.channels.ReadableByteChannel;
 import java.nio.channels.WritableByteChannel;
 import java.util.concurrent.atomic.AtomicLong;
 
-/// Copies from and to what has no positions: a pipe, a socket, a terminal. One thread, one request
-/// at a time, in order.
+/// Copies to or from a stream that cannot seek, such as a pipe. It is sequential, on one thread.
 public final class StreamCopy {
     private final CopyOptions options;
     private final ByteBuffer buffer;
     private final AtomicLong done = new AtomicLong();
 
-    /// A copy, for one of the calls.
+    /// Prepares one call of [#read] or [#write].
     public StreamCopy(CopyOptions options) {
         this.options = options;
         this.buffer = CopyBuffers.allocate(options.requestBytes());
     }
 
-    /// How many bytes are dealt with.
+    /// The number of bytes processed.
     public long doneBytes() {
         return done.get();
     }
 
-    /// Copies a stream until it ends.
+    /// Copies a stream to its end.
     ///
-    /// @return how many bytes it had
+    /// @return the number of bytes
     public long read(ReadableByteChannel stream, Sink target) throws IOException {
         SparseSink sparse = new SparseSink(target, options.allocate() ? 0 : options.sparseBytes());
         while (fill(stream)) {
@@ -43,7 +42,7 @@ public final class StreamCopy {
 
     /// Copies the first `length` bytes of a device to a stream.
     public void write(Gate source, long length, WritableByteChannel stream) throws IOException {
-        Walk walk = new Walk(source, length, options);
+        ChunkIterator walk = new ChunkIterator(source, length, options);
         for (Piece piece = walk.next(); piece != null; piece = walk.next()) {
             if (piece.zero()) {
                 writeZeroes(piece.length(), stream);
@@ -77,11 +76,11 @@ public final class StreamCopy {
         }
     }
 
-    /// Fills the buffer, less only at the end of the stream; a pipe gives what it has.
+    /// Fills the buffer, except at the end of the stream. A pipe may return less in one read.
     private boolean fill(ReadableByteChannel stream) throws IOException {
         buffer.clear();
         while (buffer.hasRemaining() && stream.read(buffer) >= 0) {
-            // Everything is in the condition.
+            // The loop's condition does the work.
         }
         return buffer.flip().hasRemaining();
     }

@@ -10,28 +10,27 @@ import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
-/// Threads that do one thing together until it is done or one of them fails.
+/// A pool of threads that work until a task is done or one of them fails.
 ///
-/// They begin as many as there are cores, which is best as long as all is in memory: more would
-/// take turns at a file's lock in the kernel, each with a buffer that is in no core's cache any
-/// more. Where others want the cores too, a multiple of that gets a larger share of them. One that
-/// keeps waiting, for a disk or for its turn, begins another.
+/// It starts with one thread per core, or a multiple where the cores are contended. That is fastest for cached
+/// data: more threads would contend for the kernel's file lock and evict each other's buffers from the CPU cache. A
+/// worker that keeps blocking starts another.
 final class Workers {
-    /// What each of them does.
+    /// The work of one thread.
     interface Work {
-        /// Does the next part of it.
+        /// Does the next step.
         ///
-        /// @return false if there is none
+        /// @return false if none is left
         boolean step() throws IOException;
 
-        /// Waits for what it has under way, when nothing more is to be begun.
+        /// Waits for this worker's requests in flight, after its last step.
         default void end() {}
     }
 
     private static final int CORES = Runtime.getRuntime().availableProcessors();
 
-    /// Whoever had to wait in so many steps in a row begins another. The kernel lets those who meet
-    /// at a lock wait now and then, but not each time.
+    /// A worker that blocks in this many consecutive steps starts another. Lock contention in the kernel causes
+    /// occasional blocking, but not in every step.
     private static final int WAITS_IN_A_ROW = 3;
 
     private final int max;
@@ -41,28 +40,27 @@ final class Workers {
     private final ConcurrentLinkedQueue<Thread> threads = new ConcurrentLinkedQueue<>();
     private final AtomicReference<@Nullable BlockException> failure = new AtomicReference<>();
 
-    /// At most `max` threads, each of which does a work of its own.
+    /// Creates a pool of at most `max` threads, each with its own [Work].
     Workers(int max, Supplier<Work> work) {
         this(max, 1, work);
     }
 
-    /// @param perCore how many begin for each core
+    /// @param perCore the initial number of threads per core
     Workers(int max, int perCore, Supplier<Work> work) {
         this.max = max;
         this.perCore = perCore;
         this.work = work;
     }
 
-    /// Runs them all to their end.
+    /// Runs the workers to their end.
     ///
-    /// @throws BlockException what the first of them that failed has thrown, or what [#stop] was
-    ///     given
+    /// @throws BlockException the first failure, or the cause given to [#stop]
     void run() throws BlockException {
         for (int i = 0; i < perCore * CORES; i++) {
             begin();
         }
         boolean interrupted = false;
-        // Whoever begins another does so before it ends itself.
+        // A worker that starts another does so before it ends, so none is missed.
         for (Thread next = threads.poll(); next != null; next = threads.poll()) {
             interrupted |= join(next);
         }
@@ -75,7 +73,7 @@ final class Workers {
         }
     }
 
-    /// Lets nothing new begin; the first cause stays.
+    /// Prevents further steps. The first cause is kept.
     void stop(BlockException cause) {
         failure.compareAndSet(null, cause);
     }

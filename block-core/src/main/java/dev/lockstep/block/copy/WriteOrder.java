@@ -3,24 +3,24 @@ package dev.lockstep.block.copy;
 import java.util.concurrent.Semaphore;
 import java.util.stream.Stream;
 
-/// Lets workers take turns in the order of the pieces that they have.
+/// Makes workers take turns in the order of their chunks.
 ///
-/// Pieces are numbered from 0 without gaps, each worker has one at a time and passes its turn on
-/// exactly once. So those who wait are no further apart than there are workers, and each has a
-/// place of its own on a ring: nobody is woken in vain.
+/// Chunks are numbered from 0 without gaps. Each worker has one at a time and passes its turn exactly once. The
+/// waiting chunks are therefore at most one pool size apart, so each has its own slot in a ring and no thread is
+/// woken needlessly.
 final class WriteOrder {
     private final Semaphore[] ring;
     private volatile boolean ended;
 
-    /// An order for so many workers; with less than two there is nothing to order.
+    /// Creates an order for a number of workers. With fewer than two it never blocks.
     WriteOrder(int workers) {
         ring = Stream.generate(() -> new Semaphore(0)).limit(workers).toArray(Semaphore[]::new);
         pass(-1);
     }
 
-    /// Waits for the turn of a piece.
+    /// Waits for the turn of a chunk.
     ///
-    /// @return false if it will never come
+    /// @return false if the order has ended
     boolean await(long number) {
         if (ring.length <= 1) {
             return true;
@@ -36,7 +36,7 @@ final class WriteOrder {
         }
     }
 
-    /// Ends it for all: somebody gives up a turn.
+    /// Ends the order and releases all waiting workers.
     void end() {
         ended = true;
         for (Semaphore place : ring) {

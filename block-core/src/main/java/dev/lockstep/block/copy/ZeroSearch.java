@@ -3,39 +3,38 @@ package dev.lockstep.block.copy;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Zeroes;
-import dev.lockstep.block.copy.Walk.Piece;
+import dev.lockstep.block.copy.ChunkIterator.Piece;
 import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
 import java.util.OptionalLong;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.LongAdder;
 
-/// Looks for the first byte of a stretch that is no zero. What is known to read as zeroes is not
-/// read.
+/// Finds the first nonzero byte in a range. Ranges that the device reports as zero are not read.
 public final class ZeroSearch {
     private final Gate device;
     private final CopyOptions options;
-    private final Walk walk;
+    private final ChunkIterator walk;
     private final AtomicLong first = new AtomicLong(Long.MAX_VALUE);
     private final LongAdder done = new LongAdder();
 
-    /// A search from `start` to `end`, which [#run] makes once.
+    /// Prepares a search from `start` to `end`.
     public ZeroSearch(Gate device, long start, long end, CopyOptions options) {
         this.device = device;
         this.options = options;
-        walk = new Walk(device, start, end, options);
+        walk = new ChunkIterator(device, start, end, options);
     }
 
-    /// Looks.
+    /// Runs the search. Call it once.
     ///
-    /// @return the position of the first other byte, or nothing if all are zeroes
+    /// @return the offset of the first nonzero byte, or empty if there is none
     public OptionalLong run() throws BlockException {
-        new Workers(Lanes.threads(options.workers()), this::worker).run();
+        new Workers(QueueDepths.threads(options.workers()), this::worker).run();
         long found = first.get();
         return found == Long.MAX_VALUE ? OptionalLong.empty() : OptionalLong.of(found);
     }
 
-    /// How many bytes are dealt with.
+    /// The number of bytes processed.
     public long doneBytes() {
         return done.sum();
     }

@@ -12,22 +12,22 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
 
-/// A filter that takes whole blocks only, of which its device need know nothing. A device that does
-/// not end with a block seems to be longer, by zeroes; it becomes so when they are written.
+/// The base class of filters that accept only whole blocks, regardless of their child's alignment. A child whose
+/// size is not a multiple of the block size appears padded with zeroes, and grows when the padding is written.
 public abstract class BlockFilter extends FilterDevice implements Resizable {
     private final Gate device;
     private final int block;
 
-    /// A filter above a device, which belongs to who opened it.
+    /// Creates a filter. It does not take ownership of the child.
     ///
-    /// @param block how many bytes every request is a multiple of, a power of two
+    /// @param block the request alignment in bytes, a power of two
     protected BlockFilter(Gate device, int block) {
         super(device);
         this.device = device;
         this.block = Math.max(block, device.capabilities().alignment());
     }
 
-    /// Requests are multiples of it.
+    /// The request alignment in bytes.
     protected final int block() {
         return block;
     }
@@ -89,13 +89,13 @@ public abstract class BlockFilter extends FilterDevice implements Resizable {
         return found;
     }
 
-    /// Never: what these filters do may block.
+    /// Always declines, since these filters may block.
     @Override
     public final boolean readNow(long offset, ByteBuffer target) {
         return false;
     }
 
-    /// Never: what these filters do may block.
+    /// Always declines, since these filters may block.
     @Override
     public final boolean writeNow(long offset, ByteBuffer source) {
         return false;

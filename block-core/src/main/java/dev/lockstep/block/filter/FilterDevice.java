@@ -9,17 +9,16 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Set;
 
-/// Passes everything on to one device. A filter overrides what its idea is about.
+/// The base class of filters, which passes every request to one child.
 ///
-/// A filter that means to see every read or write overrides [#readNow] or [#writeNow] too: they are
-/// passed on as well, so that a filter costs nothing where it has nothing to say. What goes through
-/// a [dev.lockstep.block.PagePipe] is not: nobody can look at it.
+/// A filter that must see every read or write also overrides [#readNow] or [#writeNow], which are otherwise passed
+/// on. Zero-copy transfers through a [dev.lockstep.block.PagePipe] are not passed on, since a filter could not
+/// inspect them.
 public abstract class FilterDevice implements BlockDevice {
-    /// What everything is passed on to: a [dev.lockstep.block.graph.Gate], unless somebody else has
-    /// the gate.
+    /// The child: normally a [dev.lockstep.block.graph.Gate].
     protected final BlockDevice child;
 
-    /// A filter above a device, which belongs to who opened it.
+    /// Creates a filter. It does not take ownership of the child.
     protected FilterDevice(BlockDevice child) {
         this.child = child;
     }
@@ -79,7 +78,7 @@ public abstract class FilterDevice implements BlockDevice {
         return child.writeNow(offset, source);
     }
 
-    /// Does nothing: the child belongs to who opened it.
+    /// Does nothing: the code that opened the child closes it.
     @Override
     public void close() throws BlockException {}
 }

@@ -6,9 +6,9 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Resizable;
 
-/// A filter that knows nothing of its device's length, and so may pass on changes of it.
+/// A filter that keeps no state about its child's size, and so passes resizing through.
 public abstract class ResizableFilter extends FilterDevice implements Resizable {
-    /// A filter above a device, which belongs to who opened it.
+    /// Creates a filter. It does not take ownership of the child.
     protected ResizableFilter(BlockDevice child) {
         super(child);
     }

@@ -20,12 +20,12 @@ import java.util.stream.Stream;
 final class AccessCheck {
     private static final Set<Permission> WRITING = EnumSet.of(Permission.WRITE, Permission.RESIZE);
 
-    private final Map<Node, List<Use>> usesOf = new HashMap<>();
+    private final Map<Node, List<EdgeInfo>> usesOf = new HashMap<>();
     private final Map<Node, Boolean> written = new HashMap<>();
     private final Map<Node, Boolean> shared = new HashMap<>();
 
-    private AccessCheck(Collection<Use> uses) {
-        for (Use use : uses) {
+    private AccessCheck(Collection<EdgeInfo> uses) {
+        for (EdgeInfo use : uses) {
             usesOf.computeIfAbsent(use.target(), _ -> new ArrayList<>()).add(use);
         }
         // Newest first, so that an error names the user that is being rejected.
@@ -35,9 +35,9 @@ final class AccessCheck {
     /// Checks all edges of a graph.
     ///
     /// @throws BlockException that names both users
-    static void check(Collection<Use> uses) throws BlockException {
+    static void check(Collection<EdgeInfo> uses) throws BlockException {
         AccessCheck check = new AccessCheck(uses);
-        for (Map.Entry<Node, List<Use>> node : check.usesOf.entrySet()) {
+        for (Map.Entry<Node, List<EdgeInfo>> node : check.usesOf.entrySet()) {
             if (node.getValue().size() > 1) {
                 check.check(node.getKey(), node.getValue());
             }
@@ -47,13 +47,13 @@ final class AccessCheck {
     /// Checks that no user forbids changes to the given nodes.
     ///
     /// @throws BlockException that names such a user
-    static void checkTouched(Collection<Use> uses, Set<Node> touched) throws BlockException {
+    static void checkTouched(Collection<EdgeInfo> uses, Set<Node> touched) throws BlockException {
         AccessCheck check = new AccessCheck(uses);
-        for (Use use : uses) {
+        for (EdgeInfo use : uses) {
             for (Node node : use.access().changes() == Changes.ANY ? Set.<Node>of() : touched) {
                 boolean itself = node.equals(use.asked());
                 if (itself ? use.access().changes() == Changes.NONE : check.isAbove(use.asked(), node, false)) {
-                    throw denied(use, "%s keeps node '%s' as it is, and all that it stands on");
+                    throw denied(use, "%s does not allow changes to node '%s' or the nodes below it");
                 }
             }
         }
@@ -62,16 +62,16 @@ final class AccessCheck {
     /// Checks that each user that allows only filters still reaches its original node.
     ///
     /// @throws BlockException that names a user that does not
-    static void checkReached(Collection<Use> uses) throws BlockException {
+    static void checkReached(Collection<EdgeInfo> uses) throws BlockException {
         AccessCheck check = new AccessCheck(uses);
-        for (Use use : uses) {
+        for (EdgeInfo use : uses) {
             if (use.access().changes() != Changes.ANY && !check.isAbove(use.target(), use.asked(), true)) {
-                throw denied(use, "%s lets nothing but filters come between it and node '%s'");
+                throw denied(use, "%s allows only filters between itself and node '%s'");
             }
         }
     }
 
-    private static BlockException denied(Use use, String sentence) {
+    private static BlockException denied(EdgeInfo use, String sentence) {
         return new BlockException(
                 Kind.DENIED, sentence.formatted(use.user(), use.asked().name()));
     }
@@ -83,7 +83,7 @@ final class AccessCheck {
         if (node.equals(below)) {
             return true;
         }
-        for (Use use : usesOf.getOrDefault(below, List.of())) {
+        for (EdgeInfo use : usesOf.getOrDefault(below, List.of())) {
             Node parent = use.parent();
             if (parent != null && (!filters || isOfFilter(use)) && isAbove(node, parent, filters)) {
                 return true;
@@ -92,26 +92,26 @@ final class AccessCheck {
         return false;
     }
 
-    private static boolean isOfFilter(Use use) {
+    private static boolean isOfFilter(EdgeInfo use) {
         Sharing sharing = use.access().sharing();
         return sharing == Sharing.AS_USERS || sharing == Sharing.EVERY_WRITE || use.isOfInsertedFilter();
     }
 
     /// Whether a user of a node writes to it.
-    static boolean isWritten(Node node, Collection<Use> uses) {
+    static boolean isWritten(Node node, Collection<EdgeInfo> uses) {
         AccessCheck check = new AccessCheck(uses);
         return check.usesOf.getOrDefault(node, List.of()).stream().anyMatch(check::writes);
     }
 
     /// The image lock that a node's users need. An unused node needs none on its children, unless it is a format,
     /// which excludes other writers of its file.
-    static Claim claim(Node node, Collection<Use> uses) {
+    static Claim claim(Node node, Collection<EdgeInfo> uses) {
         return new AccessCheck(uses).claim(node);
     }
 
     private Claim claim(Node node) {
         Claim claim = Claim.NOTHING;
-        for (Use use : usesOf.getOrDefault(node, List.of())) {
+        for (EdgeInfo use : usesOf.getOrDefault(node, List.of())) {
             if (writes(use)) {
                 return Claim.WRITE;
             }
@@ -125,23 +125,23 @@ final class AccessCheck {
     }
 
     /// Describes all edges.
-    static List<EdgeReport> report(Collection<Use> uses) {
+    static List<EdgeReport> report(Collection<EdgeInfo> uses) {
         AccessCheck check = new AccessCheck(uses);
         return uses.stream().map(check::report).toList();
     }
 
-    private EdgeReport report(Use use) {
+    private EdgeReport report(EdgeInfo use) {
         return new EdgeReport(use.parent(), use.user(), use.role(), use.target(), writes(use), shares(use));
     }
 
-    private void check(Node node, List<Use> uses) throws BlockException {
+    private void check(Node node, List<EdgeInfo> uses) throws BlockException {
         if (uses.stream().flatMap(this::threads).distinct().count() > 1) {
             throw new BlockException(Kind.DENIED, "Cannot change iothread of active block backend");
         }
         checkPermissions(node, uses);
-        List<Use> writers = uses.stream().filter(this::writes).toList();
-        for (Use alone : uses.stream().filter(use -> !shares(use)).toList()) {
-            for (Use writer : writers) {
+        List<EdgeInfo> writers = uses.stream().filter(this::writes).toList();
+        for (EdgeInfo alone : uses.stream().filter(use -> !shares(use)).toList()) {
+            for (EdgeInfo writer : writers) {
                 if (!writer.equals(alone) && !isOfSameUser(writer, alone)) {
                     throw new BlockException(
                             Kind.DENIED,
@@ -149,18 +149,18 @@ final class AccessCheck {
                                     .formatted(
                                             node.name(),
                                             writer.isRoot() ? "write" : "write, resize",
-                                            writer.whole(),
-                                            alone.whole()));
+                                            writer.describe(),
+                                            alone.describe()));
                 }
             }
         }
     }
 
     /// Checks the additional permissions that users take or deny.
-    private void checkPermissions(Node node, List<Use> uses) throws BlockException {
-        for (Use one : uses) {
+    private void checkPermissions(Node node, List<EdgeInfo> uses) throws BlockException {
+        for (EdgeInfo one : uses) {
             Permissions asked = one.access().permissions();
-            for (Use other : asked.equals(Permissions.NONE) ? List.<Use>of() : uses) {
+            for (EdgeInfo other : asked.equals(Permissions.NONE) ? List.<EdgeInfo>of() : uses) {
                 if (!other.equals(one)) {
                     checkPermissions(node, asked.taken(), one, refused(other), other);
                     checkPermissions(node, taken(other), other, asked.refused(), one);
@@ -170,7 +170,8 @@ final class AccessCheck {
     }
 
     private static void checkPermissions(
-            Node node, Set<Permission> taken, Use taking, Set<Permission> refused, Use refusing) throws BlockException {
+            Node node, Set<Permission> taken, EdgeInfo taking, Set<Permission> refused, EdgeInfo refusing)
+            throws BlockException {
         for (Permission each : taken) {
             if (refused.contains(each)) {
                 throw new BlockException(
@@ -179,17 +180,17 @@ final class AccessCheck {
                                 .formatted(
                                         node.name(),
                                         each.name().toLowerCase(Locale.ROOT).replace('_', '-'),
-                                        taking.whole(),
-                                        refusing.whole()));
+                                        taking.describe(),
+                                        refusing.describe()));
             }
         }
     }
 
-    private Set<Permission> taken(Use use) {
+    private Set<Permission> taken(EdgeInfo use) {
         return with(writes(use), use.access().permissions().taken());
     }
 
-    private Set<Permission> refused(Use use) {
+    private Set<Permission> refused(EdgeInfo use) {
         return with(!shares(use), use.access().permissions().refused());
     }
 
@@ -201,18 +202,18 @@ final class AccessCheck {
     }
 
     /// The I/O threads that are requested for an edge's target.
-    private Stream<String> threads(Use use) {
+    private Stream<String> threads(EdgeInfo use) {
         return use.parent() == null
                 ? Stream.ofNullable(use.access().thread())
                 : usesOf.getOrDefault(use.parent(), List.of()).stream().flatMap(this::threads);
     }
 
     /// Whether two roots have the same user, in which case they do not conflict.
-    private static boolean isOfSameUser(Use one, Use other) {
+    private static boolean isOfSameUser(EdgeInfo one, EdgeInfo other) {
         return one.isRoot() && other.isRoot() && one.user().equals(other.user());
     }
 
-    private boolean writes(Use use) {
+    private boolean writes(EdgeInfo use) {
         Sharing sharing = use.access().sharing();
         boolean asUsers = sharing != Sharing.ANYBODY && sharing != Sharing.NOBODY;
         if (use.access().readOnly() || !asUsers) {
@@ -238,7 +239,7 @@ final class AccessCheck {
                         && usesOf.containsKey(use.parent()));
     }
 
-    private boolean shares(Use use) {
+    private boolean shares(EdgeInfo use) {
         Node parent = use.parent();
         if (use.access().sharing() == Sharing.EVERY_WRITE) {
             return !writes(use) && (parent == null || !isObserved(parent));

@@ -53,15 +53,17 @@ final class BypassCheck {
     ///
     /// @param filters edges, of which only those of inserted filters count
     /// @param writers edges, of which only writable roots count
-    void checkBackingWrites(Collection<Use> filters, Collection<Use> writers) throws BlockException {
-        for (Use filter : filters.stream().filter(Use::isOfInsertedFilter).toList()) {
-            for (Use writer : writers.stream().filter(BypassCheck::changesData).toList()) {
+    void checkBackingWrites(Collection<EdgeInfo> filters, Collection<EdgeInfo> writers) throws BlockException {
+        for (EdgeInfo filter :
+                filters.stream().filter(EdgeInfo::isOfInsertedFilter).toList()) {
+            for (EdgeInfo writer :
+                    writers.stream().filter(BypassCheck::changesData).toList()) {
                 checkBackingWrites(filter, writer);
             }
         }
     }
 
-    private void checkBackingWrites(Use filter, Use writer) throws BlockException {
+    private void checkBackingWrites(EdgeInfo filter, EdgeInfo writer) throws BlockException {
         Set<Node> written = reached(writer.target(), use -> !use.access().readOnly());
         for (Node image : edges.below(Set.of(filter.target()))) {
             Gate edge = image.children().get("backing");
@@ -81,7 +83,7 @@ final class BypassCheck {
         }
     }
 
-    private static boolean changesData(Use use) {
+    private static boolean changesData(EdgeInfo use) {
         Access access = use.access();
         return use.isRoot()
                 && !access.readOnly()
@@ -89,12 +91,12 @@ final class BypassCheck {
                 && !access.permissions().taken().contains(Permission.WRITE_UNCHANGED);
     }
 
-    private Set<Node> reached(Node from, Predicate<Use> followed) {
+    private Set<Node> reached(Node from, Predicate<EdgeInfo> followed) {
         return Edges.reached(
-                Set.of(from), node -> children(node).filter(followed).map(Use::target));
+                Set.of(from), node -> children(node).filter(followed).map(EdgeInfo::target));
     }
 
-    private Stream<Use> children(Node node) {
+    private Stream<EdgeInfo> children(Node node) {
         return node.children().values().stream().flatMap(edge -> Stream.ofNullable(edges.use(edge)));
     }
 }

@@ -92,7 +92,7 @@ public final class Change extends Graph.Drain {
         return detached;
     }
 
-    boolean isMine() {
+    boolean isOwnedByCaller() {
         return thread.equals(Thread.currentThread());
     }
 
@@ -101,7 +101,7 @@ public final class Change extends Graph.Drain {
     }
 
     /// Waits for the requests in flight.
-    void drain(Duration patience) throws BlockException {
+    void drain(Duration timeout) throws BlockException {
         for (Gate root : roots) {
             Node top = graph.target(root);
             if (top != null) {
@@ -114,8 +114,8 @@ public final class Change extends Graph.Drain {
                 close();
                 throw new BlockException(
                         Kind.TIMEOUT,
-                        "node '%s' did not come to rest within %d ms, so nothing was changed"
-                                .formatted(busy == null ? "" : busy.name(), patience.toMillis()));
+                        "node '%s' did not drain within %d ms, so nothing was changed. Check its storage and retry"
+                                .formatted(busy == null ? "" : busy.name(), timeout.toMillis()));
             }
         }
     }
@@ -139,7 +139,7 @@ public final class Change extends Graph.Drain {
     public void replace(Node before, Node after, Collection<Gate> staying) throws BlockException {
         Set<Node> below = graph.below(after);
         List<Gate> moved = new ArrayList<>();
-        for (Use use : graph.uses().of(before)) {
+        for (EdgeInfo use : graph.uses().of(before)) {
             boolean above = use.parent() == null || !below.contains(use.parent());
             if (above && !kept.contains(use.gate()) && !staying.contains(use.gate())) {
                 moved.add(use.gate());
@@ -149,8 +149,8 @@ public final class Change extends Graph.Drain {
             BypassCheck bypass = graph.uses().bypass();
             bypass.requireReached(bypass.filtersBelow(before, false), after);
         }
-        lead(moved, before, after);
-        steps.push(() -> lead(moved, after, before));
+        redirect(moved, before, after);
+        steps.push(() -> redirect(moved, after, before));
     }
 
     /// Makes a root edge a child edge of `parent`.
@@ -161,7 +161,7 @@ public final class Change extends Graph.Drain {
         if (target != null && graph.below(target).contains(parent)) {
             throw new BlockException(
                     Kind.INVALID,
-                    "node '%s' uses node '%s' already, which cannot use it in turn"
+                    "cannot add the child: node '%s' already uses node '%s', so this would create a cycle"
                             .formatted(target.name(), parent.name()));
         }
         own(parent, role, edge);
@@ -196,7 +196,7 @@ public final class Change extends Graph.Drain {
 
     /// Updates the capabilities that a node's edges have cached, since they may depend on its children.
     private void refresh(Node node) throws BlockException {
-        for (Use use : graph.uses().of(node)) {
+        for (EdgeInfo use : graph.uses().of(node)) {
             put(use.gate(), node);
         }
     }
@@ -242,7 +242,7 @@ public final class Change extends Graph.Drain {
         Map<Reopening, Node> opened = new HashMap<>();
         try {
             // A device may write to its children while it closes.
-            for (Reopening each : fromTheTop(asked)) {
+            for (Reopening each : topDown(asked)) {
                 retired.addFirst(each);
                 retire(each.node());
             }
@@ -285,7 +285,7 @@ public final class Change extends Graph.Drain {
         return holding;
     }
 
-    private List<Reopening> fromTheTop(List<Reopening> asked) {
+    private List<Reopening> topDown(List<Reopening> asked) {
         Map<Reopening, Integer> below = new HashMap<>();
         asked.forEach(each -> below.put(each, graph.below(each.node()).size()));
         return asked.stream()
@@ -340,7 +340,7 @@ public final class Change extends Graph.Drain {
                         Kind.READ_ONLY,
                         "Read-only block node '%s' cannot support read-write users".formatted(node.name()));
             }
-            lead(graph.uses().of(node).stream().map(Use::gate).toList(), node, opened);
+            redirect(graph.uses().of(node).stream().map(EdgeInfo::gate).toList(), node, opened);
             return opened;
         } catch (BlockException e) {
             retire(opened);
@@ -357,8 +357,8 @@ public final class Change extends Graph.Drain {
         }
     }
 
-    private void lead(Collection<Gate> edges, Node before, Node after) throws BlockException {
-        graph.lead(edges, before, after);
+    private void redirect(Collection<Gate> edges, Node before, Node after) throws BlockException {
+        graph.redirect(edges, before, after);
         List<Gate> done = new ArrayList<>();
         try {
             boolean _ = graph.claims().update(graph.below(after));
@@ -367,7 +367,7 @@ public final class Change extends Graph.Drain {
                 done.add(edge);
             }
         } catch (BlockException e) {
-            graph.lead(edges, after, before);
+            graph.redirect(edges, after, before);
             for (Gate edge : done) {
                 put(edge, before);
             }
@@ -379,12 +379,12 @@ public final class Change extends Graph.Drain {
         edge.shut();
         try {
             if (!edge.awaitQuiet(deadline)) {
-                throw new BlockException(Kind.TIMEOUT, "node '%s' did not come to rest".formatted(node.name()));
+                throw new BlockException(Kind.TIMEOUT, "node '%s' did not drain".formatted(node.name()));
             }
             if (!edge.accepts(node.device())) {
                 throw new BlockException(
                         Kind.INVALID,
-                        "node '%s' has %d bytes, and what it is to replace has %d"
+                        "node '%s' has %d bytes, but the node that it replaces has %d"
                                 .formatted(node.name(), node.device().size(), edge.size()));
             }
             edge.replace(node);

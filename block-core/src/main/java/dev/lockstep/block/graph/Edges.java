@@ -19,17 +19,17 @@ import org.jspecify.annotations.Nullable;
 
 /// The edges of a [Graph]. They are changed under the graph's lock and can be read without it.
 final class Edges {
-    static final Comparator<Use> NEWEST_FIRST =
-            Comparator.comparingLong(Use::number).reversed();
+    static final Comparator<EdgeInfo> NEWEST_FIRST =
+            Comparator.comparingLong(EdgeInfo::number).reversed();
 
-    private final Map<Gate, Use> uses = new ConcurrentHashMap<>();
+    private final Map<Gate, EdgeInfo> uses = new ConcurrentHashMap<>();
     private long added;
 
     /// Adds a root edge.
     ///
     /// @throws BlockException if it conflicts with another user; it is then not added
     void add(Gate edge, Node target, String user, String purpose, Access access) throws BlockException {
-        Use use = new Use(added++, edge, target, null, user, purpose, access, target);
+        EdgeInfo use = new EdgeInfo(added++, edge, target, null, user, purpose, access, target);
         uses.put(edge, use);
         try {
             AccessCheck.check(uses.values());
@@ -44,7 +44,7 @@ final class Edges {
     /// The node that a new root connects to. A shared writer is routed through the filters that must see its
     /// writes.
     Node entry(Node node, Access access) {
-        for (Use use : of(node)) {
+        for (EdgeInfo use : of(node)) {
             if (use.parent() != null
                     && use.isOfInsertedFilter()
                     && !access.readOnly()
@@ -58,7 +58,7 @@ final class Edges {
 
     /// Removes an edge and returns its description, or null if it is unknown.
     @Nullable
-    Use remove(Gate edge) {
+    EdgeInfo remove(Gate edge) {
         return uses.remove(edge);
     }
 
@@ -74,7 +74,7 @@ final class Edges {
 
     /// Changes the sharing mode of the edge from `filter` to `node`, if there is one.
     private void share(Node filter, Node node, Sharing before, Sharing after) {
-        for (Use use : of(node)) {
+        for (EdgeInfo use : of(node)) {
             if (filter.equals(use.parent()) && use.access().sharing() == before) {
                 uses.put(use.gate(), use.with(use.access().sharedAs(after)));
             }
@@ -85,8 +85,8 @@ final class Edges {
     /// removes it.
     ///
     /// @throws BlockException if users conflict; the edges are then unchanged
-    void lead(Collection<Gate> edges, Node from, Node target) throws BlockException {
-        Map<Gate, Use> before = new HashMap<>(uses);
+    void redirect(Collection<Gate> edges, Node from, Node target) throws BlockException {
+        Map<Gate, EdgeInfo> before = new HashMap<>(uses);
         boolean _ = before.values()
                 .removeIf(use ->
                         !edges.contains(use.gate()) && !from.equals(use.parent()) && !target.equals(use.parent()));
@@ -117,28 +117,28 @@ final class Edges {
     }
 
     @Nullable
-    Use use(Gate edge) {
+    EdgeInfo use(Gate edge) {
         return uses.get(edge);
     }
 
-    Collection<Use> all() {
+    Collection<EdgeInfo> all() {
         return uses.values();
     }
 
     /// Whether an edge is a root of this graph.
     boolean isRoot(Gate edge) {
-        Use use = uses.get(edge);
+        EdgeInfo use = uses.get(edge);
         return use != null && use.parent() == null;
     }
 
     @Nullable
     Node target(Gate edge) {
-        Use use = uses.get(edge);
+        EdgeInfo use = uses.get(edge);
         return use == null ? null : use.target();
     }
 
     /// The edges that lead to a node, the newest first.
-    List<Use> of(Node node) {
+    List<EdgeInfo> of(Node node) {
         return uses.values().stream()
                 .filter(use -> use.target().equals(node))
                 .sorted(NEWEST_FIRST)

@@ -374,7 +374,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
     public void drain() {
         shut();
         if (!awaitQuiet()) {
-            throw new IllegalStateException("a gate was opened by somebody who had not shut it");
+            throw new IllegalStateException("open() without a matching shut()");
         }
     }
 
@@ -406,7 +406,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
             // A request that arrives at a quiesced gate is counted until it sees that state, so a drained gate can
             // briefly have a nonzero count.
             if (!awaitQuiet()) {
-                throw new IllegalStateException("a gate is drained before its device is replaced");
+                throw new IllegalStateException("a gate must be drained before its device is replaced");
             }
             if (!accepts(device)) {
                 throw new IllegalArgumentException("%s has %d bytes, %s has %d"

@@ -41,9 +41,9 @@ public final class Graph implements DrainBridge {
 
     private final List<Node> nodes = new CopyOnWriteArrayList<>();
     private final Edges edges = new Edges();
-    private final Claims claims = new Claims(edges);
+    private final ImageLocks claims = new ImageLocks(edges);
     private final Set<Node> leftToUsers = new HashSet<>();
-    private final ChangesUnderWay changes = new ChangesUnderWay(lock);
+    private final OpenChanges changes = new OpenChanges(lock);
     private final AtomicLong namesGiven = new AtomicLong();
 
     /// Generates a node name that no user can choose.
@@ -139,7 +139,7 @@ public final class Graph implements DrainBridge {
         claims.follow(opened);
         lock.lock();
         try {
-            if (changes.isMine()) {
+            if (changes.isOwnedByCaller()) {
                 // The change acquires the locks when it redirects edges here, and no other process may get in
                 // between.
                 return;
@@ -215,7 +215,7 @@ public final class Graph implements DrainBridge {
 
     /// The users of a node, for messages: `export 'e0'`, `node 'disk' (as its 'file')`.
     public List<String> users(Node node) {
-        return edges.of(node).stream().map(Use::title).toList();
+        return edges.of(node).stream().map(EdgeInfo::title).toList();
     }
 
     /// Whether a root edge leads to the node or to one of its ancestors.
@@ -237,11 +237,11 @@ public final class Graph implements DrainBridge {
     /// Begins a change of the given nodes and drains all root edges above them. It waits for other changes of these
     /// nodes or their ancestors; unrelated changes run concurrently.
     ///
-    /// @param patience the time-out for all waiting
+    /// @param timeout the time-out for all waiting
     /// @throws BlockException with `TIMEOUT`, naming the node that did not drain; the graph is then unchanged. With
     ///     `GONE` if a node has left the graph, for example because another change reopened it
-    public Change change(Duration patience, Node... touched) throws BlockException {
-        return change(patience, Set.of(touched), Set.of());
+    public Change change(Duration timeout, Node... touched) throws BlockException {
+        return change(timeout, Set.of(touched), Set.of());
     }
 
     /// Begins a change as [#change(Duration, Node...)] does, and also drains nodes whose data and edges
@@ -298,9 +298,9 @@ public final class Graph implements DrainBridge {
         try {
             changes.awaitOthers(() -> Set.of(node), System.nanoTime() + FOREVER.toNanos());
             checkPresent(node);
-            List<Use> left = edges.of(node);
+            List<EdgeInfo> left = edges.of(node);
             if (!left.isEmpty()) {
-                throw Use.refusal(node, left);
+                throw EdgeInfo.refusal(node, left);
             }
             nodes.remove(node);
             claims.forget(node);
@@ -375,7 +375,7 @@ public final class Graph implements DrainBridge {
     private @Nullable Node forget(Gate edge) {
         lock.lock();
         try {
-            Use use = edges.remove(edge);
+            EdgeInfo use = edges.remove(edge);
             if (use == null
                     || !leftToUsers.contains(use.target())
                     || !edges.of(use.target()).isEmpty()) {
@@ -390,7 +390,7 @@ public final class Graph implements DrainBridge {
         }
     }
 
-    Claims claims() {
+    ImageLocks claims() {
         return claims;
     }
 
@@ -406,10 +406,10 @@ public final class Graph implements DrainBridge {
     /// Records that edges now lead to another node.
     ///
     /// @throws BlockException if users conflict; the edges are then unchanged
-    void lead(Collection<Gate> moved, Node from, Node target) throws BlockException {
+    void redirect(Collection<Gate> moved, Node from, Node target) throws BlockException {
         lock.lock();
         try {
-            edges.lead(moved, from, target);
+            edges.redirect(moved, from, target);
         } finally {
             lock.unlock();
         }
@@ -464,8 +464,8 @@ public final class Graph implements DrainBridge {
     }
 
     /// @param holds selects the edges to quiesce, among those to the nodes and their ancestors
-    private Change reserve(Duration patience, Set<Node> touched, Predicate<Use> holds) throws BlockException {
-        long deadline = System.nanoTime() + patience.toNanos();
+    private Change reserve(Duration timeout, Set<Node> touched, Predicate<EdgeInfo> holds) throws BlockException {
+        long deadline = System.nanoTime() + timeout.toNanos();
         lock.lock();
         try {
             changes.awaitOthersAbove(() -> edges.above(touched), deadline);
@@ -477,7 +477,7 @@ public final class Graph implements DrainBridge {
             }
             Set<Node> reserved = edges.above(touched);
             Set<Gate> held = new HashSet<>();
-            for (Use use : edges.all()) {
+            for (EdgeInfo use : edges.all()) {
                 if (holds.test(use) && reserved.contains(use.target())) {
                     held.add(use.gate());
                 }

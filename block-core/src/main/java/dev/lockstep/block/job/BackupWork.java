@@ -69,7 +69,7 @@ public final class BackupWork implements LiveWork {
     private final boolean filledFromBelow;
 
     private final JobFilter inserted;
-    private final BufferOverlay moment;
+    private final BufferOverlay snapshot;
 
     /// The edge on which the job's requests count as in flight.
     private final Gate root;
@@ -132,9 +132,9 @@ public final class BackupWork implements LiveWork {
             options.graph().disconnect(writing);
             throw e;
         }
-        moment = Objects.requireNonNull(made[0]);
+        snapshot = Objects.requireNonNull(made[0]);
         root = inserted.connect(inserted.node(), options, Access.shared(true));
-        wanted = new ClusterBitmap(Math.ceilDiv(moment.size(), (long) unit));
+        wanted = new ClusterBitmap(Math.ceilDiv(snapshot.size(), (long) unit));
         if (options.layers() > 0) {
             long _ = wanted.set(0, wanted.size());
             filter[0].keepAll();
@@ -156,12 +156,12 @@ public final class BackupWork implements LiveWork {
         if (writing.compressedUnit() > unit && !filledFromBelow) {
             throw new BlockException(
                     Kind.INVALID,
-                    ("%s has clusters of %d bytes, more than %d: put it above the backup before, or take"
+                    ("%s has clusters of %d bytes, more than %d: give it the previous backup as its backing file, or use"
                                     + " smaller ones")
                             .formatted(writing.description(), writing.compressedUnit(), unit));
         }
         wanted = new ClusterBitmap(wanted.size());
-        wanted.cover(marked, granularity, unit, moment.size());
+        wanted.cover(marked, granularity, unit, snapshot.size());
     }
 
     /// Sets the listener for the outcome.
@@ -173,15 +173,15 @@ public final class BackupWork implements LiveWork {
     ///
     /// @param granularity bytes per bit of the result
     public ClusterBitmap left(long granularity) {
-        ClusterBitmap left = new ClusterBitmap(Math.ceilDiv(moment.size(), granularity));
-        left.cover(left(), unit, granularity, moment.size());
+        ClusterBitmap left = new ClusterBitmap(Math.ceilDiv(snapshot.size(), granularity));
+        left.cover(left(), unit, granularity, snapshot.size());
         return left;
     }
 
     private ClusterBitmap left() {
         ClusterBitmap left = new ClusterBitmap(wanted.size());
         left.setAll(wanted);
-        for (Extent held = moment.nextHeld(0); held != null; held = moment.nextHeld(held.end())) {
+        for (Extent held = snapshot.nextHeld(0); held != null; held = snapshot.nextHeld(held.end())) {
             long _ = left.clear(held.offset() / unit, Math.ceilDiv(held.end(), (long) unit));
         }
         return left;
@@ -208,7 +208,7 @@ public final class BackupWork implements LiveWork {
         try {
             source.discard(offset, length);
         } catch (BlockException e) {
-            LOG.warn("what was backed up is not discarded: {}", e.getMessage());
+            LOG.warn("cannot discard a range that was backed up: {}", e.getMessage());
         }
     }
 
@@ -226,17 +226,17 @@ public final class BackupWork implements LiveWork {
                                     + " committed Change before starting the job")
                             .formatted(options.job()));
         }
-        long size = moment.size();
+        long size = snapshot.size();
         if (options.layers() == 0) {
-            job.shows(moment::heldBytes, () -> size);
+            job.setProgress(snapshot::heldBytes, () -> size);
             while (!job.endsWithin(1000)) {
                 requireWhole();
             }
             return;
         }
-        job.shows(() -> bytes(wanted) - bytes(left()), () -> bytes(wanted));
+        job.setProgress(() -> bytes(wanted) - bytes(left()), () -> bytes(wanted));
         CopyOptions copying = options.copying(COPY.withAlignment(unit));
-        Gate shown = new Gate(new Moment(moment, root));
+        Gate shown = new Gate(new SnapshotView(snapshot, root));
         CopyControl control = job.control(new WriteBehind(options.graph(), writing));
         if (options.layers() != LiveOptions.ALL) {
             leaveOutBelow(control);
@@ -253,19 +253,19 @@ public final class BackupWork implements LiveWork {
             writing.flush();
         } catch (BlockException e) {
             // After a failed flush it is unknown which data reached the target.
-            moment.drop(0, size);
+            snapshot.drop(0, size);
             throw e;
         }
-        job.tellsOfRest();
+        job.emitPauseEvents();
     }
 
     private long bytes(ClusterBitmap clusters) {
-        return Math.min(moment.size(), clusters.count() * unit);
+        return Math.min(snapshot.size(), clusters.count() * unit);
     }
 
     /// Excludes the ranges that only backing images provide (`sync=top`).
     private void leaveOutBelow(CopyControl control) throws BlockException {
-        long size = moment.size();
+        long size = snapshot.size();
         for (long at = 0; at < size; ) {
             control.await(0);
             try {
@@ -287,18 +287,18 @@ public final class BackupWork implements LiveWork {
 
     private List<Extent> extents(long offset, long length) throws BlockException {
         try (Passage _ = new Passage(root)) {
-            return moment.extents(offset, length);
+            return snapshot.extents(offset, length);
         }
     }
 
     /// The job's view of the disk at the backup's point in time.
-    private static final class Moment extends FilterDevice {
+    private static final class SnapshotView extends FilterDevice {
         private static final long EXTENTS_BYTES = 32 << 20;
 
         private final Gate root;
 
-        Moment(BufferOverlay moment, Gate root) {
-            super(moment);
+        SnapshotView(BufferOverlay snapshot, Gate root) {
+            super(snapshot);
             this.root = root;
         }
 
@@ -375,7 +375,7 @@ public final class BackupWork implements LiveWork {
         try {
             writing.flush();
         } catch (BlockException _) {
-            moment.drop(0, moment.size());
+            snapshot.drop(0, snapshot.size());
         }
         try {
             inserted.remove(options.patience());

@@ -81,8 +81,8 @@ record JobFilter(Graph graph, Node node, List<Gate> edges) {
     }
 
     /// Inserts the filter in a change of its own, and removes the node if that fails.
-    JobFilter inserted(Duration patience) throws BlockException {
-        try (Change change = graph.change(patience, below(), node)) {
+    JobFilter inserted(Duration timeout) throws BlockException {
+        try (Change change = graph.change(timeout, below(), node)) {
             insert(change);
             change.commit();
             return this;
@@ -111,18 +111,18 @@ record JobFilter(Graph graph, Node node, List<Gate> edges) {
     /// in flight have drained.
     ///
     /// @param timeout how long each attempt may suspend new requests
-    void remove(Duration patience) throws BlockException {
+    void remove(Duration timeout) throws BlockException {
         if (!graph.nodes().contains(node)) {
             return;
         }
-        while (!isBypassed(patience)) {
-            LOG.warn("node '{}': a job cannot end before its requests do", below().name());
+        while (!isBypassed(timeout)) {
+            LOG.warn("node '{}': the job is waiting for requests in flight before it can end", below().name());
         }
         end();
     }
 
-    private boolean isBypassed(Duration patience) throws BlockException {
-        try (Change change = graph.change(patience, node)) {
+    private boolean isBypassed(Duration timeout) throws BlockException {
+        try (Change change = graph.change(timeout, node)) {
             change.replace(node, below());
             change.commit();
             return true;
@@ -142,7 +142,7 @@ record JobFilter(Graph graph, Node node, List<Gate> edges) {
             try {
                 graph.disconnect(edge);
             } catch (UncheckedIOException e) {
-                LOG.warn("node '{}': what a job used has not closed well", below().name(), e);
+                LOG.warn("node '{}': cannot close a node that the job used", below().name(), e);
             }
         }
         graph.remove(node);

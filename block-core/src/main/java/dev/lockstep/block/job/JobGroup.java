@@ -98,7 +98,7 @@ public final class JobGroup {
 
     /// Cancels all jobs, once.
     void fail() {
-        for (LiveJob job : giveUp()) {
+        for (LiveJob job : forceCancel()) {
             try {
                 job.cancel(true);
             } catch (BlockException _) {
@@ -107,7 +107,7 @@ public final class JobGroup {
         }
     }
 
-    private List<LiveJob> giveUp() {
+    private List<LiveJob> forceCancel() {
         lock.lock();
         try {
             if (failed) {

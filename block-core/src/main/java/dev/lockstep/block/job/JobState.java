@@ -32,7 +32,7 @@ final class JobState implements CopyControl {
     private static final Logger LOG = LoggerFactory.getLogger(JobState.class);
 
     /// The delay before a request is retried under `on-error=ignore`.
-    private static final long AGAIN_NANOS = TimeUnit.MILLISECONDS.toNanos(200);
+    private static final long RETRY_NANOS = TimeUnit.MILLISECONDS.toNanos(200);
 
     private final LiveJob job;
     private final JobTerms terms;
@@ -45,12 +45,12 @@ final class JobState implements CopyControl {
 
     private final Condition changed = lock.newCondition();
     private final RateLimit turns = new RateLimit();
-    private final Set<Verb> told = EnumSet.noneOf(Verb.class);
+    private final Set<Verb> received = EnumSet.noneOf(Verb.class);
     private Status status = CREATED;
     private IoStatus ioStatus = IoStatus.OK;
     private int workers;
-    private int resting;
-    private boolean givenUp;
+    private int idleWorkers;
+    private boolean cancelled;
 
     /// Whether the first chunk has been admitted. It is always copied, so a job that is paused right after its
     /// start shows the same progress regardless of load.
@@ -70,7 +70,7 @@ final class JobState implements CopyControl {
     }
 
     /// Sets a listener for each copy step. It runs on the copy's threads, outside the lock.
-    void tellSteps(IntConsumer bytes) {
+    void setStepListener(IntConsumer bytes) {
         copied = bytes;
     }
 
@@ -87,18 +87,18 @@ final class JobState implements CopyControl {
     }
 
     /// Whether the job has received a verb; for a pause, whether it is still in effect.
-    boolean wasTold(Verb verb) {
-        return locked(() -> told.contains(verb));
+    boolean hasReceived(Verb verb) {
+        return locked(() -> received.contains(verb));
     }
 
     /// Whether the job was cancelled, so that its result is invalid.
-    boolean isGivenUp() {
-        return locked(() -> givenUp);
+    boolean isCancelled() {
+        return locked(() -> cancelled);
     }
 
     /// Marks the job as cancelled because another job of its group failed or was cancelled.
     void abandon() {
-        boolean _ = locked(() -> givenUp = true);
+        boolean _ = locked(() -> cancelled = true);
     }
 
     /// Throws if unreadable data was skipped.
@@ -143,7 +143,7 @@ final class JobState implements CopyControl {
     /// Applies a verb.
     ///
     /// @throws BlockException if the current status does not allow it
-    void tell(Verb verb) throws BlockException {
+    void apply(Verb verb) throws BlockException {
         lock.lock();
         try {
             require(
@@ -151,15 +151,15 @@ final class JobState implements CopyControl {
                     "Job '%s' in state '%s' cannot accept command verb '%s'"
                             .formatted(job.id(), name(status), name(verb)));
             if (verb == Verb.PAUSE) {
-                require(!told.contains(Verb.PAUSE), "Job is already paused");
+                require(!received.contains(Verb.PAUSE), "Job is already paused");
             } else if (verb == Verb.RESUME) {
-                require(told.contains(Verb.PAUSE), "Can't resume a job that was not paused");
-                goOn();
+                require(received.contains(Verb.PAUSE), "Can't resume a job that was not paused");
+                resume();
             } else if (verb == Verb.CANCEL) {
-                givenUp |= status != READY && status != STANDBY;
-                goOn();
+                cancelled |= status != READY && status != STANDBY;
+                resume();
             }
-            told.add(verb);
+            received.add(verb);
             changed.signalAll();
         } finally {
             lock.unlock();
@@ -172,7 +172,7 @@ final class JobState implements CopyControl {
     void beginCommit() throws BlockException {
         lock.lock();
         try {
-            throwIfGivenUp();
+            throwIfCancelled();
             commits = true;
         } finally {
             lock.unlock();
@@ -186,7 +186,7 @@ final class JobState implements CopyControl {
             public void await(int bytes) throws BlockException {
                 lock.lock();
                 try {
-                    throwIfGivenUp();
+                    throwIfCancelled();
                 } finally {
                     lock.unlock();
                 }
@@ -195,11 +195,11 @@ final class JobState implements CopyControl {
     }
 
     /// Cancels the job even if it is ready.
-    void giveUp() throws BlockException {
+    void forceCancel() throws BlockException {
         lock.lock();
         try {
-            tell(Verb.CANCEL);
-            givenUp = true;
+            apply(Verb.CANCEL);
+            cancelled = true;
         } finally {
             lock.unlock();
         }
@@ -208,7 +208,7 @@ final class JobState implements CopyControl {
     void limit(long bytesPerSecond) throws BlockException {
         lock.lock();
         try {
-            tell(Verb.SET_SPEED);
+            apply(Verb.SET_SPEED);
             turns.limit(bytesPerSecond);
         } finally {
             lock.unlock();
@@ -238,10 +238,10 @@ final class JobState implements CopyControl {
     }
 
     /// Waits until the job has one of the statuses, or until the time-out.
-    void awaitStatus(Set<Status> wanted, Duration patience) {
+    void awaitStatus(Set<Status> wanted, Duration timeout) {
         lock.lock();
         try {
-            long left = patience.toNanos();
+            long left = timeout.toNanos();
             while (!wanted.contains(status) && left > 0) {
                 left = changed.awaitNanos(left);
             }
@@ -253,13 +253,13 @@ final class JobState implements CopyControl {
     }
 
     /// Waits until the job receives a verb, and throws if it is cancelled first.
-    void awaitOrder(Verb verb) throws BlockException {
+    void awaitVerb(Verb verb) throws BlockException {
         lock.lock();
         try {
-            while (!told.contains(verb) && !givenUp) {
+            while (!received.contains(verb) && !cancelled) {
                 changed.awaitUninterruptibly();
             }
-            throwIfGivenUp();
+            throwIfCancelled();
         } finally {
             lock.unlock();
         }
@@ -271,12 +271,12 @@ final class JobState implements CopyControl {
     boolean endsWithin(long millis) throws BlockException {
         lock.lock();
         try {
-            restWhilePaused();
+            waitWhilePaused();
             long left = TimeUnit.MILLISECONDS.toNanos(millis);
-            while (!isToEnd() && !told.contains(Verb.PAUSE) && left > 0) {
+            while (!isToEnd() && !received.contains(Verb.PAUSE) && left > 0) {
                 left = changed.awaitNanos(left);
             }
-            throwIfGivenUp();
+            throwIfCancelled();
             return isToEnd();
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();
@@ -287,47 +287,47 @@ final class JobState implements CopyControl {
     }
 
     private boolean isToEnd() {
-        return told.contains(Verb.COMPLETE) || told.contains(Verb.CANCEL);
+        return received.contains(Verb.COMPLETE) || received.contains(Verb.CANCEL);
     }
 
     /// Blocks while the job is paused.
     ///
     /// @throws BlockException if the job was cancelled
-    void rest() throws BlockException {
+    void pausePoint() throws BlockException {
         lock.lock();
         try {
-            restWhilePaused();
+            waitWhilePaused();
         } finally {
             lock.unlock();
         }
     }
 
     /// The lock is held.
-    private void restWhilePaused() throws BlockException {
-        resting++;
-        while (told.contains(Verb.PAUSE)) {
-            standStillIfAllRest();
+    private void waitWhilePaused() throws BlockException {
+        idleWorkers++;
+        while (received.contains(Verb.PAUSE)) {
+            enterPausedIfIdle();
             changed.awaitUninterruptibly();
         }
-        resting--;
-        throwIfGivenUp();
+        idleWorkers--;
+        throwIfCancelled();
     }
 
     /// Enters the paused status once all workers are idle. Requires the lock.
-    private void standStillIfAllRest() {
-        if (told.contains(Verb.PAUSE) && resting >= Math.max(1, workers)) {
-            standStill();
+    private void enterPausedIfIdle() {
+        if (received.contains(Verb.PAUSE) && idleWorkers >= Math.max(1, workers)) {
+            enterPaused();
         }
     }
 
-    private void standStill() {
+    private void enterPaused() {
         if (status == RUNNING || status == READY) {
             become(status == RUNNING ? PAUSED : STANDBY);
         }
     }
 
-    private void goOn() {
-        told.remove(Verb.PAUSE);
+    private void resume() {
+        received.remove(Verb.PAUSE);
         ioStatus = IoStatus.OK;
         if (status == PAUSED || status == STANDBY) {
             become(status == PAUSED ? RUNNING : READY);
@@ -335,8 +335,8 @@ final class JobState implements CopyControl {
     }
 
     /// The lock is held.
-    private void throwIfGivenUp() throws BlockException {
-        if (givenUp) {
+    private void throwIfCancelled() throws BlockException {
+        if (cancelled) {
             throw new BlockException(Kind.GONE, "job '%s' was cancelled".formatted(job.id()));
         }
     }
@@ -357,7 +357,7 @@ final class JobState implements CopyControl {
         lock.lock();
         try {
             workers--;
-            standStillIfAllRest();
+            enterPausedIfIdle();
         } finally {
             lock.unlock();
         }
@@ -365,7 +365,7 @@ final class JobState implements CopyControl {
 
     @Override
     public boolean isHeld() {
-        return locked(() -> told.contains(Verb.PAUSE) || givenUp || turns.nanosLeft() > 0);
+        return locked(() -> received.contains(Verb.PAUSE) || cancelled || turns.nanosLeft() > 0);
     }
 
     @Override
@@ -387,10 +387,10 @@ final class JobState implements CopyControl {
 
     /// The lock is held.
     private void awaitTurn() throws BlockException, InterruptedException {
-        restWhilePaused();
+        waitWhilePaused();
         for (long left = turns.nanosLeft(); left > 0; left = turns.nanosLeft()) {
             long _ = changed.awaitNanos(left);
-            restWhilePaused();
+            waitWhilePaused();
         }
     }
 
@@ -411,14 +411,14 @@ final class JobState implements CopyControl {
     public boolean repeats(Side side, BlockException cause) throws BlockException {
         lock.lock();
         try {
-            throwIfGivenUp();
+            throwIfCancelled();
             if (reported) {
                 throw cause;
             }
-            if (!told.contains(Verb.PAUSE)) {
+            if (!received.contains(Verb.PAUSE)) {
                 judge(side, cause);
             }
-            restWhilePaused();
+            waitWhilePaused();
             return ignored == null;
         } finally {
             lock.unlock();
@@ -436,19 +436,19 @@ final class JobState implements CopyControl {
             throw cause;
         } else if (action == OnError.STOP) {
             ioStatus = cause.kind() == Kind.NO_SPACE ? IoStatus.NOSPACE : IoStatus.FAILED;
-            told.add(Verb.PAUSE);
-            standStill();
+            received.add(Verb.PAUSE);
+            enterPaused();
         } else if (leavesOut) {
             ignored = cause;
         } else {
-            waitMoment();
+            waitBeforeRetry();
         }
     }
 
-    private void waitMoment() throws BlockException {
+    private void waitBeforeRetry() throws BlockException {
         try {
-            long left = AGAIN_NANOS;
-            while (left > 0 && !givenUp) {
+            long left = RETRY_NANOS;
+            while (left > 0 && !cancelled) {
                 left = changed.awaitNanos(left);
             }
         } catch (InterruptedException e) {

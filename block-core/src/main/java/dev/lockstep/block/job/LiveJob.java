@@ -139,7 +139,7 @@ public final class LiveJob {
 
     /// Whether a command or an I/O error has paused the job.
     public boolean isPaused() {
-        return state.wasTold(Verb.PAUSE);
+        return state.hasReceived(Verb.PAUSE);
     }
 
     /// The job's I/O status.
@@ -149,7 +149,7 @@ public final class LiveJob {
 
     /// Whether the job was cancelled.
     public boolean isCancelled() {
-        return state.isGivenUp();
+        return state.isCancelled();
     }
 
     /// The error that ended the job, or null.
@@ -176,12 +176,12 @@ public final class LiveJob {
     ///
     /// @throws BlockException if the current status does not allow it
     public void pause() throws BlockException {
-        state.tell(Verb.PAUSE);
+        state.apply(Verb.PAUSE);
     }
 
     /// Resumes a paused job.
     public void resume() throws BlockException {
-        state.tell(Verb.RESUME);
+        state.apply(Verb.RESUME);
     }
 
     /// Sets the rate limit; 0 for none.
@@ -191,13 +191,13 @@ public final class LiveJob {
 
     /// Sets whether guest writes wait for a mirror's target.
     public void setWriteBlocking(boolean wanted) throws BlockException {
-        state.tell(Verb.CHANGE);
+        state.apply(Verb.CHANGE);
         work.setWriteBlocking(wanted);
     }
 
     /// Completes a ready job, including its graph change.
     public void complete() throws BlockException {
-        state.tell(Verb.COMPLETE);
+        state.apply(Verb.COMPLETE);
     }
 
     /// Cancels the job.
@@ -205,9 +205,9 @@ public final class LiveJob {
     /// @param atOnce if false, a ready job completes successfully but without its graph change
     public void cancel(boolean atOnce) throws BlockException {
         if (atOnce) {
-            state.giveUp();
+            state.forceCancel();
         } else {
-            state.tell(Verb.CANCEL);
+            state.apply(Verb.CANCEL);
         }
         if (isCancelled()) {
             work.stopWaiting();
@@ -219,20 +219,20 @@ public final class LiveJob {
 
     /// Finalizes the job and all others of its group, which lets them change the graph.
     public void finish() throws BlockException {
-        state.tell(Verb.FINALIZE);
+        state.apply(Verb.FINALIZE);
         JobGroup group = terms.group();
         for (LiveJob job : group == null ? List.<LiveJob>of() : group.jobs()) {
             if (!job.equals(this) && !job.terms.autoFinalize()) {
                 // Its work is done too, but its thread may not have changed the status yet.
                 job.state.awaitStatus(EnumSet.range(PENDING, NULL));
-                job.state.tell(Verb.FINALIZE);
+                job.state.apply(Verb.FINALIZE);
             }
         }
     }
 
     /// Dismisses a concluded job.
     public void dismiss() throws BlockException {
-        state.tell(Verb.DISMISS);
+        state.apply(Verb.DISMISS);
         state.move(NULL);
     }
 
@@ -242,41 +242,41 @@ public final class LiveJob {
     }
 
     /// Waits until the job has ended, or until the time-out, since a request may hang.
-    public void awaitEnd(Duration patience) {
-        state.awaitStatus(EnumSet.of(CONCLUDED, NULL), patience);
+    public void awaitEnd(Duration timeout) {
+        state.awaitStatus(EnumSet.of(CONCLUDED, NULL), timeout);
     }
 
     /// If the job is aborting, waits until it has ended or until the time-out.
-    public void letGiveUp(Duration patience) {
+    public void letGiveUp(Duration timeout) {
         if (status() == ABORTING) {
-            state.awaitStatus(terms.autoDismiss() ? EnumSet.of(NULL) : EnumSet.of(CONCLUDED, NULL), patience);
+            state.awaitStatus(terms.autoDismiss() ? EnumSet.of(NULL) : EnumSet.of(CONCLUDED, NULL), timeout);
         }
     }
 
     /// The control that the job's copies consult before each step.
     CopyControl control(WriteBehind target) {
-        state.tellSteps(target::count);
+        state.setStepListener(target::count);
         return state;
     }
 
     /// Whether a ready job was cancelled softly, and so ends without its graph change.
     public boolean keepsGraph() {
-        return state.wasTold(Verb.CANCEL);
+        return state.hasReceived(Verb.CANCEL);
     }
 
     /// Sets the sources of the job's progress.
-    void shows(LongSupplier done, LongSupplier total) {
+    void setProgress(LongSupplier done, LongSupplier total) {
         progress = new Progress(done, total);
     }
 
     /// Runs a copy of `size` bytes and reports its progress as the job's.
     void run(DeviceCopy copy, long size) throws BlockException {
-        shows(copy::doneBytes, () -> size);
+        setProgress(copy::doneBytes, () -> size);
         copy.run();
     }
 
     /// Makes the job ready for completion.
-    void becomesReady() {
+    void makeReady() {
         if (status() == RUNNING && !isCancelled()) {
             state.move(READY);
             listener.ready(this);
@@ -286,7 +286,7 @@ public final class LiveJob {
     /// Emits `JOB_STATUS_CHANGE` for `paused` and then `running`, without pausing the job.
     ///
     /// QEMU emits this pair when it drains the graph for a job, and clients expect the same sequence.
-    void tellsOfRest() {
+    void emitPauseEvents() {
         state.move(PAUSED);
         state.move(RUNNING);
     }
@@ -304,7 +304,7 @@ public final class LiveJob {
                 terms.group().throwIfFailed();
             }
             work.run(this);
-            state.rest();
+            state.pausePoint();
             state.throwIgnored();
             state.move(WAITING);
             if (terms.group() != null) {
@@ -313,7 +313,7 @@ public final class LiveJob {
             state.move(PENDING);
             if (!terms.autoFinalize()) {
                 listener.pending(this);
-                state.awaitOrder(Verb.FINALIZE);
+                state.awaitVerb(Verb.FINALIZE);
             }
             work.catchUp(state.urgent());
             if (terms.group() == null) {
@@ -325,7 +325,7 @@ public final class LiveJob {
         } catch (BlockException e) {
             fail(e);
         } catch (RuntimeException | Error e) {
-            LOG.error("job {} went wrong", id, e);
+            LOG.error("job {} failed with an internal error", id, e);
             fail(new BlockException(Kind.IO, "internal error: " + e, e));
         }
         state.end();
@@ -352,7 +352,7 @@ public final class LiveJob {
         try {
             work.abort();
         } catch (RuntimeException | Error e) {
-            LOG.error("job {} left something behind", id, e);
+            LOG.error("job {} could not clean up after aborting", id, e);
         }
     }
 }

@@ -22,7 +22,7 @@ public record LiveOptions(
     public static final int ALL = Integer.MAX_VALUE;
 
     /// Copy options without zero detection.
-    static final CopyOptions AS_IT_IS = new CopyOptions(
+    static final CopyOptions NO_ZERO_DETECTION = new CopyOptions(
             CopyOptions.REQUEST_BYTES_DEFAULT, CopyOptions.WORKERS_DEFAULT, 0, 1, true, false, false, true, false);
 
     /// The size and concurrency of a job's requests.

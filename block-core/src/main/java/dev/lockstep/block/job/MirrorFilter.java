@@ -119,7 +119,7 @@ final class MirrorFilter extends FilterDevice implements WriteTracker {
     }
 
     /// Tracks the progress of the current pass. Writes behind it go to the target again.
-    void follow(DeviceCopy copy) {
+    void track(DeviceCopy copy) {
         copiedBytes = copy::doneBytes;
     }
 

@@ -34,7 +34,7 @@ public final class MirrorWork implements LiveWork {
     private static final Logger LOG = LoggerFactory.getLogger(MirrorWork.class);
 
     /// The most dirty data to copy while the guest is suspended, which takes a few milliseconds.
-    private static final long REST_BYTES = 4 << 20;
+    private static final long REMAINDER_BYTES = 4 << 20;
 
     /// The polling interval of a job that has nothing to copy.
     private static final long IDLE_MILLIS = 100;
@@ -116,10 +116,10 @@ public final class MirrorWork implements LiveWork {
                 throw lost;
             }
             long left = filter.dirty().bytes();
-            if (left <= REST_BYTES && !ready) {
+            if (left <= REMAINDER_BYTES && !ready) {
                 flush(control);
                 ready = true;
-                running.becomesReady();
+                running.makeReady();
             }
             if (left > 0) {
                 copyDirty(reading, writing, control);
@@ -170,22 +170,22 @@ public final class MirrorWork implements LiveWork {
     /// @param bytes an upper bound on the selected bytes
     /// @param some whether any range is not selected
     private void copy(Selection from, Gate to, long bytes, boolean some, CopyControl control) throws BlockException {
-        CopyOptions copying = options.copying(LiveOptions.AS_IT_IS.with(false, some))
+        CopyOptions copying = options.copying(LiveOptions.NO_ZERO_DETECTION.with(false, some))
                 .withAllocation(!mirror.unmap())
                 .withAlignment(JobFilter.unit(to));
         Sink sink = Sink.of(to, copying);
         DeviceCopy copy = new DeviceCopy(
                 new Gate(from), mirror.shallow() ? new OwnZeroes(sink, to) : sink, size(), copying, control);
-        filter.follow(copy);
+        filter.track(copy);
         LiveJob running = Objects.requireNonNull(job);
         long before = done;
-        running.shows(
+        running.setProgress(
                 () -> before + copy.doneBytes() - copy.leftOutBytes(),
                 () -> before + Math.min(bytes, size() - copy.leftOutBytes()) + filter.laterBytes());
         copy.run();
         done += size() - copy.leftOutBytes();
         long now = done;
-        running.shows(() -> now, () -> now + filter.laterBytes());
+        running.setProgress(() -> now, () -> now + filter.laterBytes());
     }
 
     @Override
@@ -201,7 +201,7 @@ public final class MirrorWork implements LiveWork {
         if (!wanted) {
             throw new BlockException(
                     Kind.INVALID,
-                    "%s cannot go back to 'background': cancel it and begin another".formatted(options.user()));
+                    "%s cannot go back to 'background': cancel it and start another".formatted(options.user()));
         }
         try (Change _ = options.graph().change(options.patience(), inserted.node())) {
             filter.writeTo(writing, mirror.shallow());
@@ -215,7 +215,7 @@ public final class MirrorWork implements LiveWork {
 
     @Override
     public void catchUp(CopyControl control) throws BlockException {
-        while (filter.dirty().bytes() > REST_BYTES) {
+        while (filter.dirty().bytes() > REMAINDER_BYTES) {
             copyDirty(reading, writing, control);
         }
         // Flush now, so that the guest need not wait for it during the switch.
@@ -255,7 +255,7 @@ public final class MirrorWork implements LiveWork {
             inserted.end();
         } catch (BlockException e) {
             // The guest has left that disk, perhaps because it is failing.
-            LOG.warn("node '{}' was mirrored, and has not closed well", source.name(), e);
+            LOG.warn("node '{}' was mirrored, but closing it failed", source.name(), e);
         }
     }
 
@@ -276,7 +276,9 @@ public final class MirrorWork implements LiveWork {
                 return options.graph().change(options.patience(), inserted.node(), target, other);
             } catch (BlockException e) {
                 if (e.kind() == Kind.TIMEOUT) {
-                    LOG.warn("node '{}': a mirror cannot end before its requests do", source.name());
+                    LOG.warn(
+                            "node '{}': the mirror is waiting for requests in flight before it can switch",
+                            source.name());
                     catchUp(CopyControl.NONE);
                 } else if (target.equals(target())) {
                     throw e;

@@ -62,7 +62,7 @@ public final class StreamWork implements LiveWork {
                         new Gate(new Selection(new Gate(new Fetched(reading, copier)), this::part)),
                         new Kept(reading, copier, hasBase),
                         size,
-                        options.copying(LiveOptions.AS_IT_IS),
+                        options.copying(LiveOptions.NO_ZERO_DETECTION),
                         job.control(new WriteBehind(options.graph(), reading))),
                 size);
         reading.flush();

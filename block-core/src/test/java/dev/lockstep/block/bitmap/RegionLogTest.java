@@ -134,7 +134,7 @@ class RegionLogTest {
         Path file = folder.resolve("letter");
         Files.writeString(file, "Dear Sir or Madam,".repeat(1000));
         BlockException refused = assertThrows(BlockException.class, () -> RegionLog.open(file, 1 << 20));
-        assertTrue(refused.getMessage().contains("is no region log"), refused.getMessage());
+        assertTrue(refused.getMessage().contains("is not a write-intent bitmap"), refused.getMessage());
         assertTrue(Files.readString(file).endsWith("Madam,"));
         Files.writeString(file, "Dear Sir");
         assertThrows(BlockException.class, () -> RegionLog.open(file, 1 << 20));

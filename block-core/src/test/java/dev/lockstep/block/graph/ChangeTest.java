@@ -49,7 +49,7 @@ import org.junit.jupiter.api.io.TempDir;
 
 class ChangeTest {
     private static final int SIZE = 1 << 20;
-    private static final Duration PATIENCE = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     @TempDir
     @SuppressWarnings("NullAway.Init")
@@ -152,13 +152,13 @@ class ChangeTest {
             }
         });
         await().until(() -> !reader.readNow(0, ByteBuffer.allocate(1)));
-        graph.change(PATIENCE, other).close();
+        graph.change(TIMEOUT, other).close();
         assertEquals(4, graph.nodes().size());
         BlockDeviceContract.assertKind(
                 Kind.TIMEOUT, () -> graph.change(Duration.ofMillis(10), top).close());
         held.remove();
-        assertTrue(flusher.join(PATIENCE));
-        assertTrue(waiting.join(PATIENCE));
+        assertTrue(flusher.join(TIMEOUT));
+        assertTrue(waiting.join(TIMEOUT));
     }
 
     @Test
@@ -182,10 +182,10 @@ class ChangeTest {
         });
         await().until(() -> root.inFlight() > 0);
         for (int round = 0; round < 20; round++) {
-            graph.change(PATIENCE, disk).close();
+            graph.change(TIMEOUT, disk).close();
         }
         group.limit(limits(0));
-        assertTrue(reader.join(PATIENCE));
+        assertTrue(reader.join(TIMEOUT));
     }
 
     private static Limits limits(long bytes) throws BlockException {
@@ -214,14 +214,14 @@ class ChangeTest {
         Node disk = open("driver=memory", "node-name=disk", "size=1M");
         Gate root = graph.connect(disk, false);
         Node filter = open("driver=raw", "node-name=filter", "file=disk");
-        try (Change change = graph.change(PATIENCE, disk, filter)) {
+        try (Change change = graph.change(TIMEOUT, disk, filter)) {
             change.replace(disk, filter);
             assertEquals(filter, graph.target(root));
         }
         assertEquals(disk, graph.target(root));
         assertEquals(disk, graph.target(Objects.requireNonNull(filter.children().get("file"))));
         Node small = open("driver=memory", "node-name=small", "size=1K");
-        try (Change change = graph.change(PATIENCE, disk, small)) {
+        try (Change change = graph.change(TIMEOUT, disk, small)) {
             BlockDeviceContract.assertKind(Kind.INVALID, () -> change.replace(disk, small));
         }
         assertEquals(disk, graph.target(root));
@@ -233,7 +233,7 @@ class ChangeTest {
         Gate root = graph.connect(disk, false);
         Node filter = open("driver=raw", "node-name=filter", "file=disk");
         BlockException first = new BlockException(Kind.IO, "the first");
-        Change change = graph.change(PATIENCE, disk, filter);
+        Change change = graph.change(TIMEOUT, disk, filter);
         change.keep(filter);
         change.replace(disk, filter);
         change.orElse(() -> {
@@ -256,14 +256,14 @@ class ChangeTest {
         Node disk = open("driver=file", "node-name=disk", "filename=" + path, "read-only=on");
         Gate root = graph.connect(disk, false);
         assertTrue(root.capabilities().readOnly());
-        try (Change change = graph.change(PATIENCE, disk)) {
+        try (Change change = graph.change(TIMEOUT, disk)) {
             Change.Opening writable = () -> open("driver=file", "node-name=disk", "filename=" + path);
             disk = change.reopen(disk, writable, writable);
             change.commit();
         }
         root.write(5, ByteBuffer.wrap(new byte[] {7}), WriteFlag.NONE);
         Node before = disk;
-        try (Change change = graph.change(PATIENCE, before)) {
+        try (Change change = graph.change(TIMEOUT, before)) {
             BlockDeviceContract.assertKind(
                     Kind.INVALID,
                     () -> change.reopen(
@@ -285,12 +285,12 @@ class ChangeTest {
         Node other = open("driver=memory", "node-name=other", "size=1M");
         Gate edge = graph.connect(pair, "the guest", new Access(false, Sharing.NOBODY, Changes.NONE));
         for (Node kept : List.of(pair, disk)) {
-            assertKept(() -> graph.change(PATIENCE, kept));
+            assertKept(() -> graph.change(TIMEOUT, kept));
         }
-        graph.change(PATIENCE, filter).close();
+        graph.change(TIMEOUT, filter).close();
 
         graph.allow(edge, Changes.FILTERS);
-        assertKept(() -> graph.change(PATIENCE, disk));
+        assertKept(() -> graph.change(TIMEOUT, disk));
         assertKept(() -> replace(pair, other));
         replace(pair, filter);
         assertEquals(filter, graph.target(edge));
@@ -352,19 +352,19 @@ class ChangeTest {
         Node raw = open("driver=raw", "node-name=raw", "file=disk");
         Gate up = graph.connect(raw, true);
         Gate more = graph.connect(disk, true);
-        try (Change change = graph.change(PATIENCE, disk)) {
+        try (Change change = graph.change(TIMEOUT, disk)) {
             BlockDeviceContract.assertKind(Kind.INVALID, () -> change.addChild(disk, "up", up));
         }
-        try (Change change = graph.change(PATIENCE, raw)) {
+        try (Change change = graph.change(TIMEOUT, raw)) {
             change.addChild(raw, "log", more);
             change.commit();
         }
         assertEquals(more, raw.children().get("log"));
-        try (Change change = graph.change(PATIENCE, raw)) {
+        try (Change change = graph.change(TIMEOUT, raw)) {
             assertEquals(more, change.removeChild(raw, "log"));
         }
         assertEquals(more, raw.children().get("log"), "it was not committed");
-        try (Change change = graph.change(PATIENCE, raw)) {
+        try (Change change = graph.change(TIMEOUT, raw)) {
             graph.disconnect(change.removeChild(raw, "log"));
             change.commit();
         }
@@ -438,7 +438,7 @@ class ChangeTest {
     }
 
     private void replace(Node before, Node after) throws BlockException {
-        try (Change change = graph.change(PATIENCE, before, after)) {
+        try (Change change = graph.change(TIMEOUT, before, after)) {
             change.replace(before, after);
             change.commit();
         }
@@ -447,7 +447,7 @@ class ChangeTest {
     private void reopen(Node disk, String path, boolean unmap) throws BlockException {
         Change.Opening opening = () ->
                 open("driver=file", "node-name=disk", "filename=" + path, "discard=" + (unmap ? "unmap" : "ignore"));
-        try (Change change = graph.change(PATIENCE, disk)) {
+        try (Change change = graph.change(TIMEOUT, disk)) {
             Node _ = change.reopen(disk, opening, opening);
             change.commit();
         }
@@ -456,7 +456,7 @@ class ChangeTest {
     /// A second copy, which is only written to: reads come from the first that agrees.
     private void mirrorOrNot(Node quorum, Node mirror) throws BlockException {
         QuorumDevice device = (QuorumDevice) quorum.bare();
-        try (Change change = graph.change(PATIENCE, quorum)) {
+        try (Change change = graph.change(TIMEOUT, quorum)) {
             if (device.children().size() == 1) {
                 Gate edge = graph.connect(mirror, "the quorum", Access.shared(false));
                 device.addChild(new QuorumChild("children.1", edge));

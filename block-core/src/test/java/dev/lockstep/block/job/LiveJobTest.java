@@ -49,7 +49,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// What a job does about requests that fail, and about orders at every moment of its life.
+/// What a job does about requests that fail, and about orders at every snapshot of its life.
 class LiveJobTest {
     private static final int UNIT = 64 << 10;
     private static final int SIZE = 6 * UNIT;
@@ -281,32 +281,32 @@ class LiveJobTest {
         assertFalse(heard.ready);
     }
 
-    /// Tells a job everything at one moment of its life; only what fits is taken.
+    /// Tells a job everything at one snapshot of its life; only what fits is taken.
     @ParameterizedTest
     @EnumSource(names = {"RUNNING", "PAUSED", "READY", "STANDBY", "PENDING", "CONCLUDED"})
-    void orders_are_taken_when_they_fit(Status moment) throws Exception {
-        boolean ready = moment == Status.READY || moment == Status.STANDBY;
+    void orders_are_taken_when_they_fit(Status snapshot) throws Exception {
+        boolean ready = snapshot == Status.READY || snapshot == Status.STANDBY;
         for (Kinds kind : ready ? EnumSet.of(Kinds.MIRROR) : EnumSet.allOf(Kinds.class)) {
-            orders_are_taken_when_they_fit(kind, moment);
+            orders_are_taken_when_they_fit(kind, snapshot);
         }
     }
 
-    private void orders_are_taken_when_they_fit(Kinds kind, Status moment) throws Exception {
+    private void orders_are_taken_when_they_fit(Kinds kind, Status snapshot) throws Exception {
         for (Verb verb : EnumSet.complementOf(EnumSet.of(Verb.SET_SPEED, Verb.CHANGE))) {
             make();
             LiveJob job = job(kind, waiting());
             FaultDevice.Rule held = source.add(Fault.hold().on(Operation.READ));
-            bring(job, moment, held);
-            boolean rests = moment == Status.PAUSED || moment == Status.STANDBY;
-            boolean fits = verb.fits(moment) && (verb != Verb.PAUSE || !rests) && (verb != Verb.RESUME || rests);
+            bring(job, snapshot, held);
+            boolean rests = snapshot == Status.PAUSED || snapshot == Status.STANDBY;
+            boolean fits = verb.fits(snapshot) && (verb != Verb.PAUSE || !rests) && (verb != Verb.RESUME || rests);
             if (fits) {
                 tell(job, verb);
             } else {
-                assertThrows(BlockException.class, () -> tell(job, verb), kind + " " + moment + " " + verb);
+                assertThrows(BlockException.class, () -> tell(job, verb), kind + " " + snapshot + " " + verb);
             }
             held.remove();
             boolean ends = fits && (verb == Verb.CANCEL || verb == Verb.FINALIZE);
-            if (moment != Status.CONCLUDED && !ends) {
+            if (snapshot != Status.CONCLUDED && !ends) {
                 job.cancel(true);
             }
             job.awaitEnd();
@@ -453,11 +453,11 @@ class LiveJobTest {
     }
 
     /// @param held keeps the job from being ready
-    private static void bring(LiveJob job, Status moment, FaultDevice.Rule held) throws BlockException {
+    private static void bring(LiveJob job, Status snapshot, FaultDevice.Rule held) throws BlockException {
         job.start();
-        if (moment == Status.RUNNING) {
+        if (snapshot == Status.RUNNING) {
             return;
-        } else if (moment == Status.PAUSED) {
+        } else if (snapshot == Status.PAUSED) {
             job.pause();
             held.remove();
             awaitStatus(job, Status.PAUSED);
@@ -465,18 +465,18 @@ class LiveJobTest {
         }
         held.remove();
         awaitStatus(job, Status.READY, Status.PENDING);
-        if (moment == Status.STANDBY) {
+        if (snapshot == Status.STANDBY) {
             job.pause();
-        } else if (moment != Status.READY) {
+        } else if (snapshot != Status.READY) {
             if (job.status() == Status.READY) {
                 job.complete();
             }
             awaitStatus(job, Status.PENDING);
-            if (moment == Status.CONCLUDED) {
+            if (snapshot == Status.CONCLUDED) {
                 job.finish();
             }
         }
-        awaitStatus(job, moment);
+        awaitStatus(job, snapshot);
     }
 
     private static void tell(LiveJob job, Verb verb) throws BlockException {

@@ -17,7 +17,7 @@ import java.util.Locale;
 import java.util.Set;
 import java.util.function.Consumer;
 
-/// Fails the requests that its rules pick, and cuts them up as its limits ask for.
+/// A filter that fails requests according to its rules, and splits them according to its limits.
 final class BlkdebugDevice extends BlockFilter implements StepObserver, Breakpoints {
     private final Rules rules;
     private final RequestLimits limits;
@@ -126,7 +126,7 @@ final class BlkdebugDevice extends BlockFilter implements StepObserver, Breakpoi
         Zeroes.write(offset, end - offset, (at, zeroes) -> writePieces(at, zeroes, kept));
     }
 
-    /// What comes before the first unit and after the last one is a request of its own.
+    /// An unaligned head or tail becomes a separate request.
     @Override
     public void discard(long offset, long length) throws BlockException {
         int unit = Math.max(block(), limits.discardUnit());

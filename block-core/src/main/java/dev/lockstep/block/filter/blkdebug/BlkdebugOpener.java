@@ -18,9 +18,9 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 
-/// The driver `blkdebug`. The package's description has its options.
+/// Opens the `blkdebug` driver. docs/filters.md lists its options.
 public final class BlkdebugOpener {
-    /// What a gate can read, modify and write at once.
+    /// The largest block that a gate can read, modify and write.
     private static final int ALIGN_MAX = 256 << 10;
 
     private static final int EIO = 5;
@@ -69,7 +69,7 @@ public final class BlkdebugOpener {
                     rule.number("sector", 0, SECTOR_MAX, Rule.ANY_SECTOR),
                     new HostError((int) rule.number("errno", 0, ERRNO_MAX, EIO)),
                     rule.truth("once", false)));
-            // Whether other requests get their turn before it fails, which here they do anyway.
+            // Advisory: other requests run concurrently either way.
             boolean _ = rule.truth("immediately", false);
         }
         for (OptionReader rule : options.groups("set-state")) {

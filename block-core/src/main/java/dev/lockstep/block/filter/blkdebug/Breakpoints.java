@@ -3,24 +3,23 @@ package dev.lockstep.block.filter.blkdebug;
 import dev.lockstep.block.graph.Step;
 import java.util.function.Consumer;
 
-/// Requests that are stopped at a step, under a tag, until somebody lets them go on. It is how a
-/// script arranges two requests that meet.
+/// Suspends requests at events, under a tag, until they are resumed. Scripts use this to make two requests overlap.
 public interface Breakpoints {
-    /// Has the next request that comes to a step stop there.
+    /// Suspends the next request that reaches an event.
     ///
-    /// @param listener is told when it stops and when it goes on, in QEMU's words
+    /// @param listener receives QEMU's messages when the request is suspended and resumed
     void breakAt(Step step, String tag, Consumer<String> listener);
 
-    /// Forgets the breakpoints of a tag, and lets go on what has stopped at one.
+    /// Removes a tag's breakpoints and resumes its requests.
     ///
-    /// @return false if there is none
+    /// @return false if there are none
     boolean remove(String tag);
 
-    /// Lets one request go on.
+    /// Resumes one request.
     ///
-    /// @return false if none has stopped
+    /// @return false if none is suspended
     boolean resume(String tag);
 
-    /// Waits until a request has stopped.
+    /// Waits until a request is suspended.
     void await(String tag) throws InterruptedException;
 }

@@ -4,12 +4,12 @@ import dev.lockstep.block.file.HostError;
 import dev.lockstep.block.graph.Step;
 import java.util.Set;
 
-/// What happens at a step.
+/// A blkdebug rule: the reaction to an event.
 sealed interface Rule {
-    /// A state that every state is.
+    /// Matches every state.
     int ANY_STATE = 0;
 
-    /// A sector that every request touches.
+    /// Matches every sector.
     long ANY_SECTOR = -1;
 
     /// A kind of request, by QEMU's names.
@@ -22,18 +22,18 @@ sealed interface Rule {
         BLOCK_STATUS
     }
 
-    /// When it happens.
+    /// The event that triggers the rule.
     Step event();
 
-    /// In which state alone, or [#ANY_STATE].
+    /// The state in which the rule applies, or [#ANY_STATE].
     int state();
 
-    /// Requests fail from now on.
+    /// Makes requests fail.
     ///
-    /// @param types which ones
-    /// @param sector those that touch this one, or [#ANY_SECTOR]; a flush touches none
-    /// @param error how; the number 0 lets them pass, and hides the rules after it
-    /// @param once the first alone
+    /// @param types the request types that fail
+    /// @param sector the sector that a request must touch, or [#ANY_SECTOR]; a flush touches none
+    /// @param error the error; number 0 lets requests pass and hides later rules
+    /// @param once whether only one request fails
     record InjectError(Step event, int state, Set<IoType> types, long sector, HostError error, boolean once)
             implements Rule {
         private static final int SECTOR_BITS = 9;
@@ -45,6 +45,6 @@ sealed interface Rule {
         }
     }
 
-    /// The state changes, once all rules for the step have been looked at.
+    /// Changes the state after all rules of the event have been evaluated.
     record SetState(Step event, int state, int newState) implements Rule {}
 }

@@ -10,7 +10,7 @@ import java.util.List;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
-/// The rules in force, and what has happened.
+/// The rules of a device, with its current state and active errors.
 final class Rules {
     private static final int FIRST_STATE = 1;
 
@@ -21,14 +21,13 @@ final class Rules {
     private int state = FIRST_STATE;
     private List<InjectError> active = new ArrayList<>();
 
-    /// Rules in the order in which they were written down.
+    /// Takes the rules in the order of the configuration.
     Rules(List<Rule> rules) {
         this.rules = new ArrayList<>(rules);
         before(Step.NONE);
     }
 
-    /// Follows the rules of a step. If several change the state, the one that was written down
-    /// first decides.
+    /// Evaluates the rules of an event. If several change the state, the first wins.
     void before(Step step) {
         lock.lock();
         try {
@@ -54,7 +53,7 @@ final class Rules {
         }
     }
 
-    /// How a request fails, or null if it does not: the first active rule that matches decides.
+    /// The error of the first active rule that matches a request, or null.
     @Nullable
     HostError judge(IoType type, long offset, long length) {
         lock.lock();

@@ -7,16 +7,16 @@ import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Consumer;
 
-/// The breakpoints of a device, and what has stopped at one.
+/// The breakpoints of a device and the requests that are suspended at them.
 final class Suspensions implements Breakpoints {
-    /// Guards: everything below. Condition: somebody stopped, or may go on.
+    /// Guards the fields below. The condition is signalled when a request is suspended or resumed.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final Condition changed = lock.newCondition();
     private final List<Armed> armed = new ArrayList<>();
     private final List<Stopped> stopped = new ArrayList<>();
 
-    /// Most devices never have one.
+    /// Avoids the lock on devices without breakpoints.
     private volatile boolean any;
 
     private record Armed(Step step, String tag, Consumer<String> listener) {}
@@ -41,7 +41,7 @@ final class Suspensions implements Breakpoints {
         }
     }
 
-    /// Stops a request that has come to a breakpoint.
+    /// Suspends the calling request if the event has a breakpoint.
     void before(Step step) {
         if (!any) {
             return;

@@ -24,7 +24,7 @@ final class BlklogwritesDevice extends BlockFilter {
         locks = new RangeLock(block());
     }
 
-    /// The log tells a write with FUA from one without, whoever carries it out below.
+    /// Reports native FUA, so that the log records the flag even if the child emulates it.
     @Override
     public Capabilities capabilities() {
         Capabilities below = super.capabilities();

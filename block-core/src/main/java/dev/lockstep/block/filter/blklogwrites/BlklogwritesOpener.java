@@ -6,7 +6,7 @@ import dev.lockstep.block.open.NodeOptions;
 import dev.lockstep.block.open.Opener;
 import dev.lockstep.block.raw.RawDevice;
 
-/// The driver `blklogwrites`. The package's description has its options.
+/// Opens the `blklogwrites` driver. docs/filters.md lists its options.
 public final class BlklogwritesOpener {
     private static final long UPDATE_INTERVAL = 4096;
 
@@ -27,7 +27,7 @@ public final class BlklogwritesOpener {
         }
         boolean append = options.truth("log-append", false);
         if (append && options.has("log-sector-size")) {
-            throw options.invalid("the log that is there has its own sector size: leave log-sector-size out");
+            throw options.invalid("log-append uses the existing log's sector size: omit log-sector-size");
         }
         long interval = options.number("log-super-update-interval", 1, Long.MAX_VALUE, UPDATE_INTERVAL);
         return () -> file.gate().capabilities().readOnly()

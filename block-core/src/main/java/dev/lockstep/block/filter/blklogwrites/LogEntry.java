@@ -6,12 +6,12 @@ import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 
-/// The head of an entry of a log.
+/// The header of a log entry.
 ///
-/// @param sector where it happened
-/// @param sectors how much
-/// @param flags any of the constants
-/// @param markBytes how long the text of a mark is
+/// @param sector the first sector of the request
+/// @param sectors the number of sectors
+/// @param flags a combination of the constants
+/// @param markBytes the length of a mark's text
 record LogEntry(long sector, long sectors, long flags, long markBytes) {
     static final long FLUSH = 1;
     static final long FUA = 2;
@@ -33,7 +33,7 @@ record LogEntry(long sector, long sectors, long flags, long markBytes) {
         return has(DISCARD) ? 0 : sectors;
     }
 
-    /// A whole sector.
+    /// Encodes it as a whole sector.
     ByteBuffer encode(int sectorBytes) {
         return ByteBuffer.allocate(sectorBytes)
                 .order(ByteOrder.LITTLE_ENDIAN)
@@ -44,9 +44,9 @@ record LogEntry(long sector, long sectors, long flags, long markBytes) {
                 .clear();
     }
 
-    /// Reads the one at a sector of the log.
+    /// Reads the entry at a sector of the log.
     ///
-    /// @throws BlockException with `INVALID` if the log ends before it does
+    /// @throws BlockException with `INVALID` if the log is truncated
     static LogEntry read(Gate log, long at, int sectorBytes) throws BlockException {
         ByteBuffer bytes = ByteBuffer.allocate(BYTES).order(ByteOrder.LITTLE_ENDIAN);
         long sectors = log.size() / sectorBytes;
@@ -59,6 +59,6 @@ record LogEntry(long sector, long sectors, long flags, long markBytes) {
             }
         }
         throw new BlockException(
-                Kind.INVALID, "%s ends before the entry at 0x%x does".formatted(log.description(), at * sectorBytes));
+                Kind.INVALID, "%s is truncated in the entry at 0x%x".formatted(log.description(), at * sectorBytes));
     }
 }

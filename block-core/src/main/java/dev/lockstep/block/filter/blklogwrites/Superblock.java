@@ -6,12 +6,12 @@ import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 
-/// The beginning of a log.
+/// The first sector of a write log.
 ///
-/// @param entries how many there are
-/// @param sectorBytes what they begin at multiples of
+/// @param entries the number of entries
+/// @param sectorBytes the alignment of entries
 record Superblock(long entries, int sectorBytes) {
-    /// What a gate can read, modify and write at once.
+    /// The largest block that a gate can read, modify and write.
     static final int SECTOR_BYTES_MAX = 256 << 10;
 
     static final int SECTOR_BYTES_MIN = 512;
@@ -24,7 +24,7 @@ record Superblock(long entries, int sectorBytes) {
         return bytes >= SECTOR_BYTES_MIN && bytes <= SECTOR_BYTES_MAX && Long.bitCount(bytes) == 1;
     }
 
-    /// A whole sector.
+    /// Encodes it as a whole sector.
     ByteBuffer encode() {
         return ByteBuffer.allocate(sectorBytes)
                 .order(ByteOrder.LITTLE_ENDIAN)
@@ -35,7 +35,7 @@ record Superblock(long entries, int sectorBytes) {
                 .clear();
     }
 
-    /// Reads that of a log.
+    /// Reads a log's superblock.
     ///
     /// @throws BlockException with `INVALID` if there is none
     static Superblock read(Gate log) throws BlockException {
@@ -56,6 +56,6 @@ record Superblock(long entries, int sectorBytes) {
     }
 
     private static BlockException none(Gate log, String why) {
-        return new BlockException(Kind.INVALID, "%s is no log of writes: it %s".formatted(log.description(), why));
+        return new BlockException(Kind.INVALID, "%s is not a write log: it %s".formatted(log.description(), why));
     }
 }

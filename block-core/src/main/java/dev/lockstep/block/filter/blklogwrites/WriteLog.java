@@ -6,7 +6,7 @@ import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
 import java.util.concurrent.locks.ReentrantLock;
 
-/// A log that is being written.
+/// The writer of a dm-log-writes log.
 final class WriteLog {
     private final Gate log;
     private final int sectorBytes;
@@ -19,7 +19,7 @@ final class WriteLog {
     private long entries;
     private long nextSector;
 
-    /// @param append whether it goes on with what the log has
+    /// @param append whether to continue an existing log
     WriteLog(Gate log, int sectorBytes, long updateInterval, boolean append) throws BlockException {
         this.log = log;
         this.updateInterval = updateInterval;
@@ -37,7 +37,7 @@ final class WriteLog {
         }
     }
 
-    /// What every request is a multiple of.
+    /// The alignment of requests.
     int sectorBytes() {
         return sectorBytes;
     }
@@ -78,7 +78,7 @@ final class WriteLog {
         }
     }
 
-    /// What is carried out while nothing else is logged.
+    /// A flush of the disk, during which nothing else is logged.
     @FunctionalInterface
     interface Flush {
         void run() throws BlockException;
@@ -97,7 +97,7 @@ final class WriteLog {
         }
     }
 
-    /// Has the log tell of all its entries.
+    /// Updates the superblock with the final entry count.
     void close() throws BlockException {
         lock.lock();
         try {
@@ -107,9 +107,9 @@ final class WriteLog {
         }
     }
 
-    /// Makes room for an entry with data, and writes its head.
+    /// Reserves space for an entry with data, and writes its header.
     ///
-    /// @return where it is in the log
+    /// @return its position in the log
     private long place(long offset, long length, long flags) throws BlockException {
         LogEntry entry = LogEntry.of(offset / sectorBytes, length / sectorBytes, flags);
         long at = nextSector * sectorBytes;

@@ -1,33 +1,20 @@
-/// A log of everything that is written to a disk, in the order in which it may be relied on, with
-/// QEMU's name `blklogwrites` and its options. What a power cut would have left is made again from
-/// the log: write its entries to a copy of the disk up to a point, and look.
+/// The `blklogwrites` driver, which logs all writes to a disk. Replaying the log onto a copy up to some entry
+/// reproduces the state after a crash there. docs/filters.md lists its options.
 ///
-/// The form of the log is that of the kernel's target dm-log-writes, so its `replay-log` reads it.
-/// All numbers are little-endian, and everything begins at a multiple of the log's sector size:
+/// The format is that of the kernel's dm-log-writes, so `replay-log` reads it. Numbers are little-endian, and
+/// everything is aligned to the log's sector size:
 ///
-///     sector 0   8 bytes magic 0x6a736677736872, 8 version 1, 8 number of entries, 4 sector size
-///     then each  8 sector on the disk, 8 number of sectors, 8 flags, 8 bytes of a mark's text;
-///     entry      in the next sectors the data, as many as are told, unless the flag is DISCARD
-///     flags      1 FLUSH, 2 FUA, 4 DISCARD, 8 MARK, whose text stands behind the entry
+///     sector 0   magic 0x6a736677736872 (8 bytes), version 1 (8), entries (8), sector size (4)
+///     entry      disk sector (8), sector count (8), flags (8), length of a mark's text (8);
+///                the data follows in the next sectors, unless the flag is DISCARD
+///     flags      1 FLUSH, 2 FUA, 4 DISCARD, 8 MARK, whose text follows the entry
 ///
-/// A zero is logged as a write of zeroes. What failed is not logged. Changes of the disk's length
-/// are not in the log: the form has no place for them.
+/// A zero request is logged as a write of zeroes. Failed requests and size changes are not logged.
 ///
-/// **What the order means.** An entry is written when its request has been carried out, before it
-/// is answered; overlapping requests go one after the other, so that the log ends with what the
-/// disk has. Nothing is logged while a flush is under way: what comes before its entry in the log
-/// was carried out before the flush began, and is covered by it. So a program that was told of a
-/// flush may expect everything up to its entry, and nothing of what comes after.
-///
-/// The number of entries in sector 0 is brought up to date, and the log flushed, with each flush,
-/// after every so many entries, and at the end.
-///
-///     file                         the disk
-///     log                          what takes the log: a file, which grows, or a disk
-///     log-sector-size              what requests and entries are multiples of; 512
-///     log-append                   goes on at the end of the log that is there, with its
-///                                  sector size; off
-///     log-super-update-interval    after how many entries the log tells their number; 4096
+/// **Order.** An entry is written after its request has been carried out and before it is acknowledged. Overlapping
+/// requests are serialized, so the log ends with the disk's content. Nothing is logged during a flush, so a flush
+/// covers exactly the entries before its own. The entry count in sector 0 is updated, and the log flushed, on every
+/// flush, at an interval, and on closing.
 @NullMarked
 package dev.lockstep.block.filter.blklogwrites;
 

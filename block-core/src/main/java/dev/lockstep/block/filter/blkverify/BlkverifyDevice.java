@@ -15,7 +15,7 @@ import java.util.Set;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Does everything twice, and compares what is read.
+/// A filter that sends each request to two disks and compares what they read.
 final class BlkverifyDevice extends FilterDevice {
     private static final Logger LOG = LoggerFactory.getLogger(BlkverifyDevice.class);
     private static final int LOCK_BYTES = 4096;
@@ -108,13 +108,13 @@ final class BlkverifyDevice extends FilterDevice {
         raw.flush();
     }
 
-    /// Never: two requests are not one step.
+    /// Always declines: the two reads cannot be done as one non-blocking step.
     @Override
     public boolean readNow(long offset, ByteBuffer target) {
         return false;
     }
 
-    /// Never: two requests are not one step.
+    /// Always declines: the two writes cannot be done as one non-blocking step.
     @Override
     public boolean writeNow(long offset, ByteBuffer source) {
         return false;

@@ -5,7 +5,7 @@ import dev.lockstep.block.open.Edge;
 import dev.lockstep.block.open.NodeOptions;
 import dev.lockstep.block.open.Opener;
 
-/// The driver `blkverify`. The package's description has its options.
+/// Opens the `blkverify` driver. docs/filters.md lists its options.
 public final class BlkverifyOpener {
     private BlkverifyOpener() {}
 

@@ -1,17 +1,9 @@
-/// A disk beside a copy of it that is known to be right, with QEMU's name `blkverify`.
+/// The `blkverify` driver, which checks an image (`test`) against a raw reference copy (`raw`). docs/filters.md
+/// lists its options.
 ///
-/// Everything that changes the disk is done to `test`, an image of any format, and to `raw`, whose
-/// bytes nobody interprets. Every read is done by both and compared: where they differ, the request
-/// fails with the offset of the first byte that does, and the log has it as an error. (QEMU ends
-/// the program there.)
-///
-/// Overlapping requests go one after the other, since the two need not carry them out in the same
-/// order. Discards are not passed on: what they leave behind is nobody's promise, and would differ.
-///
-///     test    what is looked at; its size is the size of the whole
-///     raw     what it is compared with, at least as long
-///
-/// The file name `blkverify:RAW:IMAGE` means the same; the format of IMAGE is found by looking.
+/// Writes go to both, and reads are done on both and compared. On a mismatch the read fails and the first differing
+/// offset is logged; QEMU exits instead. Overlapping requests are serialized, since the two disks could order them
+/// differently. Discards are dropped, because their result is undefined and could differ.
 @NullMarked
 package dev.lockstep.block.filter.blkverify;
 

@@ -9,14 +9,14 @@ import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
 import java.util.Set;
 
-/// Writes whole units compressed.
+/// A filter that compresses whole-cluster writes.
 public final class CompressDevice extends ResizableFilter {
     private final Gate target;
     private final int unit;
 
-    /// A filter above a device that compresses.
+    /// Creates the filter.
     ///
-    /// @throws BlockException with `INVALID` if it does not
+    /// @throws BlockException with `INVALID` if the child does not support compression
     public CompressDevice(Gate child) throws BlockException {
         super(child);
         target = child;
@@ -29,7 +29,7 @@ public final class CompressDevice extends ResizableFilter {
         }
     }
 
-    /// Requests of whole units are the best ones.
+    /// Prefers requests of whole clusters.
     @Override
     public Capabilities capabilities() {
         Capabilities below = super.capabilities();
@@ -65,7 +65,7 @@ public final class CompressDevice extends ResizableFilter {
         }
     }
 
-    /// Compressing takes too long for it.
+    /// Always declines, since compression is slow.
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
         return source.remaining() < unit && offset + source.remaining() < size() && target.writeNow(offset, source);

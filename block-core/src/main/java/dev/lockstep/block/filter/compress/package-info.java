@@ -1,10 +1,8 @@
-/// A filter that has what is written kept compressed, with QEMU's name `compress`: an image that is
-/// filled once, by a copy or an installation, comes out small.
+/// The `compress` driver, which compresses whole-cluster writes (see [dev.lockstep.block.CompressedTarget]), so
+/// that an image that is filled once stays small.
 ///
-/// Whole units are compressed, see [dev.lockstep.block.CompressedTarget]; writes of less pass as
-/// they are, and undo the compression of what they touch. QEMU's filter widens small writes by
-/// reading around them, but its qcow2 then refuses to write a cluster again; here all writes
-/// succeed.
+/// Smaller writes are passed on unchanged and decompress the clusters that they touch. QEMU's filter pads them
+/// instead, but its qcow2 driver then rejects a second write to the cluster.
 @NullMarked
 package dev.lockstep.block.filter.compress;
 

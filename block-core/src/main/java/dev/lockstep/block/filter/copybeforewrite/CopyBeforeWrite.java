@@ -16,8 +16,7 @@ import java.util.function.Consumer;
 import java.util.function.LongSupplier;
 import org.jspecify.annotations.Nullable;
 
-/// A filter that preserves the clusters of a disk before they are changed. See the package's
-/// description for why that is enough.
+/// A filter that preserves the clusters of a disk before they change. The package description explains its locking.
 public final class CopyBeforeWrite extends FilterDevice implements SnapshotSource {
     private final BufferOverlay before;
     private final Gate snapshot;
@@ -27,7 +26,7 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
     /// The clusters that were changed through the filter.
     private final ClusterBitmap changed;
 
-    /// Those that the snapshot's reader needs no more.
+    /// The clusters that the snapshot's reader has discarded.
     private final ClusterBitmap discarded;
 
     private volatile Consumer<BlockException> onRefusal = _ -> {};
@@ -36,16 +35,16 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
     private volatile @Nullable BlockException broken;
     private volatile @Nullable BlockException refusal;
 
-    /// A filter above `disk`.
+    /// Creates a filter that fails a write if its old data cannot be preserved.
     ///
-    /// @param before where old bytes go; its backing device is that of `disk`
+    /// @param before receives the old data; its backing device is that of `disk`
     public CopyBeforeWrite(Gate disk, BufferOverlay before) {
         this(disk, before, OnCbwError.BREAK_GUEST_WRITE, Duration.ZERO);
     }
 
-    /// A filter that gives up what it says if old bytes cannot be preserved.
+    /// Creates a filter with an error policy.
     ///
-    /// @param timeout how long preserving may take; zero for no limit
+    /// @param timeout the time-out for preserving old data; zero for none
     public CopyBeforeWrite(Gate disk, BufferOverlay before, OnCbwError onError, Duration timeout) {
         super(disk);
         this.before = before;
@@ -57,7 +56,7 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
         left = () -> before.size() - before.heldBytes();
     }
 
-    /// How much to preserve at once: 64 KiB, as QEMU has it, or what is asked for, up to 256 KiB.
+    /// The unit of copying: the requested size, clamped to 64 KiB (QEMU's default) to 256 KiB.
     ///
     /// @param least a power of two, or 0
     public static int clusterBytes(long least) throws BlockException {
@@ -67,9 +66,9 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
         return Math.clamp(least, 64 << 10, CopyBuffers.BYTES);
     }
 
-    /// Keeps only the clusters in which something is marked. Called before the first request.
+    /// Preserves only the clusters that contain a marked range. Called before the first request.
     ///
-    /// @param granularity how many bytes a bit stands for
+    /// @param granularity bytes per bit
     void keepOnly(ClusterBitmap marked, long granularity) {
         ClusterBitmap kept = new ClusterBitmap(discarded.size());
         kept.cover(marked, granularity, clusterBytes(), size());
@@ -79,13 +78,12 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
         }
     }
 
-    /// Has somebody else say how many bytes are still to be copied: otherwise it is all that was
-    /// not.
+    /// Sets the source of [#leftBytes]. By default that is everything not yet preserved.
     public void copies(LongSupplier bytesLeft) {
         left = bytesLeft;
     }
 
-    /// Ignores discards of the snapshot: the old bytes are a backup.
+    /// Ignores discards of the snapshot, because the old data is a backup.
     public void keepAll() {
         keepsAll = true;
     }
@@ -100,19 +98,18 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
         return changed.count() * clusterBytes();
     }
 
-    /// How much is preserved at once.
+    /// The unit of copying in bytes.
     public int clusterBytes() {
         return before.clusterBytes();
     }
 
-    /// Makes the disk as it is what is preserved, whatever was before. No request is in flight.
+    /// Moves the snapshot's point in time to now. No request may be in flight.
     public void renew() {
         before.drop(0, before.size());
         discarded.clear();
     }
 
-    /// Why a request was refused last, since the old bytes could not be preserved; null if none
-    /// was.
+    /// The error of the last request that was rejected because its old data could not be preserved, or null.
     public @Nullable BlockException refusal() {
         return refusal;
     }
@@ -196,12 +193,12 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
             note(offset, length);
         } catch (BlockException e) {
             if (onError == OnCbwError.BREAK_SNAPSHOT) {
-                String reason = "%s: the snapshot is lost, since old bytes could not be preserved: %s"
+                String reason = "%s: the snapshot is lost because old data could not be preserved: %s"
                         .formatted(description(), e.getMessage());
                 broken = new BlockException(Kind.DENIED, reason, e);
                 return;
             }
-            String reason = "%s: change of %d bytes at 0x%x refused, the old ones cannot be preserved: %s"
+            String reason = "%s: write of %d bytes at 0x%x rejected because the old data cannot be preserved: %s"
                     .formatted(description(), length, offset, e.getMessage());
             BlockException refused = new BlockException(e.kind(), reason, e);
             refusal = refused;

@@ -12,7 +12,7 @@ import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.ByteBudget;
 import java.time.Duration;
 
-/// The driver `copy-before-write`. The package's description has its options.
+/// Opens the `copy-before-write` driver. docs/filters.md lists its options.
 public final class CopyBeforeWriteOpener {
     private CopyBeforeWriteOpener() {}
 

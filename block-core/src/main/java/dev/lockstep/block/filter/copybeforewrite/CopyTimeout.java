@@ -8,33 +8,33 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 
-/// How long somebody waits for a copy. One that takes longer goes on by itself, since a request
-/// cannot be taken back; it ends before [#awaitLate] returns.
+/// Applies `cbw-timeout` to copies of old data. A copy that times out continues in the background, since a request
+/// cannot be cancelled; [#awaitLate] waits for it.
 final class CopyTimeout {
     private final Duration limit;
     private final Set<Thread> running = ConcurrentHashMap.newKeySet();
 
-    /// @param limit zero is no limit
+    /// @param limit zero for no time-out
     CopyTimeout(Duration limit) {
         this.limit = limit;
     }
 
-    /// What is waited for.
+    /// A copy of old data.
     @FunctionalInterface
     interface Copy {
         void run() throws BlockException;
     }
 
-    /// Returns when it has ended.
+    /// Runs a copy and waits for it.
     ///
-    /// @throws BlockException as the copy, or with `TIMEOUT`
+    /// @throws BlockException the copy's error, or `TIMEOUT`
     void await(Copy copy) throws BlockException {
         if (limit.isZero()) {
             copy.run();
             return;
         }
         AtomicReference<@Nullable BlockException> outcome =
-                new AtomicReference<>(new BlockException(Kind.IO, "the copy did not end as it should"));
+                new AtomicReference<>(new BlockException(Kind.IO, "the copy ended unexpectedly"));
         Thread thread = Thread.ofVirtual().unstarted(() -> outcome.set(outcome(copy)));
         running.removeIf(other -> !other.isAlive());
         running.add(thread);
@@ -57,7 +57,7 @@ final class CopyTimeout {
         }
     }
 
-    /// An interrupt does not end the wait: it is kept for whoever looks next.
+    /// An interrupt does not end the wait; the interrupt status is preserved.
     private boolean ended(Thread thread) {
         long end = System.nanoTime() + limit.toNanos();
         boolean interrupted = false;
@@ -76,7 +76,7 @@ final class CopyTimeout {
         }
     }
 
-    /// Returns when no copy is under way. None is begun meanwhile.
+    /// Waits for all copies that timed out. No copy may start meanwhile.
     void awaitLate() {
         for (Thread thread : running) {
             while (thread.isAlive()) {

@@ -1,9 +1,9 @@
 package dev.lockstep.block.filter.copybeforewrite;
 
-/// What is given up if old bytes cannot be preserved, by QEMU's names.
+/// What fails if old data cannot be preserved, under QEMU's names.
 public enum OnCbwError {
-    /// The write that would lose them: it is refused.
+    /// The guest's write is rejected.
     BREAK_GUEST_WRITE,
-    /// The snapshot: it cannot be read any more.
+    /// The write proceeds, and the snapshot can no longer be read.
     BREAK_SNAPSHOT
 }

@@ -1,47 +1,25 @@
-/// Saving what is about to be overwritten.
+/// The `copy-before-write` driver, which saves data before it is overwritten. docs/filters.md lists its options,
+/// and [dev.lockstep.block.filter.snapshotaccess] reads the result.
 ///
-/// A [dev.lockstep.block.filter.copybeforewrite.CopyBeforeWrite] sits above a disk and in front of
-/// its writer. Before a write, zero or discard reaches the disk, every cluster it touches is
-/// preserved in a [dev.lockstep.block.overlay.BufferOverlay] whose backing device is that same
-/// disk, unless it was before. So the overlay keeps showing the disk as it was when the overlay was
-/// fresh, at the price of one copy a cluster. If the copy fails, the write is refused and the disk
-/// stays as it was.
+/// Before a write, zero or discard request reaches the disk, the filter copies each cluster that it touches, once,
+/// into a [dev.lockstep.block.overlay.BufferOverlay] whose backing device is the same disk. The overlay therefore
+/// keeps showing the disk as it was. By default a request fails if that copy fails.
 ///
-/// **Why a reader of the overlay never sees bytes from its future.** Call *R* a read through the
-/// overlay and *W* a write of the same cluster through this filter.
+/// **Why a reader of the overlay never sees newer data.** Let *R* be a read through the overlay and *W* a write to
+/// the same cluster through the filter.
 ///
-/// 1. W reaches the disk only after it found the cluster's bit set.
-/// 2. The bit is set by a thread that holds the cluster exclusively, after the old bytes are in the
-///    overlay's store.
-/// 3. R holds the cluster shared from before it looks at the bit until its read of the disk is
-///    done.
+/// 1. W reaches the disk only after it has found the cluster's bit set.
+/// 2. The bit is set under an exclusive lock on the cluster, after the old data is in the overlay's store.
+/// 3. R holds a shared lock on the cluster from before it tests the bit until it has read the disk.
 ///
-/// If R found the bit clear, its hold came before the exclusive one, which was granted only after R
-/// had read the disk; and W came after that. If R found it set, it reads the store, which W does
-/// not touch. That is also why W takes no lock in the steady state, when the bit is set already: it
-/// tests a bit and passes the request down, on the event loop too. And it is why the lock is held
-/// for the save alone and not for W: a second write of the cluster waits for the save, not for the
-/// first write.
+/// If R found the bit clear, the exclusive lock was granted only after R had read the disk, and W came later still.
+/// If R found it set, it reads the store, which W does not touch. W therefore needs no lock once the bit is set,
+/// even on the event loop. The lock covers only the copy, so a second write to the cluster waits for the copy and
+/// not for the first write. The argument requires that nothing else writes to the disk.
 ///
-/// Over a durable overlay W waits for more: until the old bytes and the map that claims them are on
-/// stable storage. Writes that wait share the syncs, outside the lock; then the cluster counts as
-/// preserved, and later writes test that instead of the bit. So after a power cut, too, whatever
-/// became of W, the overlay shows what was there before it.
-///
-/// The argument needs R's lookup *inside* its hold, and it needs that nothing else writes to the
-/// disk.
-///
-/// With QEMU's name `copy-before-write` it keeps the old bytes in any device that is as long as the
-/// disk, and `snapshot-access` ([dev.lockstep.block.filter.snapshotaccess]) shows them:
-///
-///     file            the disk
-///     target          where old bytes go; what it holds before does not matter
-///     bitmap          node and name of a dirty bitmap: only what that marks now is kept and shown
-///     min-cluster-size
-///                     how much is kept at once, from 64 KiB to 256 KiB
-///     on-cbw-error    break-guest-write, or break-snapshot, where a write goes on although its old
-///                     bytes are lost and with them the snapshot
-///     cbw-timeout     after how many seconds a copy counts as failed; 0, which is no limit
+/// With a durable overlay, W also waits until the old data and its map entry are on stable storage. Waiting writes
+/// share syncs, outside the lock. Later writes test that durable state instead of the bit, so the overlay is also
+/// right after a power cut.
 @NullMarked
 package dev.lockstep.block.filter.copybeforewrite;
 

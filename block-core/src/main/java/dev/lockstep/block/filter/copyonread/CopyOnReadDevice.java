@@ -15,12 +15,11 @@ import dev.lockstep.block.graph.StepObserver;
 import java.nio.ByteBuffer;
 import java.util.Set;
 
-/// Copies what is read, in whole blocks of the device's preferred size, where the device does not
-/// provide it itself: what a layer below it has, and the zeroes that no layer has.
+/// A filter that writes data read from backing images into the top image, in whole blocks of its preferred size.
 ///
-/// A copy holds its blocks exclusively from looking for them to having written them, and writes
-/// hold theirs shared: a write that ended is never undone by a copy. If a copy cannot be written,
-/// because the disk is full for instance, the read succeeds all the same.
+/// A copy locks its blocks exclusively from checking their allocation until it has written them, and writes take a
+/// shared lock, so a copy never undoes a write. If the copy fails, for example on a full disk, the read still
+/// succeeds.
 public final class CopyOnReadDevice extends ResizableFilter {
     private static final int ALL = Integer.MAX_VALUE;
 
@@ -30,15 +29,15 @@ public final class CopyOnReadDevice extends ResizableFilter {
     private final RangeLock locks;
     private final StepObserver observer;
 
-    /// A filter above a device that has layers below it.
+    /// Creates a filter that copies from all backing images.
     public CopyOnReadDevice(Gate device) {
         this(device, ALL);
     }
 
-    /// A filter that copies from some of them.
+    /// Creates a filter that copies from the upper backing images only.
     ///
-    /// @param bottom the lowest layer whose data is copied; the device's own is 1. What no layer
-    ///     has is then left alone, as in QEMU.
+    /// @param bottom the lowest layer to copy, where the top image is 1. Unallocated ranges are left alone, as in
+    ///     QEMU
     public CopyOnReadDevice(Gate device, int bottom) {
         super(device);
         this.device = device;
@@ -54,15 +53,15 @@ public final class CopyOnReadDevice extends ResizableFilter {
             try {
                 fetch(offset, target.remaining());
             } catch (BlockException _) {
-                // What was read is not kept, which nobody was promised.
+                // The copy is only an optimization, so the read succeeds.
             }
         }
         device.read(offset, target);
     }
 
-    /// Copies into the device what is seen in a range and comes from layers below.
+    /// Copies a range from the backing images into the top image.
     ///
-    /// @throws BlockException if a part of it may still come from there
+    /// @throws BlockException if part of it may not have been copied
     public void fetch(long offset, long length) throws BlockException {
         long end = offset + length;
         for (long at = offset; at < end; ) {
@@ -74,7 +73,7 @@ public final class CopyOnReadDevice extends ResizableFilter {
         }
     }
 
-    /// Blocks that are there need no copy, which takes a look at the extents: too long for this.
+    /// Always declines: checking the allocation may block.
     @Override
     public boolean readNow(long offset, ByteBuffer target) {
         return false;
@@ -143,7 +142,7 @@ public final class CopyOnReadDevice extends ResizableFilter {
         buffer.clear().limit(length);
     }
 
-    /// Zeroes take no room, if the device can have it so.
+    /// Stores zero blocks as zero clusters, where the image supports that.
     private void keep(long offset, ByteBuffer bytes) throws BlockException {
         if (Zeroes.fill(bytes)) {
             device.zero(offset, bytes.remaining(), WriteFlag.UNMAP);

@@ -1,9 +1,5 @@
-/// A filter that writes what is read from a backing image into the image above it, with QEMU's name
-/// `copy-on-read`: what was read once is local afterwards.
-///
-///     file      the image
-///     bottom    the node-name of the lowest image of its chain whose data is copied; all are if it
-///               is not told
+/// The `copy-on-read` driver, which copies data that is read from a backing image into the top image.
+/// docs/filters.md lists its options.
 @NullMarked
 package dev.lockstep.block.filter.copyonread;
 

@@ -12,7 +12,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Locale;
 
-/// The driver `delay`. The package's description has its options.
+/// Opens the `delay` driver. docs/filters.md lists its options.
 public final class DelayOpener {
     private static final long LATENCY_MAX_MILLIS = Duration.ofDays(1).toMillis();
 

@@ -1,13 +1,7 @@
-/// A disk that takes longer: the driver `delay`. QEMU has none of this name; the idea and the rule
-/// that zeroes and discards take what writes take are those of nbdkit's filter.
+/// The `delay` driver, which adds latency to requests. It is modelled on nbdkit's filter; QEMU has none.
 ///
-/// Each request waits before it is passed on, all at once and none for another. It is a
-/// [dev.lockstep.block.filter.fault.FaultDevice] that only ever delays.
-///
-///     file                                the disk
-///     read-latency, write-latency         how long a request waits, in milliseconds; 0
-///     zero-latency, discard-latency       as write-latency, unless they are told
-///     flush-latency, extents-latency      0
+/// Requests wait concurrently before they are passed on. The driver is a
+/// [dev.lockstep.block.filter.fault.FaultDevice] that only delays. docs/filters.md lists its options.
 @NullMarked
 package dev.lockstep.block.filter.delay;
 

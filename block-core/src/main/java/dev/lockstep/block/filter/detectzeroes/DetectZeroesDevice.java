@@ -9,13 +9,13 @@ import java.nio.ByteOrder;
 import java.util.EnumSet;
 import java.util.Set;
 
-/// Turns writes of nothing but zeroes into zeroes.
+/// A filter that turns all-zero writes into zero requests.
 public final class DetectZeroesDevice extends ResizableFilter {
     private final boolean mayUnmap;
 
-    /// A filter above a device.
+    /// Creates the filter.
     ///
-    /// @param mayUnmap whether the zeroes may release the space
+    /// @param mayUnmap whether those requests may deallocate space
     public DetectZeroesDevice(Gate child, boolean mayUnmap) {
         super(child);
         this.mayUnmap = mayUnmap;
@@ -36,7 +36,7 @@ public final class DetectZeroesDevice extends ResizableFilter {
         source.position(source.limit());
     }
 
-    /// Zeroing may block, so that a write of zeroes is declined.
+    /// Declines an all-zero write, since zeroing may block.
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
         return !isZero(source) && child.writeNow(offset, source);

@@ -1,6 +1,5 @@
-/// A filter that looks at what is written: a write of nothing but zeroes becomes a zero, which
-/// takes no time and, where it may unmap, no space. It costs a look at every byte, so it is off
-/// unless somebody asks for it (`detect-zeroes=on` or `unmap`).
+/// The filter behind `detect-zeroes=on` and `unmap`, which turns all-zero writes into zero requests. These are fast
+/// and, with `unmap`, take no space. It is off by default because it inspects every write.
 @NullMarked
 package dev.lockstep.block.filter.detectzeroes;
 

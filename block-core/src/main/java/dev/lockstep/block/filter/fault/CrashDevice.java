@@ -17,14 +17,13 @@ import java.util.concurrent.locks.ReentrantLock;
 import java.util.random.RandomGenerator;
 import org.jspecify.annotations.Nullable;
 
-/// A filter that makes the disk below forget what was not flushed, as a power cut does.
+/// A filter that simulates a volatile write cache and a power cut.
 ///
-/// Written sectors stay here, with every value they had since the last flush, and reach the disk
-/// below on a flush or with FUA. [#crash] decides for each sector by itself which of these values,
-/// or the flushed one, survives: so requests are lost, reordered and torn, but a sector never is.
-/// Afterwards the disk below holds what survived, and every request here fails.
+/// It keeps every value that a sector has had since the last flush, and writes to the child on a flush or with FUA.
+/// [#crash] chooses for each sector which value survives, so requests can be lost, reordered or torn, but a sector
+/// is never torn. Afterwards the child holds the surviving data and every request to this device fails.
 public final class CrashDevice implements BlockDevice {
-    /// What a disk writes at once or not at all.
+    /// The unit of atomic writes.
     public static final int SECTOR_BYTES = 512;
 
     /// 64 MiB of remembered values. A real cache writes back when it is full, and so does this.
@@ -157,7 +156,7 @@ public final class CrashDevice implements BlockDevice {
         }
     }
 
-    /// Data everywhere, since what is here covers what is below.
+    /// Reports data everywhere, since the cache hides the child's extents.
     @Override
     public List<Extent> extents(long offset, long length) {
         return List.of(Extent.of(offset, length, Extent.Kind.DATA));

@@ -5,33 +5,33 @@ import java.time.Duration;
 import java.util.EnumSet;
 import org.jspecify.annotations.Nullable;
 
-/// What goes wrong, and for which requests. Begin with [#error], [#delay] or [#hold] and narrow it:
-/// `Fault.error(Kind.IO).on(Operation.WRITE).in(4096, 512).after(2).times(1)` fails the third write
-/// that touches the ninth sector.
+/// An injected fault and the requests to which it applies. Start with [#error], [#delay] or [#hold] and narrow it:
+/// `Fault.error(Kind.IO).on(Operation.WRITE).in(4096, 512).after(2).times(1)` fails the third write that touches
+/// the ninth sector.
 ///
-/// @param when which requests it is for
-/// @param delay how long each waits first
-/// @param error how each fails then, or null if it goes on
-/// @param late whether the request is carried out before it fails, as when an answer is lost
+/// @param when selects the requests
+/// @param delay how long each request waits first
+/// @param error how each request then fails, or null if it proceeds
+/// @param late whether the request is carried out before it fails, as when a reply is lost
 public record Fault(Trigger when, Duration delay, @Nullable Kind error, boolean late) {
 
     /// A kind of request.
     public enum Operation {
-        /// A read, on either path.
+        /// A blocking or non-blocking read.
         READ,
-        /// A write, on either path.
+        /// A blocking or non-blocking write.
         WRITE,
-        /// A zero.
+        /// A zero request.
         ZERO,
         /// A discard.
         DISCARD,
         /// A flush. A FUA write counts as a write.
         FLUSH,
-        /// A question about extents.
+        /// A block status request.
         EXTENTS
     }
 
-    /// Longer than anybody waits.
+    /// A delay that is effectively unlimited.
     private static final Duration FOREVER = Duration.ofDays(10_000);
 
     /// Every request fails.
@@ -74,7 +74,7 @@ public record Fault(Trigger when, Duration delay, @Nullable Kind error, boolean 
         return when(when.sometimes(probability, seed));
     }
 
-    /// The request is carried out, and then its caller is told that it failed.
+    /// Carries the request out and then reports the error.
     public Fault afterwards() {
         return new Fault(when, delay, error, true);
     }

@@ -19,9 +19,10 @@ import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
-/// A filter that delays or fails the requests that its rules pick. Rules come and go while requests
-/// are in flight. A `now` request that a rule might pick is declined, so that rules only ever count
-/// the blocking ones.
+/// A filter that delays or fails the requests that match its rules. Rules can be added and removed while requests
+/// are in flight.
+///
+/// A non-blocking `now` request that might match is declined, so rules count only blocking requests.
 public final class FaultDevice extends ResizableFilter implements Abortable {
     private final Gate gate;
     private final List<Rule> rules = new CopyOnWriteArrayList<>();
@@ -32,7 +33,7 @@ public final class FaultDevice extends ResizableFilter implements Abortable {
     private final Condition changed = lock.newCondition();
     private @Nullable BlockException aborted;
 
-    /// A filter with rules that apply from the start.
+    /// Creates a filter with initial rules.
     public FaultDevice(Gate child, Fault... faults) {
         super(child);
         this.gate = child;
@@ -41,7 +42,7 @@ public final class FaultDevice extends ResizableFilter implements Abortable {
         }
     }
 
-    /// A fault in force.
+    /// An active fault.
     public final class Rule {
         private final Fault fault;
         private final Trigger.Counter counter;
@@ -57,7 +58,7 @@ public final class FaultDevice extends ResizableFilter implements Abortable {
             return counter.picked();
         }
 
-        /// Ends it. The requests that it delays go on at once.
+        /// Removes the rule. Requests that it delays continue immediately.
         public void remove() {
             rules.remove(this);
             lock.lock();
@@ -70,7 +71,7 @@ public final class FaultDevice extends ResizableFilter implements Abortable {
         }
     }
 
-    /// Puts a fault in force, after those there are.
+    /// Activates a fault, after the existing ones.
     public Rule add(Fault fault) {
         Rule rule = new Rule(fault);
         rules.add(rule);
@@ -122,12 +123,12 @@ public final class FaultDevice extends ResizableFilter implements Abortable {
         return !mayPick(Operation.WRITE, offset, source.remaining()) && child.writeNow(offset, source);
     }
 
-    /// Fails the requests that are held or delayed here, and tells the device below.
+    /// Fails the requests that are held or delayed here, and aborts the child.
     @Override
     public void abort(BlockException cause) {
         lock.lock();
         try {
-            // Whoever has not woken yet is told the first cause.
+            // Threads that have not woken yet get the first cause.
             if (aborted == null) {
                 aborted = cause;
             }

@@ -6,15 +6,15 @@ import java.util.Set;
 import java.util.SplittableRandom;
 import java.util.concurrent.atomic.AtomicLong;
 
-/// Which requests a fault is for. Begin with [#ALL] and narrow it.
+/// Selects the requests to which a fault applies. Start with [#ALL] and narrow it.
 ///
-/// @param operations which calls it picks
-/// @param offset where the range begins that a request must touch; a flush touches every range
-/// @param length how long that range is
-/// @param after how many matching requests it lets pass first
-/// @param times how many it picks then
-/// @param probability how likely each of the matching ones is to be picked, 1 for certain
-/// @param seed decides which ones, the same ones every time
+/// @param operations the operations that match
+/// @param offset the start of the range that a request must overlap; a flush overlaps every range
+/// @param length the length of that range
+/// @param after how many matching requests pass first
+/// @param times how many requests are then selected
+/// @param probability the chance that a matching request is selected; 1 for all
+/// @param seed makes the random selection reproducible
 public record Trigger(
         Set<Operation> operations, long offset, long length, long after, long times, double probability, long seed) {
     /// Every request.
@@ -25,7 +25,7 @@ public record Trigger(
     public Trigger {
         operations = Set.copyOf(operations);
         if (!(probability >= 0 && probability <= 1)) {
-            throw new IllegalArgumentException("a probability lies between 0 and 1");
+            throw new IllegalArgumentException("the probability must be between 0 and 1");
         }
     }
 
@@ -54,20 +54,20 @@ public record Trigger(
         return new Trigger(operations, offset, length, after, times, likely, from);
     }
 
-    /// Whether it is for such requests at all, whatever their number.
+    /// Whether a request matches the operations and range, regardless of counts.
     public boolean matches(Operation operation, long from, long bytes) {
         return operations.contains(operation)
                 && (operation == Operation.FLUSH
                         || (from < offset + Math.min(length, Long.MAX_VALUE - offset) && offset < from + bytes));
     }
 
-    /// Counts the requests that match, for one fault in force. For any thread.
+    /// Counts the matching requests of one active fault. Thread-safe.
     public static final class Counter {
         private final Trigger trigger;
         private final AtomicLong seen = new AtomicLong();
         private final AtomicLong picked = new AtomicLong();
 
-        /// Has seen nothing yet.
+        /// Creates a counter at zero.
         public Counter(Trigger trigger) {
             this.trigger = trigger;
         }
@@ -93,7 +93,7 @@ public record Trigger(
             return picked.get();
         }
 
-        /// A coin that depends on nothing but the seed and the request's number.
+        /// A random decision that depends only on the seed and the request's number.
         private boolean falls(long number) {
             return trigger.probability == 1
                     || new SplittableRandom(new SplittableRandom(trigger.seed).nextLong() + number).nextDouble()

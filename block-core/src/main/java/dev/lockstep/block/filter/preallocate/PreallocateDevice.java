@@ -10,16 +10,16 @@ import dev.lockstep.block.graph.Resizable;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Supplier;
 
-/// Makes a file longer than its user asks for.
+/// A filter that grows its file beyond the requested size.
 final class PreallocateDevice extends FilterDevice implements Resizable, Claimable {
-    /// What the length of every file is a multiple of.
+    /// Every file size is a multiple of this.
     static final int SECTOR_BYTES = 512;
 
     private final Gate file;
     private final long extraBytes;
     private final long alignBytes;
 
-    /// Guards: changes of the length, here and of the file.
+    /// Guards changes of this device's size and of the file's.
     private final ReentrantLock lock = new ReentrantLock();
 
     private volatile long size;
@@ -72,18 +72,18 @@ final class PreallocateDevice extends FilterDevice implements Resizable, Claimab
             file.grow(after);
             file.zero(before, after - before, WriteFlag.NONE);
         } catch (BlockException _) {
-            // There may be room for what is needed.
+            // There may still be space for the requested size.
             file.grow(bytes);
         }
     }
 
-    /// What was taken too much reads as zeroes, as what becomes part of a disk should.
+    /// The preallocated space reads as zeroes, so it can become part of the disk.
     @Override
     public void resize(long bytes) throws BlockException {
         if (bytes % SECTOR_BYTES != 0) {
             throw new BlockException(
                     Kind.INVALID,
-                    "%s: it cannot have %d bytes, which are no multiple of %d"
+                    "%s: cannot resize to %d bytes, which is not a multiple of %d"
                             .formatted(description(), bytes, SECTOR_BYTES));
         }
         lock.lock();
@@ -97,7 +97,7 @@ final class PreallocateDevice extends FilterDevice implements Resizable, Claimab
         }
     }
 
-    /// Whom nobody writes to any more keeps nothing back.
+    /// Releases the preallocated space when the last writer has gone.
     @Override
     public boolean claim(Supplier<Claim> needed) throws BlockException {
         if (needed.get() != Claim.WRITE) {

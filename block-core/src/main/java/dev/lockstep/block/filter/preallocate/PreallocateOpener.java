@@ -5,7 +5,7 @@ import dev.lockstep.block.open.Edge;
 import dev.lockstep.block.open.NodeOptions;
 import dev.lockstep.block.open.Opener;
 
-/// The driver `preallocate`. The package's description has its options.
+/// Opens the `preallocate` driver. docs/filters.md lists its options.
 public final class PreallocateOpener {
     private static final long EXTRA_BYTES = 128 << 20;
     private static final long ALIGN_BYTES = 1 << 20;

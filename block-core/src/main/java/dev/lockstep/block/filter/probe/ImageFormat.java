@@ -10,7 +10,7 @@ import java.util.List;
 import java.util.Locale;
 import java.util.regex.Pattern;
 
-/// A disk image's format as its first sector tells it.
+/// An image format, as detected from a file's first sector.
 public enum ImageFormat {
     /// QEMU's, versions 2 and 3.
     QCOW2,
@@ -103,7 +103,7 @@ public enum ImageFormat {
         return VMDK_TEXT.matcher(TextFile.decode("", head).lenientText()).lookingAt();
     }
 
-    /// The name that QEMU's tools know it by.
+    /// QEMU's name for the format.
     public String label() {
         return name().toLowerCase(Locale.ROOT);
     }

@@ -11,19 +11,19 @@ import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
 import java.util.Set;
 
-/// A filter over an image that was guessed to be raw: refuses what would make its first sector look
-/// like another format's.
+/// A filter above an image that was probed as raw. It rejects writes that would make the first sector look like
+/// another format.
 public final class ProbedDevice extends ResizableFilter {
-    /// Taken exclusively by whoever changes the first sector, from its check to its end: two
-    /// harmless halves must not meet.
+    /// Held exclusively from checking a write to the first sector until it ends, so that two harmless writes cannot
+    /// combine into a signature.
     private final RangeLock headLock = new RangeLock();
 
-    /// A guard over an image.
+    /// Creates the filter.
     public ProbedDevice(Gate child) {
         super(child);
     }
 
-    /// What changes the device.
+    /// A request that changes the device.
     @FunctionalInterface
     private interface Change {
         void run() throws BlockException;

@@ -1,8 +1,8 @@
-/// What is in a disk image whose format nobody named, and the guard that such a guess needs.
+/// Format probing, and the protection that a probed raw image needs.
 ///
-/// [ImageFormat] guesses from the first sector. A raw image has no mark of its own, so a guest that
-/// writes another format's mark into its first sector would have its disk opened as that format the
-/// next time, with backing files of its choosing. [ProbedDevice] refuses such a write.
+/// [ImageFormat] detects a format from the first sector. A raw image has no signature, so a guest could write
+/// another format's header there and have the disk opened next time with backing files of its choice.
+/// [ProbedDevice] rejects such writes.
 @NullMarked
 package dev.lockstep.block.filter.probe;
 

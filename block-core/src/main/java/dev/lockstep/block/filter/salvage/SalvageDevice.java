@@ -10,15 +10,15 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.function.Consumer;
 
-/// Reads zeroes where nothing can be read.
+/// A filter that returns zeroes for unreadable sectors.
 public final class SalvageDevice extends FilterDevice {
     private static final int SECTOR_BYTES = 512;
 
     private final Consumer<String> losses;
 
-    /// A filter above a device.
+    /// Creates the filter.
     ///
-    /// @param losses is told in a sentence of each sector that is lost, each time it is read
+    /// @param losses receives a message for each unreadable sector, each time it is read
     public SalvageDevice(BlockDevice child, Consumer<String> losses) {
         super(child);
         this.losses = losses;
@@ -64,7 +64,7 @@ public final class SalvageDevice extends FilterDevice {
         }
     }
 
-    /// What cannot be asked about is data.
+    /// A range whose block status fails is reported as data.
     @Override
     public List<Extent> extents(long offset, long length) throws BlockException {
         try {

@@ -1,9 +1,8 @@
-/// Reading what is left of a damaged disk.
+/// Reads the recoverable data of a damaged disk.
 ///
-/// [SalvageDevice] passes reads on. One that fails because the medium or the image's own tables are
-/// damaged is done again, a sector of 512 bytes at a time; the sectors that still fail read as
-/// zeroes, and each is told of. A disk that is gone, or too slow to answer, is not read sector by
-/// sector: those failures pass.
+/// When a read fails because of a media error or corrupt metadata, [SalvageDevice] retries it one 512-byte sector
+/// at a time. Sectors that still fail are reported and read as zeroes. Errors from a disconnected or timed-out
+/// device are passed on.
 @NullMarked
 package dev.lockstep.block.filter.salvage;
 

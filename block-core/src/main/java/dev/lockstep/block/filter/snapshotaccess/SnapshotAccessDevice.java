@@ -11,7 +11,7 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Set;
 
-/// Reads what a filter has kept, and lets it forget what is discarded.
+/// Reads the point-in-time view of a copy-before-write filter, and passes discards to it.
 final class SnapshotAccessDevice extends FilterDevice {
     private final SnapshotSource source;
     private final boolean discards;
@@ -78,7 +78,7 @@ final class SnapshotAccessDevice extends FilterDevice {
         return new BlockException(Kind.READ_ONLY, description() + " can only be read and discarded");
     }
 
-    /// What was discarded counts as data, so that nobody takes it for zeroes without reading it.
+    /// Discarded ranges are reported as data, so that a reader gets the error instead of assuming zeroes.
     @Override
     public List<Extent> extents(long offset, long length) throws BlockException {
         return source.snapshot().extents(offset, length).stream()
@@ -88,7 +88,7 @@ final class SnapshotAccessDevice extends FilterDevice {
                 .toList();
     }
 
-    /// Nothing was written here.
+    /// There are no writes to flush.
     @Override
     public void flush() {}
 }

@@ -6,7 +6,7 @@ import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.NodeOptions;
 import dev.lockstep.block.open.Opener;
 
-/// The driver `snapshot-access`. The package's description has its options.
+/// Opens the `snapshot-access` driver. docs/filters.md lists its options.
 public final class SnapshotAccessOpener {
     private SnapshotAccessOpener() {}
 

@@ -3,19 +3,19 @@ package dev.lockstep.block.filter.snapshotaccess;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Gate;
 
-/// A device that keeps how the one below it was.
+/// A filter that preserves a point-in-time view of its child.
 public interface SnapshotSource {
-    /// The way to what was there. Bytes that were read through it count if, after the read,
-    /// this still succeeds and none of them [#isDiscarded].
+    /// The gate to the view. A read is valid only if afterwards this call still succeeds and [#isDiscarded] is
+    /// false for its range.
     ///
-    /// @throws BlockException if it could not be kept
+    /// @throws BlockException if the snapshot is broken
     Gate snapshot() throws BlockException;
 
-    /// Whether some of a range is not kept any more.
+    /// Whether any part of a range is no longer preserved.
     default boolean isDiscarded(long offset, long length) {
         return false;
     }
 
-    /// Need not keep a range any more.
+    /// Stops preserving a range.
     default void discardKept(long offset, long length) throws BlockException {}
 }

@@ -1,16 +1,12 @@
 package dev.lockstep.block.filter.throttle;
 
-/// A leaky bucket, as a meter: it tells how long to wait until there is room.
+/// A leaky bucket that computes how long a request must wait. Not thread-safe.
 ///
-/// Without bursts it holds what a tenth of a second allows: so much may come at once. With bursts
-/// it holds a whole burst. A burst of one second may come at once; for a longer one a second level,
-/// which leaks at the burst's rate, holds a tenth of a second of that.
-///
-/// A request is let in while there is any room, however large it is; the next waits the longer.
-///
-/// Not safe for use by several threads.
+/// Without bursts it holds the allowance for 0.1 s. With bursts it holds a whole burst; if that lasts longer than
+/// one second, a second level drains at the burst rate and holds 0.1 s of it. A request of any size is admitted
+/// while the bucket is not full, and the next one then waits longer.
 final class Bucket {
-    /// How much may come at once, as a part of what comes in a second.
+    /// The capacity without bursts, in seconds of the rate.
     private static final double AT_ONCE = 0.1;
 
     private static final double NANOS = 1e9;
@@ -41,7 +37,7 @@ final class Bucket {
                 : Math.max(average, wait(burstLevel - rate.burst() * AT_ONCE, rate.burst()));
     }
 
-    /// Adds what is let in.
+    /// Charges an admitted request.
     void add(double amount) {
         level += amount;
         burstLevel += amount;

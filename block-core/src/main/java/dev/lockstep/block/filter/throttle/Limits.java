@@ -1,11 +1,11 @@
 package dev.lockstep.block.filter.throttle;
 
-/// The limits of a group.
+/// The limits of a throttle group.
 ///
-/// @param requests of all requests, or only of reads, or only of writes
-/// @param bytes likewise
-/// @param requestBytes a request counts as many as it has multiples of so many bytes, at least as
-///     one; 0 if all requests count as one
+/// @param requests the IOPS limits
+/// @param bytes the bandwidth limits
+/// @param requestBytes a request counts as its size divided by this, but at least as one; 0 to count every request
+///     as one
 public record Limits(Split requests, Split bytes, long requestBytes) {
     /// No limits.
     public static final Limits NONE = new Limits(Split.UNLIMITED, Split.UNLIMITED, 0);

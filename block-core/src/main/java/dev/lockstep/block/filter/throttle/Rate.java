@@ -1,20 +1,20 @@
 package dev.lockstep.block.filter.throttle;
 
-/// How much there may be a second.
+/// A rate limit.
 ///
-/// @param average in the long run, a second; 0 is without limit
-/// @param burst as long as a burst lasts, a second; 0 if there are no bursts
-/// @param burstSeconds how long a burst from rest may last
+/// @param average the sustained rate per second; 0 for no limit
+/// @param burst the rate per second during a burst; 0 for no bursts
+/// @param burstSeconds the maximum length of a burst
 public record Rate(long average, long burst, long burstSeconds) {
     /// No limit.
     public static final Rate UNLIMITED = new Rate(0, 0, 1);
 
-    /// More than any device does, and little enough to calculate with.
+    /// Higher than any real rate, and low enough not to overflow.
     public static final long MAX = 1_000_000_000_000_000L;
 
-    /// Checks that the numbers go together.
+    /// Validates the values.
     ///
-    /// @throws IllegalArgumentException if they do not, with one sentence
+    /// @throws IllegalArgumentException if they are inconsistent
     public Rate {
         if (average < 0 || average > MAX || burst < 0 || burst > MAX) {
             throw new IllegalArgumentException("a rate is a number from 0 to %d".formatted(MAX));

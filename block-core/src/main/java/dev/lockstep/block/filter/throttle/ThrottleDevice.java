@@ -8,20 +8,20 @@ import dev.lockstep.block.graph.Drainable;
 import java.nio.ByteBuffer;
 import java.util.Set;
 
-/// Lets requests through at the rates of its group. Zeroes and discards count as writes of their
-/// length; flushes and questions for extents are free.
+/// A filter that limits requests to the rates of its group. Zero and discard requests count as writes of their
+/// length; flushes and block status requests are not limited.
 public final class ThrottleDevice extends ResizableFilter implements Drainable {
     private final ThrottleGroup group;
     private final ThrottleGroup.Member member;
 
-    /// A filter above a device, as one more member of a group.
+    /// Creates the filter as a new member of a group.
     public ThrottleDevice(BlockDevice child, ThrottleGroup group) {
         super(child);
         this.group = group;
         member = group.join();
     }
 
-    /// The limits of the group at this moment.
+    /// The group's current limits.
     public Limits limits() {
         return group.limits();
     }
@@ -60,7 +60,7 @@ public final class ThrottleDevice extends ResizableFilter implements Drainable {
         super.discard(offset, length);
     }
 
-    /// What is limited may have to wait.
+    /// Declines if reads are limited, since they may have to wait.
     @Override
     public boolean readNow(long offset, ByteBuffer target) throws BlockException {
         return !group.isLimited(false) && super.readNow(offset, target);

@@ -8,16 +8,15 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 
-/// Limits that several devices keep to together.
+/// I/O limits that several devices share.
 public final class ThrottleGroup {
-    /// Guards: limits, buckets and queues. Condition: `changed` wakes who waits when the limits,
-    /// the drains or the first of a queue change.
+    /// Guards the limits, buckets and queues. `changed` is signalled when the limits, the drains or a queue's head
+    /// change.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final Condition changed = lock.newCondition();
 
-    /// The members whose first request waits. The first of a queue is the next to be let in, so
-    /// that members take turns.
+    /// The members with a waiting request. The head is admitted next, which gives round-robin order.
     private final Queue<Member> reading = new ArrayDeque<>();
 
     private final Queue<Member> writing = new ArrayDeque<>();
@@ -36,7 +35,7 @@ public final class ThrottleGroup {
         }
     }
 
-    /// A group with limits.
+    /// Creates a group.
     public ThrottleGroup(Limits limits) {
         this.limits = limits;
         long now = System.nanoTime();
@@ -44,12 +43,12 @@ public final class ThrottleGroup {
         bytes = Buckets.of(limits.bytes(), now);
     }
 
-    /// Its limits.
+    /// The current limits.
     public Limits limits() {
         return limits;
     }
 
-    /// Puts other limits in place, for who waits now too. What was let in before is forgotten.
+    /// Replaces the limits, also for waiting requests, and empties the buckets.
     public void limit(Limits changedLimits) {
         lock.lock();
         try {
@@ -73,7 +72,7 @@ public final class ThrottleGroup {
         return split.total().isLimited() || (write ? split.writes() : split.reads()).isLimited();
     }
 
-    /// A place in the group for one device.
+    /// Adds a member for one device.
     Member join() {
         return new Member();
     }
@@ -85,10 +84,10 @@ public final class ThrottleGroup {
 
         private final ReentrantLock firstWrite = new ReentrantLock(true);
 
-        /// While it is more than 0, nothing is held back. Changed under the group's lock.
+        /// The number of drained sections, during which requests are not delayed. Changed under the group's lock.
         private final AtomicInteger drains = new AtomicInteger();
 
-        /// Adds to the drains that go on, and wakes who waits.
+        /// Adjusts the number of drained sections and wakes waiting requests.
         void release(int more) {
             lock.lock();
             try {
@@ -99,7 +98,7 @@ public final class ThrottleGroup {
             }
         }
 
-        /// Returns when a request may be made, which is counted.
+        /// Waits until a request is admitted, and charges it.
         void await(boolean write, long length) {
             if (!isLimited(write) || drains.get() > 0) {
                 return;
@@ -114,7 +113,7 @@ public final class ThrottleGroup {
         }
     }
 
-    /// An interrupt does not end the wait: it is kept for whoever looks next.
+    /// An interrupt does not end the wait; the interrupt status is preserved.
     private void admit(Member member, boolean write, long length) {
         boolean interrupted = false;
         Queue<Member> queue = write ? writing : reading;

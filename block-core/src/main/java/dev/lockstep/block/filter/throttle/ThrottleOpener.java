@@ -9,10 +9,7 @@ import dev.lockstep.block.open.OptionReader;
 import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
 
-/// The driver `throttle`, and the limits of the groups that it names, with QEMU's names: a limit is
-/// `iops-total`, `iops-read`, `iops-write`, or the same with `bps`; `...-max` is the rate of its
-/// bursts, `...-max-length` their length in seconds; `iops-size` is how many bytes count as one
-/// request.
+/// Opens the `throttle` driver and reads the limits of throttle groups. docs/filters.md lists the options.
 public final class ThrottleOpener implements Opener {
     private final Function<String, @Nullable ThrottleGroup> groups;
 

@@ -1,15 +1,12 @@
-/// Limits on requests and bytes a second, for one device or for several together, with QEMU's name
-/// `throttle`. (throttle.txt)
+/// The `throttle` driver: IOPS and bandwidth limits for one device or a group, as in QEMU.
 ///
-/// Each limit is a leaky bucket ([dev.lockstep.block.filter.throttle.Bucket]): requests fill it, it
-/// leaks at the rate that is allowed on average, and who finds it full waits. A limit with a burst
-/// has a larger bucket, and if it may last for more than a second also a second one, which keeps it
-/// to its own rate.
+/// Each limit is a leaky bucket. Requests fill it, it drains at the average rate, and a request waits while it is
+/// full. A burst limit has a larger bucket, plus a second one that enforces the burst rate if bursts may exceed one
+/// second.
 ///
-/// A [dev.lockstep.block.filter.throttle.ThrottleGroup] has the buckets; each
-/// [dev.lockstep.block.filter.throttle.ThrottleDevice] is a member of one. Of the requests that
-/// wait, each member's go in their order, and the members take turns, whatever each has in flight.
-/// Reads never wait for what only limits writes.
+/// A [dev.lockstep.block.filter.throttle.ThrottleGroup] owns the buckets, and each
+/// [dev.lockstep.block.filter.throttle.ThrottleDevice] is a member of one group. Members are served round-robin,
+/// and each member's requests in order. Reads never wait for a write limit.
 @NullMarked
 package dev.lockstep.block.filter.throttle;
 

@@ -13,7 +13,7 @@ import java.util.Set;
 public final class WriteThroughDevice extends ResizableFilter implements CompressedTarget {
     private final Gate target;
 
-    /// A filter above a device.
+    /// Creates the filter.
     public WriteThroughDevice(Gate child) {
         super(child);
         target = child;
@@ -51,7 +51,7 @@ public final class WriteThroughDevice extends ResizableFilter implements Compres
         target.zero(offset, length, durable(flags));
     }
 
-    /// Waiting for the disk is what this is for.
+    /// Always declines, since a durable write blocks.
     @Override
     public boolean writeNow(long offset, ByteBuffer source) {
         return false;

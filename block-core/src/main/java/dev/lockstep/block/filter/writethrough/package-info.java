@@ -1,4 +1,4 @@
-/// A filter for users who do not flush: every write is durable when it returns.
+/// A write-through filter, for users that do not flush: every write is durable when it returns.
 @NullMarked
 package dev.lockstep.block.filter.writethrough;
 

@@ -141,8 +141,8 @@ class BlklogwritesTest extends BlockDeviceContract {
         Files.write(log, new byte[1024]);
         assertTrue(refusal(disk, log, "log-append=on").contains("does not begin like one"));
         Files.write(log, new Superblock(3, 512).encode().array());
-        assertTrue(refusal(disk, log, "log-append=on").contains("ends before the entry at 0x200"));
-        assertTrue(refusal(disk, log, "log-append=on,log-sector-size=512").contains("leave log-sector-size out"));
+        assertTrue(refusal(disk, log, "log-append=on").contains("is truncated in the entry at 0x200"));
+        assertTrue(refusal(disk, log, "log-append=on,log-sector-size=512").contains("omit log-sector-size"));
         assertTrue(refusal(disk, log, "log-sector-size=1000").contains("power of two"));
     }
 

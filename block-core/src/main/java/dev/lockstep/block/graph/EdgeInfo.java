@@ -14,7 +14,7 @@ import org.jspecify.annotations.Nullable;
 /// @param user the user of a root, for messages: `export 'e0'`
 /// @param purpose `root`, or the role that the edge will have for a new parent
 /// @param asked the node for which it was made
-record Use(
+record EdgeInfo(
         long number,
         Gate gate,
         Node target,
@@ -23,20 +23,20 @@ record Use(
         String purpose,
         Access access,
         Node asked) {
-    Use leadingTo(Node other) {
-        return new Use(number, gate, other, parent, user, purpose, access, asked);
+    EdgeInfo leadingTo(Node other) {
+        return new EdgeInfo(number, gate, other, parent, user, purpose, access, asked);
     }
 
-    Use ownedBy(@Nullable Node node) {
-        return new Use(number, gate, target, node, user, purpose, access, asked);
+    EdgeInfo ownedBy(@Nullable Node node) {
+        return new EdgeInfo(number, gate, target, node, user, purpose, access, asked);
     }
 
-    Use askingFor(Node other) {
-        return new Use(number, gate, target, parent, user, purpose, access, other);
+    EdgeInfo askingFor(Node other) {
+        return new EdgeInfo(number, gate, target, parent, user, purpose, access, other);
     }
 
-    Use with(Access other) {
-        return new Use(number, gate, target, parent, user, purpose, other, asked);
+    EdgeInfo with(Access other) {
+        return new EdgeInfo(number, gate, target, parent, user, purpose, other, asked);
     }
 
     /// Whether this is the edge from a filter that is in the write path to the node that it watches.
@@ -50,8 +50,8 @@ record Use(
     }
 
     /// The error for an attempt to remove a node that is in use.
-    static BlockException refusal(Node node, List<Use> uses) {
-        for (Use use : uses) {
+    static BlockException refusal(Node node, List<EdgeInfo> uses) {
+        for (EdgeInfo use : uses) {
             if (use.parent() != null && use.role().equals("backing")) {
                 return new BlockException(
                         Kind.INVALID,
@@ -73,7 +73,7 @@ record Use(
     }
 
     /// The edge's user, target and role, for messages.
-    String whole() {
+    String describe() {
         return "%s (uses node '%s' as '%s' child)"
                 .formatted(
                         parent == null ? user : "node '%s'".formatted(parent.name()),

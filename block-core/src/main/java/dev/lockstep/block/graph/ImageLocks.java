@@ -9,11 +9,11 @@ import java.util.concurrent.ConcurrentHashMap;
 
 /// Keeps the image locks of nodes in step with their current users. It runs without the graph's lock, because a
 /// file system may hang.
-final class Claims {
+final class ImageLocks {
     private final Edges edges;
     private final Set<Node> followers = ConcurrentHashMap.newKeySet();
 
-    Claims(Edges edges) {
+    ImageLocks(Edges edges) {
         this.edges = edges;
     }
 

@@ -12,13 +12,13 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The open changes of a [Graph]. Every call requires the graph's lock.
-final class ChangesUnderWay {
+final class OpenChanges {
     private final List<Change> changes = new ArrayList<>();
 
     /// Signalled when a change ends.
     private final Condition ended;
 
-    ChangesUnderWay(ReentrantLock lock) {
+    OpenChanges(ReentrantLock lock) {
         ended = lock.newCondition();
     }
 
@@ -32,19 +32,19 @@ final class ChangesUnderWay {
     }
 
     /// Whether the calling thread is changing the graph.
-    boolean isMine() {
-        return changes.stream().anyMatch(Change::isMine);
+    boolean isOwnedByCaller() {
+        return changes.stream().anyMatch(Change::isOwnedByCaller);
     }
 
     /// Whether the calling thread is replacing this node with one of the same name.
     boolean isSucceeded(Node node) {
-        return changes.stream().anyMatch(change -> change.isMine() && change.succeeds(node));
+        return changes.stream().anyMatch(change -> change.isOwnedByCaller() && change.succeeds(node));
     }
 
     /// Adds a node to all changes of the calling thread, which may be nested.
     void reserveToo(Node node) {
         changes.stream()
-                .filter(Change::isMine)
+                .filter(Change::isOwnedByCaller)
                 .forEach(change -> change.reserved().add(node));
     }
 
@@ -87,7 +87,7 @@ final class ChangesUnderWay {
 
     private @Nullable Node changedByOthers(Set<Node> wanted, boolean withDetached) {
         return changes.stream()
-                .filter(change -> !change.isMine())
+                .filter(change -> !change.isOwnedByCaller())
                 .flatMap(change -> Stream.concat(
                         change.reserved().stream(), withDetached ? change.detached().stream() : Stream.empty()))
                 .filter(wanted::contains)

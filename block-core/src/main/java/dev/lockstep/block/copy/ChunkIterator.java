@@ -7,29 +7,27 @@ import java.util.List;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
-/// Divides a device among workers: gives out every byte once, in the order of positions. For any
-/// thread.
+/// Splits a device into chunks and hands them to workers in order. Thread-safe.
 ///
-/// The source is asked for the extents of all that is left, as often as its answers stop short:
-/// few, long answers are the cheapest for files, whose map is otherwise searched again and again.
-/// Each device bounds the number of extents in an answer.
-final class Walk {
-    /// The most that is zeroed at once, so that progress is seen and a failure stops a copy soon.
+/// It requests the extents of the whole remaining range, and again when an answer ends early. Few long requests are
+/// cheapest for files, and each device limits the number of extents that it returns.
+final class ChunkIterator {
+    /// The largest zero chunk, so that progress is visible and an error ends a copy soon.
     private static final long ZERO_BYTES_MAX = 1 << 30;
 
-    /// What a stretch has.
+    /// The content of a chunk.
     enum Content {
-        /// It is known to read as zeroes.
+        /// Known to read as zeroes.
         ZERO,
-        /// Anything. It is no longer than a request.
+        /// Data, at most one request long.
         DATA,
-        /// What is not to be copied.
+        /// Not selected for copying.
         LEFT_OUT
     }
 
-    /// A stretch for one worker.
+    /// A chunk for one worker.
     ///
-    /// @param number its index in the walk, from 0
+    /// @param number its index, from 0
     record Piece(long number, long offset, long length, Content content) {
         boolean zero() {
             return content == Content.ZERO;
@@ -43,7 +41,7 @@ final class Walk {
     private final boolean useExtents;
     private final boolean topLayerOnly;
 
-    /// Guards: all that follows.
+    /// Guards the fields below.
     private final ReentrantLock lock = new ReentrantLock();
 
     private long position;
@@ -52,12 +50,12 @@ final class Walk {
     private int next;
 
     /// The first `length` bytes of a device.
-    Walk(Gate source, long length, CopyOptions options) {
+    ChunkIterator(Gate source, long length, CopyOptions options) {
         this(source, 0, length, options);
     }
 
-    /// What lies from `start` to `end`.
-    Walk(Gate source, long start, long end, CopyOptions options) {
+    /// The range from `start` to `end`.
+    ChunkIterator(Gate source, long start, long end, CopyOptions options) {
         this.source = source;
         this.position = start;
         this.end = end;

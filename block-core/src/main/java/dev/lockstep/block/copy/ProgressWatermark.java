@@ -1,24 +1,24 @@
 package dev.lockstep.block.copy;
 
-import dev.lockstep.block.copy.Walk.Content;
-import dev.lockstep.block.copy.Walk.Piece;
+import dev.lockstep.block.copy.ChunkIterator.Content;
+import dev.lockstep.block.copy.ChunkIterator.Piece;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.concurrent.locks.ReentrantLock;
 
-/// Up to where a copy is done whose pieces end in any order.
-final class Frontier {
-    /// Guards: all that follows.
+/// Tracks the offset up to which a copy is complete, while its chunks finish in any order.
+final class ProgressWatermark {
+    /// Guards the fields below.
     private final ReentrantLock lock = new ReentrantLock();
 
-    /// By number, what is done beyond the first piece that is not.
+    /// The chunks that finished beyond the first unfinished one, by number.
     private final Map<Long, Piece> ahead = new HashMap<>();
 
     private long number;
     private volatile Reached reached = new Reached(0, 0);
 
-    /// @param position all before it is done
-    /// @param leftOut how much of that was not to be copied
+    /// @param position the offset up to which the copy is complete
+    /// @param leftOut how many bytes before it were skipped
     record Reached(long position, long leftOut) {
         private Reached after(Piece piece) {
             boolean left = piece.content() == Content.LEFT_OUT;

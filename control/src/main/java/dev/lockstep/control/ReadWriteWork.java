@@ -9,21 +9,21 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Work on an image that was opened for writing for it alone, and is read-only again if the graph
-/// stays as it is: other programs may read it too then.
-final class ThawedWork<W extends LiveWork> implements LiveWork {
+/// Wraps the driver of a job for which an image was reopened read-write. If the job leaves the graph unchanged, the
+/// image becomes read-only again, so that other processes can read it.
+final class ReadWriteWork<W extends LiveWork> implements LiveWork {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.daemon");
 
     private final W work;
     private final Relink freeze;
     private @Nullable LiveJob job;
 
-    /// Prepares the work.
+    /// Creates the wrapped driver.
     interface Maker<W extends LiveWork> {
         W make() throws BlockException;
     }
 
-    private ThawedWork(W work, Relink freeze) {
+    private ReadWriteWork(W work, Relink freeze) {
         this.work = work;
         this.freeze = freeze;
     }
@@ -32,12 +32,12 @@ final class ThawedWork<W extends LiveWork> implements LiveWork {
         return work;
     }
 
-    /// Freezes the image if the work cannot even begin.
+    /// Creates the driver, and makes the image read-only again if that fails.
     ///
-    /// @param freeze opens it again to read it
-    static <W extends LiveWork> ThawedWork<W> of(Relink freeze, Maker<W> maker) throws BlockException {
+    /// @param freeze reopens the image read-only
+    static <W extends LiveWork> ReadWriteWork<W> of(Relink freeze, Maker<W> maker) throws BlockException {
         try {
-            return new ThawedWork<>(maker.make(), freeze);
+            return new ReadWriteWork<>(maker.make(), freeze);
         } catch (BlockException e) {
             runQuietly(freeze);
             throw e;
@@ -48,7 +48,7 @@ final class ThawedWork<W extends LiveWork> implements LiveWork {
         try {
             freeze.run();
         } catch (BlockException e) {
-            LOG.warn("an image that a job was to write to stays writable: {}", e.getMessage());
+            LOG.warn("cannot make an image read-only again after a job: {}", e.getMessage());
         }
     }
 
