@@ -116,7 +116,7 @@ class ImgWorkflowIT {
         assertEquals(2, img("check disk").exit());
         Peer.Result repaired = img("check -r all disk");
         assertEquals(2, repaired.exit());
-        assertTrue(repaired.output().contains("1 of the clusters"), repaired.output());
+        assertTrue(repaired.output().contains("1 clusters or tables"), repaired.output());
         img("check disk").expectSuccess();
         run("qemu-img", "check -q disk").expectSuccess();
         write("qcow2", "disk", "read -P 1 0 64k", "read -P 0 64k 64k", "read -P 7 128k 64k");

@@ -29,10 +29,10 @@ import picocli.CommandLine.Parameters;
 @Command(
         name = "amend",
         description = {
-            "Change what a qcow2 image was made with, or the passwords of an encrypted image.",
+            "Change the options of a qcow2 image, or the passwords of an encrypted image.",
             "",
-            "Its backing file is changed by 'lockstep img rebase'; what else is not in the list of"
-                    + " options cannot be changed: convert the image."
+            "To change the backing file, use 'lockstep img rebase'. To change an option that '-o help' "
++ "does not list, convert the image."
         },
         footer = {
             "",
@@ -83,7 +83,7 @@ final class AmendCommand implements Callable<Integer> {
             names = "-o",
             required = true,
             paramLabel = "OPTIONS",
-            description = "What is to change, as in size=20G,compat=1.1; '-o help' lists them.")
+            description = "The options to change, as in size=20G,compat=1.1. '-o help' lists them.")
     private List<String> options = List.of();
 
     @Option(
@@ -94,18 +94,18 @@ final class AmendCommand implements Callable<Integer> {
 
     @Option(
             names = {"-p", "--progress"},
-            description = "Taken; nothing that is shown takes long.")
+            description = "Accepted for compatibility; no progress is shown.")
     private boolean ignored;
 
     @Option(
             names = {"-q", "--quiet"},
-            description = "Print nothing but errors.")
+            description = "Print only errors.")
     private boolean unusedQuiet;
 
     @Option(
             names = "--force",
-            description = "The last password of an encrypted image may be removed, which loses all of it,"
-                    + " and one may take the place of another.")
+            description = "Allow overwriting a key slot, and removing the last password, which makes the image "
++ "permanently unreadable.")
     private boolean force;
 
     @Parameters(index = "0", arity = "0..1", paramLabel = "FILE", description = "The image.")
@@ -119,7 +119,7 @@ final class AmendCommand implements Callable<Integer> {
             return 0;
         }
         if (file == null) {
-            throw new IOException("say which FILE to amend");
+            throw new IOException("FILE is missing");
         }
         OptionReader reader = request.reader();
         boolean passwords = changePasswords(file, reader);
@@ -142,7 +142,7 @@ final class AmendCommand implements Callable<Integer> {
             long place = luks ? 0 : PasswordChange.placeInQcow2(holder.gate());
             String key = options.whole("key-secret");
             if (!(spec.tree().find(key) instanceof Text(String secret))) {
-                throw options.invalid("name a password that opens the image: --image-opts ...,%s=ID,file.filename=FILE"
+                throw options.invalid("a password that opens the image is required: --image-opts ...,%s=ID,file.filename=FILE"
                         .formatted(key));
             }
             PasswordChange change = PasswordChange.read(options, secret, spec.objects(), force);
@@ -165,11 +165,11 @@ final class AmendCommand implements Callable<Integer> {
 
     private static Wanted wanted(OptionReader reader, Header before) throws BlockException {
         if (reader.has("backing_file") || reader.has("backing_fmt")) {
-            throw reader.invalid("the backing file is changed by 'lockstep img rebase'");
+            throw reader.invalid("use 'lockstep img rebase' to change the backing file");
         }
         for (String fixed : FIXED) {
             if (reader.has(fixed)) {
-                throw reader.invalid("'%s' is for new images alone".formatted(fixed));
+                throw reader.invalid("'%s' can only be set when an image is created".formatted(fixed));
             }
         }
         Wanted wanted = new Wanted(
@@ -188,7 +188,7 @@ final class AmendCommand implements Callable<Integer> {
         int version = wanted.version == 0 ? before.version() : wanted.version;
         int bits = wanted.refcountBits == 0 ? 1 << before.refcountOrder() : wanted.refcountBits;
         if (Integer.bitCount(bits) != 1) {
-            throw reader.invalid("'refcount_bits' is %d: write a power of two".formatted(bits));
+            throw reader.invalid("'refcount_bits' must be a power of two, not %d".formatted(bits));
         }
         if (version < 3 && bits != 1 << Header.REFCOUNT_ORDER_DEFAULT) {
             throw reader.invalid("compat=0.10 needs refcount_bits=16");

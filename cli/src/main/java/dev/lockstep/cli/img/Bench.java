@@ -64,7 +64,7 @@ final class Bench {
         if (plan.offset() > disk.size() - plan.bytes()) {
             throw new BlockException(
                     Kind.OUT_OF_RANGE,
-                    "a request at %d lies beyond the end of %s, which has %d bytes"
+                    "a request at offset %d is past the end of %s, which has %d bytes"
                             .formatted(plan.offset(), disk.description(), disk.size()));
         }
         List<ByteBuffer> buffers = new ArrayList<>();

@@ -17,9 +17,9 @@ import picocli.CommandLine.Option;
 @Command(
         name = "bench",
         description = {
-            "Measure how long requests take, one after the other through an image.",
+            "Benchmark sequential reads or writes on an image.",
             "",
-            "With -w the image is written to: what it had is lost."
+            "Warning: -w overwrites the image's data."
         },
         footer = {"", "Example:", "  lockstep img bench -d 32 -s 64k -t none disk.qcow2"})
 final class BenchCommand implements Callable<Integer> {
@@ -31,29 +31,28 @@ final class BenchCommand implements Callable<Integer> {
     @Option(
             names = {"-c", "--count"},
             paramLabel = "COUNT",
-            description = "How many requests. Default: 75000.")
+            description = "The number of requests. Default: 75000.")
     private int count = 75_000;
 
     @Option(
             names = {"-d", "--depth"},
             paramLabel = "DEPTH",
-            description = "How many at once. Default: 64.")
+            description = "The queue depth. Default: 64.")
     private int depth = 64;
 
     @Option(
             names = "--flush-interval",
             paramLabel = "N",
-            description = "Wait for all requests and flush after every N; with -w.")
+            description = "With -w: drain the queue and flush after every N requests.")
     private int flushInterval;
 
-    @Option(names = "--no-drain", description = "Flush without waiting for all requests.")
+    @Option(names = "--no-drain", description = "Flush without draining the queue.")
     private boolean noDrain;
 
     @Option(
             names = {"-i", "--aio"},
             paramLabel = "AIO",
-            description = "How files are read and written past the page cache: threads, native or"
-                    + " io_uring, as with 'lockstep nbd --aio'.")
+            description = "The method for direct I/O: threads, native or io_uring, as with 'lockstep nbd --aio'.")
     private Aio aio = Aio.AUTO;
 
     @Option(
@@ -64,15 +63,15 @@ final class BenchCommand implements Callable<Integer> {
     @Option(
             names = {"-o", "--offset"},
             paramLabel = "OFFSET",
-            description = "Where to begin. Default: 0.")
+            description = "The offset of the first request. Default: 0.")
     private String offset = "0";
 
-    @Option(names = "--pattern", paramLabel = "BYTE", description = "What to write. Default: 0.")
+    @Option(names = "--pattern", paramLabel = "BYTE", description = "The byte value to write. Default: 0.")
     private int pattern;
 
     @Option(
             names = {"-q", "--quiet"},
-            description = "Print nothing but errors.")
+            description = "Print only errors.")
     private boolean quiet;
 
     @Option(
@@ -84,7 +83,7 @@ final class BenchCommand implements Callable<Integer> {
     @Option(
             names = {"-S", "--step-size"},
             paramLabel = "SIZE",
-            description = "From one request's beginning to the next's. Default: a request's length.")
+            description = "The distance between request offsets. Default: the request size.")
     private String step = "";
 
     @Option(
@@ -100,7 +99,7 @@ final class BenchCommand implements Callable<Integer> {
 
     @Option(
             names = {"-U", "--force-share"},
-            description = "Others may be writing to the image; without -w.")
+            description = "Allow other processes to write to the image. Not with -w.")
     private boolean forceShare;
 
     @Override
@@ -125,15 +124,15 @@ final class BenchCommand implements Callable<Integer> {
     private Bench.Plan plan() throws BlockException {
         long bytes = Numbers.bytes("-s", buffer);
         long stepBytes = step.isEmpty() ? bytes : Numbers.bytes("-S", step);
-        require(count >= 0, "-c: a number of requests is not negative");
-        require(depth > 0 && depth <= Bench.DEPTH_MAX, "-d: write 1 to " + Bench.DEPTH_MAX);
-        require(bytes > 0 && bytes <= Bench.BYTES_MAX, "-s: write 1 to 64M");
-        require(bytes * depth <= Bench.TOTAL_BYTES_MAX, "-s times -d is at most 1G");
-        require(stepBytes <= Integer.MAX_VALUE, "-S: write less than 2G");
-        require(pattern >= 0 && pattern <= 255, "--pattern: write 0 to 255");
-        require(flushInterval >= 0, "--flush-interval: write a number of requests");
+        require(count >= 0, "-c must not be negative");
+        require(depth > 0 && depth <= Bench.DEPTH_MAX, "-d must be from 1 to " + Bench.DEPTH_MAX);
+        require(bytes > 0 && bytes <= Bench.BYTES_MAX, "-s must be from 1 to 64M");
+        require(bytes * depth <= Bench.TOTAL_BYTES_MAX, "-s times -d must not exceed 1G");
+        require(stepBytes <= Integer.MAX_VALUE, "-S must be less than 2G");
+        require(pattern >= 0 && pattern <= 255, "--pattern must be from 0 to 255");
+        require(flushInterval >= 0, "--flush-interval must not be negative");
         require(flushInterval == 0 || write, "--flush-interval needs -w");
-        require(flushInterval == 0 || flushInterval >= depth, "--flush-interval is at least -d");
+        require(flushInterval == 0 || flushInterval >= depth, "--flush-interval must be at least -d");
         return new Bench.Plan(
                 write,
                 count,

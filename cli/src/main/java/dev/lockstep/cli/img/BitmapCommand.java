@@ -25,10 +25,10 @@ import picocli.CommandLine.Spec;
 @Command(
         name = "bitmap",
         description = {
-            "Change a dirty bitmap of an image: one action after the other, in the order in which they" + " are given.",
+            "Modify a dirty bitmap of an image. Actions run in the order given.",
             "",
-            "Those of a qcow2 image lie inside it, and 'lockstep img info' tells of them; those of any"
-                    + " other image lie in a file beside it, named FILE.bitmaps."
+            "A qcow2 image stores its bitmaps internally, and 'lockstep img info' lists them. For other "
++ "formats they are stored next to the image, in FILE.bitmaps."
         },
         footer = {
             "",
@@ -74,34 +74,34 @@ final class BitmapCommand implements Callable<Integer> {
             names = "--add",
             arity = "0",
             parameterConsumer = InOrder.class,
-            description = "Make it; it records what is written from now on.")
+            description = "Create the bitmap. It records writes from now on.")
     private boolean unusedAdd;
 
-    @Option(names = "--remove", arity = "0", parameterConsumer = InOrder.class, description = "Remove it.")
+    @Option(names = "--remove", arity = "0", parameterConsumer = InOrder.class, description = "Remove the bitmap.")
     private boolean unusedRemove;
 
-    @Option(names = "--clear", arity = "0", parameterConsumer = InOrder.class, description = "Take all marks away.")
+    @Option(names = "--clear", arity = "0", parameterConsumer = InOrder.class, description = "Clear all bits.")
     private boolean unusedClear;
 
     @Option(
             names = "--enable",
             arity = "0",
             parameterConsumer = InOrder.class,
-            description = "Have it record what is written.")
+            description = "Start recording writes.")
     private boolean unusedEnable;
 
     @Option(
             names = "--disable",
             arity = "0",
             parameterConsumer = InOrder.class,
-            description = "Have it record nothing.")
+            description = "Stop recording writes.")
     private boolean unusedDisable;
 
     @Option(
             names = "--merge",
             paramLabel = "SOURCE",
             parameterConsumer = InOrder.class,
-            description = "Mark what is marked in another bitmap.")
+            description = "Merge the bitmap SOURCE into it.")
     private @Nullable String unusedMerge;
 
     @Mixin
@@ -110,19 +110,19 @@ final class BitmapCommand implements Callable<Integer> {
     @Option(
             names = {"-b", "--source-file"},
             paramLabel = "FILE",
-            description = "The image that SOURCE is in.")
+            description = "The image that contains SOURCE.")
     private @Nullable String sourceFile;
 
     @Option(
             names = {"-F", "--source-format"},
             paramLabel = "FMT",
-            description = "The format of that image.")
+            description = "The format of the image that contains SOURCE.")
     private @Nullable String sourceFormat;
 
     @Option(
             names = {"-g", "--granularity"},
             paramLabel = "SIZE",
-            description = "With --add: how many bytes a bit stands for. Default: a cluster.")
+            description = "With --add: the number of bytes per bit. Default: the cluster size.")
     private @Nullable String granularity;
 
     @Parameters(index = "1", paramLabel = "BITMAP", description = "The bitmap's name.")
@@ -147,10 +147,10 @@ final class BitmapCommand implements Callable<Integer> {
     }
 
     private void checkArguments() {
-        require(!actions.isEmpty(), "say what to do: --add, --remove, --clear, --enable, --disable or --merge");
-        require(granularity == null || has("--add"), "-g is for --add");
-        require(sourceFile == null || has("--merge"), "-b is for --merge");
-        require(sourceFormat == null || sourceFile != null, "-F is for -b");
+        require(!actions.isEmpty(), "an action is required: --add, --remove, --clear, --enable, --disable or --merge");
+        require(granularity == null || has("--add"), "-g requires --add");
+        require(sourceFile == null || has("--merge"), "-b requires --merge");
+        require(sourceFormat == null || sourceFile != null, "-F requires -b");
     }
 
     private boolean has(String option) {

@@ -28,14 +28,13 @@ record BitmapCopy(List<DirtyBitmap> bitmaps, long diskBytes) {
             if (bitmap.isConsistent()) {
                 copied.add(bitmap);
             } else if (skipBroken) {
-                System.err.println("lockstep img convert: warning: the bitmap '%s' is inconsistent: left out"
+                System.err.println("lockstep img convert: warning: the bitmap '%s' is inconsistent and was skipped"
                         .formatted(bitmap.name()));
             } else {
                 throw new BlockException(
                         Kind.INVALID,
-                        ("the bitmap '%s' is inconsistent: leave such bitmaps out with"
-                                        + " --skip-broken-bitmaps, or remove it with 'lockstep img"
-                                        + " bitmap --remove'")
+                        ("the bitmap '%s' is inconsistent; pass --skip-broken-bitmaps, or remove it with 'lockstep img"
++ " bitmap --remove'")
                                 .formatted(bitmap.name()));
             }
         }
@@ -73,7 +72,7 @@ record BitmapCopy(List<DirtyBitmap> bitmaps, long diskBytes) {
         }
         throw new BlockException(
                 Kind.UNSUPPORTED,
-                "--bitmaps: %s is of the format %s, and only qcow2 images have bitmaps inside"
+                "--bitmaps: %s is a %s image, but only qcow2 images store bitmaps internally"
                         .formatted(image.image().device().description(), Images.format(image.image())));
     }
 }

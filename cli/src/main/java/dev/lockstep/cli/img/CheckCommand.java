@@ -26,11 +26,11 @@ import picocli.CommandLine.Spec;
 @Command(
         name = "check",
         description = {
-            "Check an image's metadata, and repair it.",
+            "Check an image's metadata, and optionally repair it.",
             "",
-            "The status is 0 if nothing is wrong (any more), 2 if the image is damaged or a repair had"
-                    + " to give up data, 3 if it only has clusters that nobody uses, 1 if the check"
-                    + " itself failed, and 63 if the format has nothing to check."
+            "Exit status: 0 if the image is consistent, after any repair; 1 if the check failed; 2 if the"
++ " image is corrupt or a repair lost data; 3 if it only has leaked clusters; 63 if the format "
++ "does not support checks."
         },
         footer = {"", "Example:", "  lockstep img check -r all disk.qcow2"})
 final class CheckCommand implements Callable<Integer> {
@@ -53,7 +53,7 @@ final class CheckCommand implements Callable<Integer> {
     @Option(
             names = {"-r", "--repair"},
             paramLabel = "WHAT",
-            description = "Repair leaks, or all that can be. Default: nothing.")
+            description = "What to repair: leaks or all. Default: nothing.")
     private Repair repair = Repair.NONE;
 
     @Option(
@@ -64,12 +64,12 @@ final class CheckCommand implements Callable<Integer> {
 
     @Option(
             names = {"-q", "--quiet"},
-            description = "Print no result: the status tells.")
+            description = "Print nothing; use the exit status.")
     private boolean quiet;
 
     @Option(
             names = {"-U", "--force-share"},
-            description = "Others may be writing to the image; what is found is then not certain.")
+            description = "Allow other processes to write to the image. The result may then be wrong.")
     private boolean forceShare;
 
     @Override
@@ -153,8 +153,7 @@ final class CheckCommand implements Callable<Integer> {
                     .append("Double checking the fixed image now...\n");
         }
         if (result.lost() > 0) {
-            text.append(("%nData is lost: the file does not have %d of the clusters, or tables of them,"
-                            + " that it should.%n%n")
+            text.append("%nData is lost: %d clusters or tables were missing from the file.%n%n"
                     .formatted(result.lost()));
         }
         if (result.isClean()) {

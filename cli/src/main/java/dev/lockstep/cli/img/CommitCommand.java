@@ -21,11 +21,11 @@ import picocli.CommandLine.Option;
 @Command(
         name = "commit",
         description = {
-            "Bring what an image has into the image below it, and empty it.",
+            "Merge an image's data into its backing image, and empty the image.",
             "",
-            "The image below becomes as long as the image, if it is shorter. If that does not"
-                    + " succeed, or Ctrl-C ends it, the image is what it was. With -b nothing is"
-                    + " emptied, and images between the two are of no use by themselves afterwards."
+            "The backing image grows if it is smaller. If the commit fails or is interrupted, the top "
++ "image is unchanged. With -b the top image is not emptied, and the images between it and BASE"
++ " become invalid on their own."
         },
         footer = {
             "",
@@ -40,18 +40,18 @@ final class CommitCommand implements Callable<Integer> {
     @Option(
             names = {"-b", "--base"},
             paramLabel = "BASE",
-            description = "The image below to bring it into. Default: the first one below.")
+            description = "The image in the chain to merge into. Default: the direct backing image.")
     private @Nullable String base;
 
     @Option(
             names = {"-d", "--drop"},
-            description = "Do not empty the image: it is to be dropped.")
+            description = "Do not empty the image, because it will be deleted.")
     private boolean drop;
 
     @Option(
             names = {"-r", "--rate"},
             paramLabel = "RATE",
-            description = "Write at most so many bytes a second.")
+            description = "Limit writes to RATE bytes per second.")
     private @Nullable String rate;
 
     @Option(
@@ -89,7 +89,7 @@ final class CommitCommand implements Callable<Integer> {
         }
         long bytes = Numbers.bytes("-r", rate);
         if (bytes == 0 || bytes > Rate.MAX) {
-            throw new BlockException(Kind.INVALID, "-r %s is no rate to write at".formatted(rate));
+            throw new BlockException(Kind.INVALID, "-r %s is not a valid rate".formatted(rate));
         }
         Limits.Split writes = new Limits.Split(Rate.UNLIMITED, Rate.UNLIMITED, new Rate(bytes, 0, 1));
         return new ThrottleGroup(new Limits(Limits.Split.UNLIMITED, writes, 0));
@@ -101,7 +101,7 @@ final class CommitCommand implements Callable<Integer> {
         }
         throw new BlockException(
                 Kind.UNSUPPORTED,
-                "%s: a %s image cannot be emptied: say -d"
+                "%s: a %s image cannot be emptied; pass -d"
                         .formatted(image.name(), chain.top().driver()));
     }
 }

@@ -20,10 +20,10 @@ import picocli.CommandLine.Spec;
 @Command(
         name = "compare",
         description = {
-            "Tell whether two images have the same content, whatever their formats.",
+            "Compare the contents of two images of any format.",
             "",
-            "If one is longer, what it has more must read as zeroes. The status is 0 if they are"
-                    + " equal, 1 if not, 2 if one cannot be opened and 4 if one cannot be read."
+            "If one image is larger, its extra part must read as zeroes. Exit status: 0 if they are "
++ "identical, 1 if they differ, 2 if one cannot be opened, 4 if one cannot be read."
         },
         footer = {"", "Example:", "  lockstep img compare -f raw a.raw -F qcow2 b.qcow2"})
 final class CompareCommand implements Callable<Integer> {
@@ -42,7 +42,7 @@ final class CompareCommand implements Callable<Integer> {
     @Mixin
     private ImageArguments image = new ImageArguments();
 
-    @Option(names = "--a-format", paramLabel = "FMT", description = "The same as -f.")
+    @Option(names = "--a-format", paramLabel = "FMT", description = "An alias of -f.")
     void setFirstFormat(@Nullable String format) {
         image.setFormat(format);
     }
@@ -50,7 +50,7 @@ final class CompareCommand implements Callable<Integer> {
     @Option(
             names = {"-F", "--b-format"},
             paramLabel = "FMT",
-            description = "The second image's format. Default: found out by looking.")
+            description = "The second image's format. Default: detected.")
     private @Nullable String secondFormat;
 
     @Option(
@@ -61,7 +61,7 @@ final class CompareCommand implements Callable<Integer> {
 
     @Option(
             names = {"-s", "--strict"},
-            description = "Lengths must be the same too, and what is allocated in one only differs.")
+            description = "Strict mode: also compare sizes and allocation.")
     private boolean strict;
 
     @Option(
@@ -71,19 +71,19 @@ final class CompareCommand implements Callable<Integer> {
 
     @Option(
             names = {"-q", "--quiet"},
-            description = "Print nothing: the status tells.")
+            description = "Print nothing; use the exit status.")
     private boolean quiet;
 
     @Option(
             names = {"-U", "--force-share"},
-            description = "Others may be writing to the images.")
+            description = "Allow other processes to write to the images.")
     private boolean forceShare;
 
-    @Parameters(index = "0", paramLabel = "FILE1", description = "One image.")
+    @Parameters(index = "0", paramLabel = "FILE1", description = "The first image.")
     @SuppressWarnings("NullAway.Init")
     private String first;
 
-    @Parameters(index = "1", paramLabel = "FILE2", description = "The other.")
+    @Parameters(index = "1", paramLabel = "FILE2", description = "The second image.")
     @SuppressWarnings("NullAway.Init")
     private String second;
 

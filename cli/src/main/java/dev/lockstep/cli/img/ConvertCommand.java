@@ -23,12 +23,11 @@ import picocli.CommandLine.Parameters;
 @Command(
         name = "convert",
         description = {
-            "Copy an image to another of the same or another format.",
+            "Copy an image, optionally to another format.",
             "",
-            "What the source says is empty is not read, zeroes are not written, and many requests are"
-                    + " in flight. Several sources become one image, one after the other. The"
-                    + " target is made, or replaced; if that does not succeed, or Ctrl-C ends it, a"
-                    + " target that was not there before is taken away again."
+            "Holes in the source are not read, and zeroes are not written. Several sources are "
++ "concatenated. An existing target is replaced. If the conversion fails or is interrupted, a "
++ "newly created target is deleted."
         },
         footer = {
             "",
@@ -40,7 +39,7 @@ final class ConvertCommand implements Callable<Integer> {
     @Mixin
     private ImageArguments image = new ImageArguments();
 
-    @Option(names = "--source-format", paramLabel = "FMT", description = "The same as -f.")
+    @Option(names = "--source-format", paramLabel = "FMT", description = "An alias of -f.")
     void setSourceFormat(@Nullable String format) {
         image.setFormat(format);
     }
@@ -60,14 +59,13 @@ final class ConvertCommand implements Callable<Integer> {
     @Option(
             names = {"-l", "--source-snapshot"},
             paramLabel = "SNAPSHOT",
-            description = "Copy the source as it was at a snapshot inside it: an id or a name, or"
-                    + " snapshot.id=ID,snapshot.name=NAME.")
+            description = "Copy an internal snapshot of the source: its ID or name, or snapshot.id=ID,snapshot.name=NAME.")
     private @Nullable String snapshot;
 
     @Option(names = "--bitmaps", description = "Copy the source's dirty bitmaps as well.")
     private boolean withBitmaps;
 
-    @Option(names = "--skip-broken-bitmaps", description = "Leave inconsistent bitmaps out; with --bitmaps.")
+    @Option(names = "--skip-broken-bitmaps", description = "With --bitmaps: skip inconsistent bitmaps.")
     private boolean skipBroken;
 
     @Mixin
@@ -75,10 +73,10 @@ final class ConvertCommand implements Callable<Integer> {
 
     @Option(
             names = {"-U", "--force-share"},
-            description = "Others may be writing to the sources.")
+            description = "Allow other processes to write to the sources.")
     private boolean forceShare;
 
-    @Parameters(arity = "0..*", paramLabel = "FILE", description = "The sources, and last the target.")
+    @Parameters(arity = "0..*", paramLabel = "FILE", description = "The sources, followed by the target.")
     private List<String> files = List.of();
 
     @Override
@@ -118,16 +116,16 @@ final class ConvertCommand implements Callable<Integer> {
 
     private void checkArguments() throws BlockException {
         if (files.size() < 2) {
-            throw new BlockException(Kind.INVALID, "name a source and the target");
+            throw new BlockException(Kind.INVALID, "a source and a target are required");
         }
         if (files.size() > 2 && (snapshot != null || withBitmaps)) {
-            throw new BlockException(Kind.INVALID, "-l and --bitmaps: name one source only");
+            throw new BlockException(Kind.INVALID, "-l and --bitmaps allow only one source");
         }
         if (skipBroken && !withBitmaps) {
-            throw new BlockException(Kind.INVALID, "--skip-broken-bitmaps needs --bitmaps as well");
+            throw new BlockException(Kind.INVALID, "--skip-broken-bitmaps requires --bitmaps");
         }
         if (files.size() > 2 && target.hasBacking()) {
-            throw new BlockException(Kind.INVALID, "-B: what several sources make lies above no one image");
+            throw new BlockException(Kind.INVALID, "-B cannot be used with several sources");
         }
         copying.check(target.isCompressible());
     }

@@ -24,42 +24,42 @@ final class CopyArguments {
 
     @Option(
             names = {"-c", "--compress"},
-            description = "Compress the target, on all cores. What is written to it later is not.")
+            description = "Compress the target, using all cores. Later writes to it are not compressed.")
     private boolean compress;
 
     @Option(
             names = {"-S", "--sparse-size"},
             paramLabel = "SIZE",
-            description = "So many zero bytes in a row are left out. Default: 4k. With 0 everything is"
-                    + " read and written, and the target takes all of its space.")
+            description = "The minimum run of zero bytes that is left unallocated. Default: 4k. With 0, everything is "
++ "copied and the target is fully allocated.")
     private @Nullable String sparse;
 
     @Option(
             names = {"-m", "--parallel"},
             paramLabel = "N",
-            description = "Have so many requests in flight, 1 to 16. Default: 16.")
+            description = "The number of requests in flight, 1 to 16. Default: 16.")
     private int workers = CopyOptions.WORKERS_DEFAULT;
 
     @Option(
             names = {"-W", "--oob-writes"},
-            description = "Data may lie in the target in any order, which makes it a little faster.")
+            description = "Allow out-of-order writes to the target, which is slightly faster.")
     private boolean anyOrder;
 
     @Option(
             names = {"-C", "--copy-range-offloading"},
-            description = "Taken, and makes no difference, but that -c, -S and --salvage exclude it.")
+            description = "Accepted for compatibility; copy offloading is not used. Not with -c, -S or --salvage.")
     private boolean offload;
 
     @Option(
             names = {"-r", "--rate"},
             paramLabel = "RATE",
-            description = "Read at most so many bytes a second: a number with k, M, G or T.")
+            description = "Limit reads to this many bytes per second: a number with k, M, G or T.")
     private @Nullable String rate;
 
     @Option(
             names = "--salvage",
             description =
-                    "What cannot be read of the sources is zeroes in the target, and is told of on standard error.")
+                    "Write zeroes for unreadable parts of the sources, and report them on standard error.")
     private boolean salvage;
 
     /// How the sources are read.
@@ -67,7 +67,7 @@ final class CopyArguments {
     /// @param quiet nothing is told of what is lost
     Gate source(Gate source, boolean quiet) throws BlockException {
         if (offload && (compress || sparse != null || salvage)) {
-            throw new BlockException(Kind.INVALID, "-C excludes -c, -S and --salvage: leave one out");
+            throw new BlockException(Kind.INVALID, "-C cannot be combined with -c, -S or --salvage");
         }
         Gate read = source;
         if (rate != null) {
@@ -82,7 +82,7 @@ final class CopyArguments {
     private static Limits limits(String rate) throws BlockException {
         long perSecond = Numbers.bytes("-r", rate);
         if (perSecond == 0 || perSecond > Rate.MAX) {
-            throw new BlockException(Kind.INVALID, "-r %s: write 1 to 900T".formatted(rate));
+            throw new BlockException(Kind.INVALID, "-r %s: the rate must be from 1 to 900T".formatted(rate));
         }
         Rate bytes = new Rate(perSecond, 0, 1);
         return new Limits(Limits.Split.UNLIMITED, new Limits.Split(bytes, Rate.UNLIMITED, Rate.UNLIMITED), 0);
@@ -97,7 +97,7 @@ final class CopyArguments {
     /// @param compressible whether the target's format has compression
     void check(boolean compressible) throws BlockException {
         if (workers < 1 || workers > WORKERS_MAX) {
-            throw new BlockException(Kind.INVALID, "-m %d: write 1 to 16".formatted(workers));
+            throw new BlockException(Kind.INVALID, "-m %d: the value must be from 1 to 16".formatted(workers));
         }
         int _ = sparseBytes();
         if (compress && !compressible) {
@@ -108,8 +108,8 @@ final class CopyArguments {
     private static BlockException noCompression() {
         return new BlockException(
                 Kind.UNSUPPORTED,
-                "-c: only qcow2 images that are not encrypted are compressed, and VMDKs with -o"
-                        + " subformat=streamOptimized");
+                "-c: only qcow2 images without encryption, and VMDKs with -o subformat=streamOptimized, can "
++ "be compressed");
     }
 
     /// How to copy to a target.
@@ -152,7 +152,7 @@ final class CopyArguments {
         if (bytes > SPARSE_BYTES_MAX || bytes % SECTOR_BYTES != 0) {
             throw new BlockException(
                     Kind.INVALID,
-                    "-S %s: write a multiple of 512 up to %d, or 0 to read and write everything"
+                    "-S %s: the value must be a multiple of 512 up to %d, or 0 to copy everything"
                             .formatted(sparse, SPARSE_BYTES_MAX));
         }
         return (int) bytes;

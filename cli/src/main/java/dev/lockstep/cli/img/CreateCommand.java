@@ -17,9 +17,9 @@ import picocli.CommandLine.Parameters;
 @Command(
         name = "create",
         description = {
-            "Make an image. A file that is there is replaced.",
+            "Create an image. An existing file is replaced.",
             "",
-            "With a backing file, SIZE may be left out. '-o help' lists a format's options."
+            "With a backing file, SIZE is optional. '-o help' lists a format's options."
         },
         footer = {
             "",
@@ -48,7 +48,7 @@ final class CreateCommand implements Callable<Integer> {
     @Option(
             names = {"-b", "--backing"},
             paramLabel = "FILE",
-            description = "What the image has where nothing was written to it.")
+            description = "The backing file, which supplies the data that the image has not overwritten.")
     private @Nullable String backing;
 
     @Option(
@@ -59,18 +59,18 @@ final class CreateCommand implements Callable<Integer> {
 
     @Option(
             names = {"-u", "--backing-unsafe"},
-            description = "Do not look at the backing file.")
+            description = "Do not open the backing file.")
     private boolean unsafe;
 
     @Option(
             names = {"-q", "--quiet"},
-            description = "Print nothing but errors.")
+            description = "Print only errors.")
     private boolean quiet;
 
     @Parameters(index = "0", arity = "0..1", paramLabel = "FILE", description = "The image.")
     private @Nullable String file;
 
-    @Parameters(index = "1", arity = "0..1", paramLabel = "SIZE", description = "Its length.")
+    @Parameters(index = "1", arity = "0..1", paramLabel = "SIZE", description = "The virtual size.")
     private @Nullable String size;
 
     @Override
@@ -83,10 +83,10 @@ final class CreateCommand implements Callable<Integer> {
             return 0;
         }
         if (file == null) {
-            throw new IOException("say which FILE to make");
+            throw new IOException("FILE is missing");
         }
         if (size != null && request.hasSizeOption()) {
-            throw new IOException("the length is said twice: leave SIZE or '-o size' out");
+            throw new IOException("the size is given twice; omit SIZE or '-o size'");
         }
         NewImage image = NewImage.of(request, new NewBacking(file, unsafe, defined));
         if (!quiet) {

@@ -24,11 +24,11 @@ import picocli.CommandLine.Parameters;
 @Command(
         name = "dd",
         description = {
-            "Copy a part of an image to a new image, in dd's words.",
+            "Copy part of an image to a new image, with the operands of dd.",
             "",
-            "The operands are if=FILE, of=FILE, bs=SIZE (512), skip=BLOCKS of the input to leave out"
-                    + " (0) and count=BLOCKS of the input to stop after (all): those that are"
-                    + " skipped count too. Zeroes take no space in the new image."
+            "The operands are if=FILE, of=FILE, bs=SIZE (default: 512), skip=BLOCKS (default: 0) and "
++ "count=BLOCKS (default: all). As in qemu-img, count includes the skipped blocks. Zeroes take "
++ "no space in the new image."
         },
         footer = {"", "Example:", "  lockstep img dd -O qcow2 bs=1M skip=1 if=disk.raw of=disk.qcow2"})
 final class DdCommand implements Callable<Integer> {
@@ -46,10 +46,10 @@ final class DdCommand implements Callable<Integer> {
 
     @Option(
             names = {"-U", "--force-share"},
-            description = "Others may be writing to the input.")
+            description = "Allow other processes to write to the input.")
     private boolean forceShare;
 
-    @Parameters(arity = "1..*", paramLabel = "OPERAND", description = "if=FILE and the others.")
+    @Parameters(arity = "1..*", paramLabel = "OPERAND", description = "The operands, such as if=FILE.")
     private List<String> operands = List.of();
 
     /// What the operands say. As with qemu-img, both numbers count from the start of the input.
@@ -106,18 +106,18 @@ final class DdCommand implements Callable<Integer> {
             if (equals < 0 || !OPERANDS.contains(operand.substring(0, equals))) {
                 throw new BlockException(
                         Kind.INVALID,
-                        "'%s' is no operand: there are if=, of=, bs=, skip= and count=".formatted(operand));
+                        "unknown operand '%s'; the operands are if=, of=, bs=, skip= and count=".formatted(operand));
             }
         }
         String input = operand("if");
         String output = operand("of");
         if (input == null || output == null) {
-            throw new BlockException(Kind.INVALID, "say what to copy where: if=FILE of=FILE");
+            throw new BlockException(Kind.INVALID, "if=FILE and of=FILE are required");
         }
         String block = operand("bs");
         long blockBytes = Numbers.bytes("bs", block == null ? BLOCK_BYTES_DEFAULT : block);
         if (blockBytes < 1 || blockBytes > Integer.MAX_VALUE) {
-            throw new BlockException(Kind.INVALID, "bs=%s: write 1 to 2147483647".formatted(block));
+            throw new BlockException(Kind.INVALID, "bs=%s: the block size must be from 1 to 2147483647".formatted(block));
         }
         String skip = operand("skip");
         String count = operand("count");

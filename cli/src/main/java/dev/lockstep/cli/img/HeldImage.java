@@ -36,7 +36,7 @@ final class HeldImage implements DiskFormat.Parts, AutoCloseable {
         if (format == null) {
             throw new BlockException(
                     Kind.UNSUPPORTED,
-                    "%s is a %s image, which is not supported; say -f raw to take its bytes as they are"
+                    "%s is a %s image, which is not supported; pass -f raw to use the file's bytes as the disk"
                             .formatted(holder.filename(), holder.format()));
         }
         return format.open(this);

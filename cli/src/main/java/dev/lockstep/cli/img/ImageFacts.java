@@ -74,7 +74,7 @@ public record ImageFacts(
                 next = images.getLast().backing()) {
             if (names.contains(next.text())) {
                 throw new BlockException(
-                        Kind.INVALID, "the backing files of %s lead back to %s".formatted(top.text(), next.text()));
+                        Kind.INVALID, "the backing chain of %s has a loop at %s".formatted(top.text(), next.text()));
             }
             ChainLimit.check(images.size() + 1);
             images.add(of(next, forceShare));
@@ -99,7 +99,7 @@ public record ImageFacts(
         }
         if (said instanceof Option.Text(String node)) {
             throw new BlockException(
-                    Kind.INVALID, "%s: there is no node '%s' to be its backing file".formatted(spec.text(), node));
+                    Kind.INVALID, "%s: the backing node '%s' does not exist".formatted(spec.text(), node));
         }
         if (said instanceof Option.Nothing) {
             return null;

@@ -16,10 +16,9 @@ import picocli.CommandLine.Option;
 @Command(
         name = "info",
         description = {
-            "Tell what an image is: its format, its length, the space it takes, its backing file and"
-                    + " its snapshots.",
+            "Show an image's format, virtual size, disk usage, backing file and snapshots.",
             "",
-            "Only the image's header is looked at, so that it works without the backing file."
+            "Only the image's header is read, so the backing file need not exist."
         },
         footer = {"", "Example:", "  lockstep img info --output=json --backing-chain disk.qcow2"})
 final class ImageInfoCommand implements Callable<Integer> {
@@ -31,12 +30,12 @@ final class ImageInfoCommand implements Callable<Integer> {
 
     @Option(
             names = {"-b", "--backing-chain"},
-            description = "Tell of the images below it as well.")
+            description = "Also show all images in the backing chain.")
     private boolean chain;
 
     @Option(
             names = {"-U", "--force-share"},
-            description = "Others may be writing to the image.")
+            description = "Allow other processes to write to the image.")
     private boolean forceShare;
 
     @Override

@@ -117,7 +117,7 @@ final class Images {
         }
         throw new BlockException(
                 Kind.INVALID,
-                "there is no cache mode '%s': write writeback, none, writethrough, directsync or".formatted(text)
+                "unknown cache mode '%s'; use writeback, none, writethrough, directsync or".formatted(text)
                         + " unsafe");
     }
 

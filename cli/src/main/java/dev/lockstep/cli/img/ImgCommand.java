@@ -15,11 +15,11 @@ import picocli.CommandLine.Spec;
 @Command(
         name = "img",
         description = {
-            "Make, look at, check, copy and compare disk images, with qemu-img's options, output and"
-                    + " exit statuses.",
+            "Create, inspect, check, convert and compare disk images, with qemu-img's options, output and"
++ " exit statuses.",
             "",
-            "FILE is a path, an NBD URI or json:{...}; SIZE is a number of bytes, with k, M, G or T."
-                    + " A format that is not named is found out by looking."
+            "FILE is a path, an NBD URI or json:{...}. SIZE is a number of bytes, optionally with k, M, G"
++ " or T. If no format is given, it is detected."
         },
         footer = {
             "",
@@ -51,7 +51,7 @@ public final class ImgCommand implements Callable<Integer> {
     @Option(
             names = {"-T", "--trace"},
             paramLabel = "WHAT",
-            description = "Taken, and makes no difference: -v logs more.")
+            description = "Accepted for compatibility and ignored; use -v for more logging.")
     @SuppressWarnings("UnusedVariable")
     private @Nullable String trace;
 
@@ -106,6 +106,6 @@ public final class ImgCommand implements Callable<Integer> {
 
     @Override
     public Integer call() {
-        throw new ParameterException(spec.commandLine(), "say what to do: one of its commands");
+        throw new ParameterException(spec.commandLine(), "a subcommand is required");
     }
 }

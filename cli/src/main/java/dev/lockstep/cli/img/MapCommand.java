@@ -16,9 +16,9 @@ import picocli.CommandLine.Option;
 @Command(
         name = "map",
         description = {
-            "Tell what an image is made of, and in which file each part of it lies.",
+            "Show an image's allocation map, with the file that holds each range.",
             "",
-            "The form human lists data alone; json also tells of zeroes and of what no file has."
+            "The human output lists only data. The json output also lists zeroes and unallocated ranges."
         },
         footer = {"", "Example:", "  lockstep img map --output=json disk.qcow2"})
 final class MapCommand implements Callable<Integer> {
@@ -31,18 +31,18 @@ final class MapCommand implements Callable<Integer> {
     @Option(
             names = {"-s", "--start-offset"},
             paramLabel = "BYTES",
-            description = "Begin there.")
+            description = "Start at this offset.")
     private String start = "0";
 
     @Option(
             names = {"-l", "--max-length"},
             paramLabel = "BYTES",
-            description = "Tell of no more than so many bytes.")
+            description = "Map at most this many bytes.")
     private @Nullable String length;
 
     @Option(
             names = {"-U", "--force-share"},
-            description = "Others may be writing to the image.")
+            description = "Allow other processes to write to the image.")
     private boolean forceShare;
 
     @Override
@@ -87,7 +87,7 @@ final class MapCommand implements Callable<Integer> {
             if (entry.data() && !entry.zero() && entry.position() < 0) {
                 throw new BlockException(
                         Kind.UNSUPPORTED,
-                        "what lies at 0x%x is compressed, so that it is in no file as it is: say".formatted(at)
+                        "the data at 0x%x is compressed, so it has no file offset; pass".formatted(at)
                                 + " --output=json");
             }
             if (entry.data() && !entry.zero()) {

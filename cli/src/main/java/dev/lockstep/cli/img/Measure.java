@@ -38,7 +38,7 @@ record Measure(long required, long fullyAllocated, long bitmaps) {
                         : ofQcow2(options, dataBytes(source, options), bitmapBytes(source, options));
             default ->
                 throw new BlockException(
-                        Kind.UNSUPPORTED, "the space of such images cannot be told: say -O qcow2, luks or raw");
+                        Kind.UNSUPPORTED, "this format cannot be measured; use -O qcow2, luks or raw");
         };
     }
 

@@ -20,10 +20,10 @@ import picocli.CommandLine.Parameters;
 @Command(
         name = "measure",
         description = {
-            "Tell how much space a new image will take, empty or as a copy of FILE: at first, and when"
-                    + " all of it was written to.",
+            "Calculate the file size of a new image, empty or converted from FILE: initially, and when "
++ "fully allocated.",
             "",
-            "The copy is not larger than that. It may be smaller."
+            "The result is an upper bound."
         },
         footer = {
             "",
@@ -50,27 +50,27 @@ final class MeasureCommand implements Callable<Integer> {
     @Option(
             names = {"-s", "--size"},
             paramLabel = "SIZE",
-            description = "The length of an empty image.")
+            description = "The virtual size of an empty image.")
     private @Nullable String size;
 
     @Option(
             names = {"-l", "--snapshot"},
             paramLabel = "SNAPSHOT",
-            description = "Take FILE as it was at a snapshot inside it.")
+            description = "Measure an internal snapshot of FILE.")
     private @Nullable String snapshot;
 
     @Option(
             names = {"-U", "--force-share"},
-            description = "Others may be writing to FILE.")
+            description = "Allow other processes to write to FILE.")
     private boolean forceShare;
 
-    @Parameters(index = "0", arity = "0..1", paramLabel = "FILE", description = "What is copied.")
+    @Parameters(index = "0", arity = "0..1", paramLabel = "FILE", description = "The image to be converted.")
     private @Nullable String file;
 
     @Override
     public Integer call() throws IOException {
         if ((size == null) == (file == null)) {
-            throw new BlockException(Kind.INVALID, "say either --size SIZE or one FILE");
+            throw new BlockException(Kind.INVALID, "pass either --size SIZE or one FILE");
         }
         tell(file == null ? Measure.of(null, target(Numbers.bytes("--size", String.valueOf(size)))) : ofCopy(file));
         return 0;

@@ -24,31 +24,31 @@ record NewBacking(String file, boolean unsafe, UserObjects objects) implements N
     public long length(OptionReader options, long bytes, @Nullable String backing, @Nullable String format)
             throws IOException {
         if (backing != null && backing.isEmpty()) {
-            throw options.invalid("the backing file's name is empty: leave -b out");
+            throw options.invalid("the backing file name is empty; omit -b");
         }
         if (backing == null && format != null) {
-            throw options.invalid("it has the format of a backing file, but none: say which, -b");
+            throw options.invalid("a backing format is given without a backing file; pass -b");
         }
         if (backing != null && ImageName.relativeTo(file, backing).equals(file)) {
             throw options.invalid("%s would be its own backing file".formatted(file));
         }
         if (unsafe && backing != null && format == null) {
-            throw options.invalid("the backing file's format is missing: with -u nobody looks, so say -F");
+            throw options.invalid("the backing file's format is missing; -u requires -F");
         }
         if (backing == null || (unsafe && bytes >= 0)) {
             if (bytes < 0) {
-                throw options.invalid("say how long the image is to be: SIZE is missing");
+                throw options.invalid("SIZE is missing");
             }
             return bytes;
         }
         if (unsafe) {
-            throw options.invalid("say how long the image is to be: with -u the backing file is not looked at");
+            throw options.invalid("SIZE is missing; with -u it cannot be taken from the backing file");
         }
         ImageSpec spec = new ImageSpec(ImageName.relativeTo(file, backing), format, false, objects);
         // A running guest may have it open: that is how its disk gets a snapshot outside.
         try (OpenImage opened = Images.openToRead(spec, "writeback", true)) {
             if (format == null) {
-                throw options.invalid("the backing file's format is missing: say -F %s, if that is what %s is"
+                throw options.invalid("the backing file's format is missing; pass -F %s if that is the format of %s"
                         .formatted(Images.format(opened.image()), backing));
             }
             ChainLimit.checkAbove(opened.graph(), opened.image());

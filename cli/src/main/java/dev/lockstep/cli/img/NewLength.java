@@ -33,7 +33,7 @@ public record NewLength(long bytes, Preallocation preallocation) {
             }
         }
         throw new BlockException(
-                Kind.INVALID, "there is no preallocation '%s': write off, metadata, falloc or full".formatted(label));
+                Kind.INVALID, "unknown preallocation mode '%s'; use off, metadata, falloc or full".formatted(label));
     }
 
     /// Gives an open image this length.
@@ -61,12 +61,12 @@ public record NewLength(long bytes, Preallocation preallocation) {
         boolean qcow2 = image.find(Qcow2Device.class) != null;
         boolean format = Formats.isFormat(image.image().driver());
         if (bytes < before && preallocation != Preallocation.OFF) {
-            throw new BlockException(Kind.INVALID, "a preallocation is for an image that becomes longer");
+            throw new BlockException(Kind.INVALID, "preallocation applies only when an image grows");
         }
         if (!qcow2 && (preallocation == Preallocation.METADATA || (format && preallocation != Preallocation.OFF))) {
             throw new BlockException(
                     Kind.INVALID,
-                    "a %s image has no preallocation '%s'"
+                    "a %s image does not support preallocation '%s'"
                             .formatted(Images.format(image.image()), preallocation.label()));
         }
     }

@@ -12,8 +12,8 @@ public final class ObjectArguments {
     @Option(
             names = "--object",
             paramLabel = "TYPE,id=ID,...",
-            description = "Define what an image's options name: tls-creds-x509 (dir), tls-creds-psk (dir,"
-                    + " username), throttle-group (x-bps-total, ...), secret.")
+            description = "Define an object that image options can refer to: tls-creds-x509 (dir), tls-creds-psk (dir, "
++ "username), throttle-group (x-bps-total, ...), secret.")
     private List<String> definitions = List.of();
 
     private @Nullable UserObjects objects;

@@ -22,11 +22,11 @@ import picocli.CommandLine.Option;
 @Command(
         name = "rebase",
         description = {
-            "Give an image another backing file.",
+            "Change an image's backing file.",
             "",
-            "What is seen in the image stays the same: where the two backing files differ, the old"
-                    + " one's bytes are copied into the image first. With -u only the name changes,"
-                    + " which is for a backing file that was moved."
+            "The disk's contents stay the same: where the two backing files differ, the old data is first"
++ " copied into the image. With -u only the recorded name changes; use this after moving a "
++ "backing file."
         },
         footer = {
             "",
@@ -43,7 +43,7 @@ final class RebaseCommand implements Callable<Integer> {
             names = {"-b", "--backing"},
             paramLabel = "BACKING",
             description =
-                    "The new backing file, relative to the image's folder; '' for none: the image stands alone then.")
+                    "The new backing file, relative to the image's directory. '' makes the image standalone.")
     private @Nullable String backing;
 
     @Option(
@@ -54,7 +54,7 @@ final class RebaseCommand implements Callable<Integer> {
 
     @Option(
             names = {"-u", "--backing-unsafe"},
-            description = "Change the name alone, and look at no backing file.")
+            description = "Change only the recorded name, without opening either backing file.")
     private boolean unsafe;
 
     @Option(
@@ -76,7 +76,7 @@ final class RebaseCommand implements Callable<Integer> {
 
     @Option(
             names = {"-U", "--force-share"},
-            description = "Others may be writing to the new backing file.")
+            description = "Allow other processes to write to the new backing file.")
     private boolean forceShare;
 
     @Mixin

@@ -18,31 +18,31 @@ import picocli.CommandLine.Parameters;
 @Command(
         name = "resize",
         description = {
-            "Make an image longer, by bytes that read as zeroes, or with --shrink shorter.",
+            "Grow an image, or shrink it with --shrink. New space reads as zeroes.",
             "",
-            "SIZE is a length, or a difference with + or - before it."
+            "SIZE is the new size, or a difference that starts with + or -."
         },
         footer = {"", "Example:", "  lockstep img resize disk.qcow2 +10G"})
 final class ResizeCommand implements Callable<Integer> {
     @Mixin
     private ImageFile image = new ImageFile();
 
-    @Option(names = "--shrink", description = "Agree to lose what lies beyond the new end.")
+    @Option(names = "--shrink", description = "Confirm that the data past the new end is discarded.")
     private boolean shrink;
 
     @Option(
             names = {"-q", "--quiet"},
-            description = "Print nothing but errors.")
+            description = "Print only errors.")
     private boolean quiet;
 
     @Option(
             names = "--preallocation",
             paramLabel = "MODE",
             description =
-                    "What of the new space takes its place at once: off (the default), metadata," + " falloc or full.")
+                    "Preallocation of the new space: off (the default), metadata, falloc or full.")
     private String preallocation = "off";
 
-    @Parameters(index = "1", paramLabel = "SIZE", description = "Its new length.")
+    @Parameters(index = "1", paramLabel = "SIZE", description = "The new size.")
     @SuppressWarnings("NullAway.Init")
     private String size;
 
@@ -57,7 +57,7 @@ final class ResizeCommand implements Callable<Integer> {
             if (bytes < gate.size() && !shrink) {
                 throw new BlockException(
                         Kind.INVALID,
-                        "%s has %d bytes and would lose what is beyond %d: say --shrink to agree"
+                        "%s has %d bytes and would lose the data past %d; pass --shrink to confirm"
                                 .formatted(image.name(), gate.size(), bytes));
             }
             new NewLength(bytes, how).apply(spec, opened, gate);
@@ -77,7 +77,7 @@ final class ResizeCommand implements Callable<Integer> {
             result = size.startsWith("+") ? before + bytes : before - bytes;
         }
         if (result <= 0) {
-            throw new BlockException(Kind.INVALID, "SIZE '%s' leaves no image of that length".formatted(size));
+            throw new BlockException(Kind.INVALID, "SIZE '%s' results in an invalid size".formatted(size));
         }
         return result;
     }

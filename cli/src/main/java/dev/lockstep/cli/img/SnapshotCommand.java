@@ -20,9 +20,9 @@ import picocli.CommandLine.Option;
 @Command(
         name = "snapshot",
         description = {
-            "List the snapshots inside an image, or make, apply or delete one.",
+            "List, create, apply or delete internal snapshots.",
             "",
-            "A snapshot is named by its tag or its ID. Applying one drops what was written since."
+            "A snapshot is identified by its tag or ID. Warning: applying one discards all later writes."
         },
         footer = {
             "",
@@ -35,25 +35,25 @@ final class SnapshotCommand implements Callable<Integer> {
     static final class Action {
         @Option(
                 names = {"-l", "--list"},
-                description = "List them, as without any of these.")
+                description = "List the snapshots (the default).")
         private boolean ignored;
 
         @Option(
                 names = {"-c", "--create"},
                 paramLabel = "TAG",
-                description = "Make one.")
+                description = "Create a snapshot.")
         private @Nullable String create;
 
         @Option(
                 names = {"-a", "--apply"},
                 paramLabel = "SNAPSHOT",
-                description = "Go back to one.")
+                description = "Revert the image to a snapshot.")
         private @Nullable String apply;
 
         @Option(
                 names = {"-d", "--delete"},
                 paramLabel = "SNAPSHOT",
-                description = "Delete one.")
+                description = "Delete a snapshot.")
         private @Nullable String delete;
 
         private boolean changes() {
@@ -69,12 +69,12 @@ final class SnapshotCommand implements Callable<Integer> {
 
     @Option(
             names = {"-q", "--quiet"},
-            description = "Print nothing but errors.")
+            description = "Print only errors.")
     private boolean quiet;
 
     @Option(
             names = {"-U", "--force-share"},
-            description = "Others may be writing to the image.")
+            description = "Allow other processes to write to the image.")
     private boolean forceShare;
 
     @Override
@@ -121,6 +121,6 @@ final class SnapshotCommand implements Callable<Integer> {
     private BlockException hasNone(String format) {
         return new BlockException(
                 Kind.UNSUPPORTED,
-                "%s is of the format %s: only qcow2 images have snapshots inside".formatted(image.name(), format));
+                "%s is a %s image, but only qcow2 images have internal snapshots".formatted(image.name(), format));
     }
 }

@@ -31,7 +31,8 @@ final class TargetArguments {
             names = {"-B", "-b", "--backing"},
             paramLabel = "FILE",
             description =
-                    "The target's backing file, which has what the source's has: only what lies above it is copied.")
+                    "The target's backing file. It must have the same contents as the source's backing file, "
++ "because only the data above that is copied.")
     private @Nullable String backing;
 
     @Option(
@@ -42,20 +43,20 @@ final class TargetArguments {
 
     @Option(
             names = {"-n", "--no-create"},
-            description = "The target is there: write into it.")
+            description = "Write into an existing target instead of creating it.")
     private boolean existing;
 
-    @Option(names = "--target-image-opts", description = "The target's name is a list of options; with -n.")
+    @Option(names = "--target-image-opts", description = "With -n: the target is a list of options.")
     private boolean dotted;
 
-    @Option(names = "--target-is-zero", description = "The target is known to read as zeroes; with -n.")
+    @Option(names = "--target-is-zero", description = "With -n: assume that the target reads as zeroes.")
     private boolean zero;
 
     @Option(
             names = {"-t", "--target-cache"},
             paramLabel = "CACHE",
-            description = "The target's cache mode. Default: unsafe, which is fast, and loses the copy if"
-                    + " the host crashes before it has written it out.")
+            description = "The target's cache mode. Default: unsafe, which is fast but loses the copy if the host "
++ "crashes before writing it back.")
     private String cache = "unsafe";
 
     boolean hasBacking() throws BlockException {
@@ -64,10 +65,10 @@ final class TargetArguments {
 
     ImageSpec spec(String file) throws BlockException {
         if (dotted && !existing) {
-            throw new BlockException(Kind.INVALID, "--target-image-opts needs -n as well");
+            throw new BlockException(Kind.INVALID, "--target-image-opts requires -n");
         }
         if (zero && !existing) {
-            throw new BlockException(Kind.INVALID, "--target-is-zero needs -n as well");
+            throw new BlockException(Kind.INVALID, "--target-is-zero requires -n");
         }
         return new ImageSpec(file, dotted ? null : formatName(), dotted);
     }

@@ -11,7 +11,7 @@ final class Telling {
 
     @Option(
             names = {"-q", "--quiet"},
-            description = "Print nothing but errors.")
+            description = "Print only errors.")
     private boolean quiet;
 
     boolean quiet() {
