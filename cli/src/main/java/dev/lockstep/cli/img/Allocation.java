@@ -6,7 +6,7 @@ import dev.lockstep.block.graph.Gate;
 import java.util.List;
 import java.util.OptionalLong;
 
-/// What an image says that it is made of, in order: extents that are asked for as they are needed.
+/// A forward-only cursor over an image's extents, which are fetched on demand.
 final class Allocation {
     private final Gate gate;
     private List<Extent> extents = List.of();
@@ -16,8 +16,7 @@ final class Allocation {
         this.gate = gate;
     }
 
-    /// The extent that a position lies in, as far as it is known in one piece. Positions never go
-    /// back.
+    /// Returns the extent that contains `position`. Positions must not decrease.
     Extent at(long position, long end) throws BlockException {
         while (next < extents.size() && extents.get(next).end() <= position) {
             next++;
@@ -29,7 +28,7 @@ final class Allocation {
         return extents.get(next);
     }
 
-    /// Where two images of one length first differ in what is allocated, or in what is zeroes.
+    /// Returns the first offset at which two images of equal size differ in allocation or zero status.
     static OptionalLong difference(Gate left, BackingLayers leftLayers, Gate right, BackingLayers rightLayers)
             throws BlockException {
         Allocation ours = new Allocation(left);

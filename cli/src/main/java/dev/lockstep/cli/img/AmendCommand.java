@@ -32,7 +32,7 @@ import picocli.CommandLine.Parameters;
             "Change the options of a qcow2 image, or the passwords of an encrypted image.",
             "",
             "To change the backing file, use 'lockstep img rebase'. To change an option that '-o help' "
-+ "does not list, convert the image."
+                    + "does not list, convert the image."
         },
         footer = {
             "",
@@ -55,15 +55,15 @@ final class AmendCommand implements Callable<Integer> {
         Amend options for 'luks', and with 'encrypt.' before each for an encrypted 'qcow2':
         """ + PasswordChange.HELP;
 
-    /// What a new image alone can have.
+    /// Options that can only be set at creation.
     private static final List<String> FIXED =
             List.of("cluster_size", "compression_type", "encryption", "extended_l2", "nocow", "preallocation");
 
-    /// The options that were given.
+    /// The requested changes.
     ///
-    /// @param version the version, 0 as it is
-    /// @param refcountBits the width of refcounts, 0 as it is
-    /// @param bytes the length, -1 as it is
+    /// @param version 0 to keep it
+    /// @param refcountBits the refcount width, or 0 to keep it
+    /// @param bytes the disk size, or -1 to keep it
     private record Wanted(
             int version,
             int refcountBits,
@@ -105,7 +105,7 @@ final class AmendCommand implements Callable<Integer> {
     @Option(
             names = "--force",
             description = "Allow overwriting a key slot, and removing the last password, which makes the image "
-+ "permanently unreadable.")
+                    + "permanently unreadable.")
     private boolean force;
 
     @Parameters(index = "0", arity = "0..1", paramLabel = "FILE", description = "The image.")
@@ -130,36 +130,37 @@ final class AmendCommand implements Callable<Integer> {
         return 0;
     }
 
-    /// Changes the passwords if that is what the options are about, which comes alone.
+    /// Applies password options, which cannot be combined with others. Returns whether there were any.
     private boolean changePasswords(String name, OptionReader reader) throws IOException {
         ImageSpec spec = image.spec(name);
-        try (Holder holder = Holder.open(spec, Images.inherited(false, cache, false))) {
-            boolean luks = holder.format().equals("luks");
+        try (ContainerFile container = ContainerFile.open(spec, Images.inherited(false, cache, false))) {
+            boolean luks = container.format().equals("luks");
             if (!luks && !reader.isGroup("encrypt")) {
                 return false;
             }
             OptionReader options = luks ? reader : reader.group("encrypt");
-            long place = luks ? 0 : PasswordChange.placeInQcow2(holder.gate());
+            long place = luks ? 0 : PasswordChange.placeInQcow2(container.gate());
             String key = options.whole("key-secret");
             if (!(spec.tree().find(key) instanceof Text(String secret))) {
-                throw options.invalid("a password that opens the image is required: --image-opts ...,%s=ID,file.filename=FILE"
-                        .formatted(key));
+                throw options.invalid(
+                        "a password that opens the image is required: --image-opts ...,%s=ID,file.filename=FILE"
+                                .formatted(key));
             }
             PasswordChange change = PasswordChange.read(options, secret, spec.objects(), force);
             reader.finish();
-            change.apply(holder.gate(), place);
+            change.apply(container.gate(), place);
             return true;
         }
     }
 
     private Header header(String name) throws IOException {
-        try (Holder holder = Holder.open(image.spec(name), Images.inherited(true, cache, false))) {
-            if (!holder.format().equals("qcow2")) {
+        try (ContainerFile container = ContainerFile.open(image.spec(name), Images.inherited(true, cache, false))) {
+            if (!container.format().equals("qcow2")) {
                 throw new BlockException(
                         Kind.UNSUPPORTED,
-                        "%s is a %s image: only qcow2 images can be amended".formatted(name, holder.format()));
+                        "%s is a %s image: only qcow2 images can be amended".formatted(name, container.format()));
             }
-            return Qcow2Device.header(holder.gate());
+            return Qcow2Device.header(container.gate());
         }
     }
 
@@ -198,7 +199,7 @@ final class AmendCommand implements Callable<Integer> {
         }
     }
 
-    /// What version 3 alone has comes after it becomes one, and goes before it ceases to be one.
+    /// Version 3 features are enabled after an upgrade and disabled before a downgrade.
     private void amend(String name, Header before, Wanted wanted) throws IOException {
         try (OpenImage opened = Images.openToResize(image.spec(name), cache)) {
             Qcow2Device device = device(opened);
@@ -208,8 +209,9 @@ final class AmendCommand implements Callable<Integer> {
             }
         }
         if (wanted.refcountBits != 0 && wanted.refcountBits != 1 << before.refcountOrder()) {
-            try (Holder holder = Holder.open(image.spec(name), Images.inherited(false, cache, false))) {
-                Qcow2Checker.changeRefcountWidth(holder.gate(), wanted.refcountBits);
+            try (ContainerFile container =
+                    ContainerFile.open(image.spec(name), Images.inherited(false, cache, false))) {
+                Qcow2Checker.changeRefcountWidth(container.gate(), wanted.refcountBits);
             }
         }
         if (wanted.version != 0 && wanted.version < before.version()) {
@@ -222,10 +224,10 @@ final class AmendCommand implements Callable<Integer> {
         }
     }
 
-    /// Gives back the places that zero clusters of snapshots had.
+    /// Frees the clusters that were preallocated for zero clusters in snapshots.
     private void releaseLeaks(String name) throws IOException {
-        try (Holder holder = Holder.open(image.spec(name), Images.inherited(false, cache, false))) {
-            CheckResult _ = Qcow2Checker.check(holder.gate(), Repair.LEAKS, _ -> {});
+        try (ContainerFile container = ContainerFile.open(image.spec(name), Images.inherited(false, cache, false))) {
+            CheckResult _ = Qcow2Checker.check(container.gate(), Repair.LEAKS, _ -> {});
         }
     }
 

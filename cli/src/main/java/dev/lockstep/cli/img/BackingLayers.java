@@ -9,16 +9,17 @@ import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// An image and the images below it, from the top: whose bytes are where.
+/// The layers of a backing chain, used to find the layer that owns an extent.
 ///
-/// @param nodes the image itself first
+/// @param nodes from the top image down
 record BackingLayers(List<Node> nodes) {
 
-    /// Whose an extent is.
+    /// The layer that owns an extent.
     ///
-    /// @param index of the layer, 0 for the image itself
-    /// @param present whether that layer has it; otherwise no layer has, and it reads as zeroes
-    /// @param end up to where that is so
+    /// @param index the layer, 0 for the top image
+    /// @param present whether the extent is allocated there; otherwise no layer has it, and it reads as
+    ///     zeroes
+    /// @param end the offset up to which this holds
     record Owner(int index, boolean present, long end) {}
 
     static BackingLayers of(OpenImage image) {
@@ -44,8 +45,8 @@ record BackingLayers(List<Node> nodes) {
         return nodes.get(index);
     }
 
-    /// A raw image has all of its bytes; no hole of it lets a layer below through. What lies beyond
-    /// the end of a layer that is too short is nobody's.
+    /// A raw image owns all of its bytes, including holes. No layer owns a range past the end of a
+    /// short layer.
     Owner owner(Extent extent) {
         if (extent.depth() > 0) {
             long size = nodes.get(extent.depth() - 1).device().size();

@@ -12,21 +12,21 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 
-/// Requests through a disk, many at once.
+/// Runs the concurrent requests of `img bench`.
 final class Bench {
-    /// Each has a buffer and a thread.
+    /// Each request in flight has a buffer and a thread.
     static final int DEPTH_MAX = 1024;
 
     static final int BYTES_MAX = 64 << 20;
 
-    /// Of all buffers together.
+    /// The limit for all buffers together.
     static final long TOTAL_BYTES_MAX = 1 << 30;
 
-    /// What to do.
+    /// The parameters of a run.
     ///
-    /// @param stepBytes from one request's beginning to the next's
-    /// @param flushInterval how many requests come between flushes; 0 if there are none
-    /// @param drains whether a flush waits for all requests before it
+    /// @param stepBytes the distance between request offsets
+    /// @param flushInterval the number of requests between flushes, or 0 for no flushes
+    /// @param drains whether a flush waits for all earlier requests
     record Plan(
             boolean write,
             int count,
@@ -57,9 +57,9 @@ final class Bench {
         this.plan = plan;
     }
 
-    /// Does all of it.
+    /// Runs the benchmark.
     ///
-    /// @return how many nanoseconds it took
+    /// @return the elapsed time in nanoseconds
     long run() throws BlockException {
         if (plan.offset() > disk.size() - plan.bytes()) {
             throw new BlockException(
@@ -130,7 +130,7 @@ final class Bench {
         }
     }
 
-    /// After the last request that fits it goes on from the beginning of the disk.
+    /// Returns a request's offset, wrapping to the start of the disk when a request no longer fits.
     private long position(int number) {
         long places = disk.size() - plan.bytes() + 1;
         return (plan.offset() + number * plan.stepBytes()) % places;

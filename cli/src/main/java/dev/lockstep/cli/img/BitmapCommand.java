@@ -28,7 +28,7 @@ import picocli.CommandLine.Spec;
             "Modify a dirty bitmap of an image. Actions run in the order given.",
             "",
             "A qcow2 image stores its bitmaps internally, and 'lockstep img info' lists them. For other "
-+ "formats they are stored next to the image, in FILE.bitmaps."
+                    + "formats they are stored next to the image, in FILE.bitmaps."
         },
         footer = {
             "",
@@ -37,10 +37,10 @@ import picocli.CommandLine.Spec;
             "  lockstep img bitmap --merge since-monday --clear disk.qcow2 all"
         })
 final class BitmapCommand implements Callable<Integer> {
-    /// Something to do.
+    /// One action from the command line.
     ///
-    /// @param name of the option that says so
-    /// @param source the other bitmap of a merge, else empty
+    /// @param name the option's long name
+    /// @param source the source bitmap of a merge, otherwise empty
     private record Action(String name, String source) {
         boolean is(String option) {
             return name.equals(option);
@@ -83,18 +83,10 @@ final class BitmapCommand implements Callable<Integer> {
     @Option(names = "--clear", arity = "0", parameterConsumer = InOrder.class, description = "Clear all bits.")
     private boolean unusedClear;
 
-    @Option(
-            names = "--enable",
-            arity = "0",
-            parameterConsumer = InOrder.class,
-            description = "Start recording writes.")
+    @Option(names = "--enable", arity = "0", parameterConsumer = InOrder.class, description = "Start recording writes.")
     private boolean unusedEnable;
 
-    @Option(
-            names = "--disable",
-            arity = "0",
-            parameterConsumer = InOrder.class,
-            description = "Stop recording writes.")
+    @Option(names = "--disable", arity = "0", parameterConsumer = InOrder.class, description = "Stop recording writes.")
     private boolean unusedDisable;
 
     @Option(

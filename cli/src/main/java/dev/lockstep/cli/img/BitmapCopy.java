@@ -9,18 +9,17 @@ import dev.lockstep.image.OpenImage;
 import java.util.ArrayList;
 import java.util.List;
 
-/// The dirty bitmaps that a copy of an image is to have too: those of the image itself, not those
-/// of the images below it.
+/// The dirty bitmaps to copy with an image: those of the top image, not of its backing images.
 ///
-/// @param diskBytes the length of the disk that they are about, or -1 if nobody asked for any
+/// @param diskBytes the size of their disk, or -1 if no bitmaps are to be copied
 record BitmapCopy(List<DirtyBitmap> bitmaps, long diskBytes) {
-    /// Nobody asked for any.
+    /// Copies no bitmaps.
     static final BitmapCopy NONE = new BitmapCopy(List.of(), -1);
 
-    /// Those of an image.
+    /// Selects the bitmaps of `source`.
     ///
-    /// @param skipBroken those that cannot be believed are left out, which is told of on standard
-    ///     error; otherwise they are a failure
+    /// @param skipBroken whether inconsistent bitmaps are skipped with a warning instead of being an
+    ///     error
     static BitmapCopy of(OpenImage source, boolean skipBroken) throws BlockException {
         Qcow2Device device = device(source);
         List<DirtyBitmap> copied = new ArrayList<>();
@@ -34,22 +33,22 @@ record BitmapCopy(List<DirtyBitmap> bitmaps, long diskBytes) {
                 throw new BlockException(
                         Kind.INVALID,
                         ("the bitmap '%s' is inconsistent; pass --skip-broken-bitmaps, or remove it with 'lockstep img"
-+ " bitmap --remove'")
+                                        + " bitmap --remove'")
                                 .formatted(bitmap.name()));
             }
         }
         return new BitmapCopy(copied, device.size());
     }
 
-    /// Copying them to an image.
+    /// A prepared copy into one image.
     interface To {
-        /// Does it. No request is in flight.
+        /// Copies the bitmaps. No request may be in flight.
         void run() throws BlockException;
     }
 
-    /// Prepares to put them into an image. Those that record go on recording there.
+    /// Prepares the copy into `image`. Enabled bitmaps stay enabled.
     ///
-    /// @throws BlockException if it cannot have any
+    /// @throws BlockException if the image cannot store bitmaps
     To to(OpenImage image) throws BlockException {
         if (diskBytes < 0) {
             return () -> {};
@@ -65,7 +64,7 @@ record BitmapCopy(List<DirtyBitmap> bitmaps, long diskBytes) {
         };
     }
 
-    /// The image's own driver, if it keeps bitmaps.
+    /// Returns the image's qcow2 device, which stores its bitmaps.
     private static Qcow2Device device(OpenImage image) throws BlockException {
         if (image.image().bare() instanceof Qcow2Device device) {
             return device;

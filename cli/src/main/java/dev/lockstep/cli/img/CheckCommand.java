@@ -29,8 +29,8 @@ import picocli.CommandLine.Spec;
             "Check an image's metadata, and optionally repair it.",
             "",
             "Exit status: 0 if the image is consistent, after any repair; 1 if the check failed; 2 if the"
-+ " image is corrupt or a repair lost data; 3 if it only has leaked clusters; 63 if the format "
-+ "does not support checks."
+                    + " image is corrupt or a repair lost data; 3 if it only has leaked clusters; 63 if the format "
+                    + "does not support checks."
         },
         footer = {"", "Example:", "  lockstep img check -r all disk.qcow2"})
 final class CheckCommand implements Callable<Integer> {
@@ -76,13 +76,13 @@ final class CheckCommand implements Callable<Integer> {
     public Integer call() throws IOException {
         boolean readOnly = repair == Repair.NONE;
         Inherited inherited = Images.inherited(readOnly, cache, forceShare);
-        try (Holder holder = Holder.open(image.spec(), inherited);
-                HeldImage held = new HeldImage(image.spec(), holder, inherited)) {
+        try (ContainerFile container = ContainerFile.open(image.spec(), inherited);
+                HeldImage held = new HeldImage(image.spec(), container, inherited)) {
             CheckResult result;
-            switch (holder.format()) {
-                case "qcow2" -> result = Qcow2Checker.check(holder.gate(), repair, System.err::println);
-                case "overlay" -> result = checkOverlay(holder);
-                case "qed" -> result = QedChecker.check(holder.gate(), repair, System.err::println);
+            switch (container.format()) {
+                case "qcow2" -> result = Qcow2Checker.check(container.gate(), repair, System.err::println);
+                case "overlay" -> result = checkOverlay(container);
+                case "qed" -> result = QedChecker.check(container.gate(), repair, System.err::println);
                 case String format
                 when Formats.find(format) != null ->
                     result = held.open().checker().check(repair, System.err::println);
@@ -93,17 +93,17 @@ final class CheckCommand implements Callable<Integer> {
             }
             if (!quiet) {
                 System.out.print(
-                        output == OutputForm.JSON ? JsonOutput.of(json(holder.format(), result)) : text(result));
+                        output == OutputForm.JSON ? JsonOutput.of(json(container.format(), result)) : text(result));
             }
             return status(result);
         }
     }
 
-    /// There is nothing to repair in a map: what it says is known or it is not.
-    private CheckResult checkOverlay(Holder map) throws IOException {
+    /// An overlay's map is only validated; it cannot be repaired.
+    private CheckResult checkOverlay(ContainerFile map) throws IOException {
         MapHeader header = DurableStore.header(map.gate());
         ImageSpec dataFile = new ImageSpec(ImageName.relativeTo(map.filename(), header.dataFile()), "raw", false);
-        try (Holder data = Holder.open(dataFile, Images.inherited(true, "writeback", forceShare))) {
+        try (ContainerFile data = ContainerFile.open(dataFile, Images.inherited(true, "writeback", forceShare))) {
             DurableStore.Health found = DurableStore.check(map.gate(), data.gate());
             found.damage().forEach(damage -> System.err.println("ERROR " + damage));
             return new CheckResult(found.damage().size(), 0, 0, 0, 0, 0, found.clusters(), found.held(), 0, 0, 0);
@@ -120,7 +120,7 @@ final class CheckCommand implements Callable<Integer> {
         return result.leaks() > 0 ? LEAKS : SOUND;
     }
 
-    /// `ImageCheck`, which leaves out most of what is 0.
+    /// Returns QEMU's `ImageCheck` object, which omits most zero fields.
     private ObjectNode json(String format, CheckResult result) {
         ObjectNode facts = Json.object();
         facts.put("filename", image.name());
@@ -153,8 +153,8 @@ final class CheckCommand implements Callable<Integer> {
                     .append("Double checking the fixed image now...\n");
         }
         if (result.lost() > 0) {
-            text.append("%nData is lost: %d clusters or tables were missing from the file.%n%n"
-                    .formatted(result.lost()));
+            text.append(
+                    "%nData is lost: %d clusters or tables were missing from the file.%n%n".formatted(result.lost()));
         }
         if (result.isClean()) {
             text.append("No errors were found on the image.\n");
@@ -190,7 +190,7 @@ final class CheckCommand implements Callable<Integer> {
         }
     }
 
-    /// Halves go to the even digit, as in C.
+    /// Rounds half to even, as C does.
     private static String percent(long part, long whole) {
         return new BigDecimal(100.0 * part / whole)
                 .setScale(2, RoundingMode.HALF_EVEN)

@@ -24,8 +24,8 @@ import picocli.CommandLine.Option;
             "Merge an image's data into its backing image, and empty the image.",
             "",
             "The backing image grows if it is smaller. If the commit fails or is interrupted, the top "
-+ "image is unchanged. With -b the top image is not emptied, and the images between it and BASE"
-+ " become invalid on their own."
+                    + "image is unchanged. With -b the top image is not emptied, and the images between it and BASE"
+                    + " become invalid on their own."
         },
         footer = {
             "",
@@ -61,7 +61,7 @@ final class CommitCommand implements Callable<Integer> {
     private String cache = "writeback";
 
     @Mixin
-    private Telling telling = new Telling();
+    private ProgressOptions reporting = new ProgressOptions();
 
     @Override
     public Integer call() throws IOException {
@@ -72,12 +72,12 @@ final class CommitCommand implements Callable<Integer> {
             Layer emptied = kept ? null : layer(chain);
             Gate target = chain.baseGate();
             Gate limited = limit == null ? target : new Gate(new ThrottleDevice(target, limit));
-            JobRun.run(new CommitJob(chain.topGate(), chain.layers(), limited), telling.progress());
+            JobRun.run(new CommitJob(chain.topGate(), chain.layers(), limited), reporting.progress());
             if (emptied != null) {
                 emptied.makeEmpty();
             }
         }
-        if (!telling.quiet()) {
+        if (!reporting.quiet()) {
             System.out.println("Image committed.");
         }
         return 0;

@@ -23,7 +23,7 @@ import picocli.CommandLine.Spec;
             "Compare the contents of two images of any format.",
             "",
             "If one image is larger, its extra part must read as zeroes. Exit status: 0 if they are "
-+ "identical, 1 if they differ, 2 if one cannot be opened, 4 if one cannot be read."
+                    + "identical, 1 if they differ, 2 if one cannot be opened, 4 if one cannot be read."
         },
         footer = {"", "Example:", "  lockstep img compare -f raw a.raw -F qcow2 b.qcow2"})
 final class CompareCommand implements Callable<Integer> {
@@ -32,7 +32,7 @@ final class CompareCommand implements Callable<Integer> {
     private static final int NOT_OPENED = 2;
     private static final int NOT_READ = 4;
 
-    /// What qemu-img counts in where contents differ.
+    /// qemu-img reports a mismatch at this granularity.
     private static final long SECTOR_BYTES = 512;
 
     @Spec
@@ -100,7 +100,7 @@ final class CompareCommand implements Callable<Integer> {
         }
     }
 
-    /// Reading has failed, after both images were opened.
+    /// A read error after both images were opened.
     private static final class Unreadable extends IOException {
         private static final long serialVersionUID = 1L;
 
@@ -147,13 +147,13 @@ final class CompareCommand implements Callable<Integer> {
         Gate longer = left.size() == total ? left : right;
         Comparison comparison = new Comparison(left, right, common, CopyOptions.DEFAULT);
         ZeroSearch tail = new ZeroSearch(longer, common, total, CopyOptions.DEFAULT);
-        try (PercentProgress telling =
+        try (PercentProgress reporting =
                 new PercentProgress(progress && !quiet, () -> comparison.doneBytes() + tail.doneBytes(), total)) {
             OptionalLong differing = comparison.run();
             if (differing.isEmpty()) {
                 differing = tail.run();
             }
-            telling.complete();
+            reporting.complete();
             return differing;
         }
     }

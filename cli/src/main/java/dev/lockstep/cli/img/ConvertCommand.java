@@ -26,8 +26,8 @@ import picocli.CommandLine.Parameters;
             "Copy an image, optionally to another format.",
             "",
             "Holes in the source are not read, and zeroes are not written. Several sources are "
-+ "concatenated. An existing target is replaced. If the conversion fails or is interrupted, a "
-+ "newly created target is deleted."
+                    + "concatenated. An existing target is replaced. If the conversion fails or is interrupted, a "
+                    + "newly created target is deleted."
         },
         footer = {
             "",
@@ -59,7 +59,8 @@ final class ConvertCommand implements Callable<Integer> {
     @Option(
             names = {"-l", "--source-snapshot"},
             paramLabel = "SNAPSHOT",
-            description = "Copy an internal snapshot of the source: its ID or name, or snapshot.id=ID,snapshot.name=NAME.")
+            description =
+                    "Copy an internal snapshot of the source: its ID or name, or snapshot.id=ID,snapshot.name=NAME.")
     private @Nullable String snapshot;
 
     @Option(names = "--bitmaps", description = "Copy the source's dirty bitmaps as well.")
@@ -69,7 +70,7 @@ final class ConvertCommand implements Callable<Integer> {
     private boolean skipBroken;
 
     @Mixin
-    private Telling telling = new Telling();
+    private ProgressOptions reporting = new ProgressOptions();
 
     @Option(
             names = {"-U", "--force-share"},
@@ -106,7 +107,7 @@ final class ConvertCommand implements Callable<Integer> {
             // What no image below the source has is zeroes, and hides the target's backing file.
             boolean topOnly =
                     target.hasBacking() && sources.getFirst().image().children().containsKey("backing");
-            convert(copying.source(source, telling.quiet()), topOnly, bitmaps, interruption);
+            convert(copying.source(source, reporting.quiet()), topOnly, bitmaps, interruption);
         } finally {
             for (OpenImage opened : sources) {
                 opened.close();
@@ -153,7 +154,7 @@ final class ConvertCommand implements Callable<Integer> {
         long bytes = source.size();
         DeviceCopy copy = new DeviceCopy(source, copying.sink(made.gate(), options), bytes, options);
         interruption.stops(() -> copy.cancel(new BlockException(Kind.GONE, "it was interrupted")));
-        try (PercentProgress shown = new PercentProgress(telling.progress(), copy::doneBytes, bytes)) {
+        try (PercentProgress shown = new PercentProgress(reporting.progress(), copy::doneBytes, bytes)) {
             copy.run();
             shown.complete();
         }

@@ -14,7 +14,7 @@ import dev.lockstep.block.open.Numbers;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Option;
 
-/// The options that say how bytes are copied to a new image.
+/// The options that control how data is copied to a new image.
 final class CopyArguments {
     private static final int WORKERS_MAX = 16;
 
@@ -31,7 +31,7 @@ final class CopyArguments {
             names = {"-S", "--sparse-size"},
             paramLabel = "SIZE",
             description = "The minimum run of zero bytes that is left unallocated. Default: 4k. With 0, everything is "
-+ "copied and the target is fully allocated.")
+                    + "copied and the target is fully allocated.")
     private @Nullable String sparse;
 
     @Option(
@@ -58,13 +58,12 @@ final class CopyArguments {
 
     @Option(
             names = "--salvage",
-            description =
-                    "Write zeroes for unreadable parts of the sources, and report them on standard error.")
+            description = "Write zeroes for unreadable parts of the sources, and report them on standard error.")
     private boolean salvage;
 
-    /// How the sources are read.
+    /// Wraps the source according to the options.
     ///
-    /// @param quiet nothing is told of what is lost
+    /// @param quiet whether to suppress warnings about unreadable data
     Gate source(Gate source, boolean quiet) throws BlockException {
         if (offload && (compress || sparse != null || salvage)) {
             throw new BlockException(Kind.INVALID, "-C cannot be combined with -c, -S or --salvage");
@@ -92,9 +91,9 @@ final class CopyArguments {
         System.err.println("lockstep img convert: warning: " + loss);
     }
 
-    /// Says what is wrong with them while the target is still what it was.
+    /// Validates the options before the target is modified.
     ///
-    /// @param compressible whether the target's format has compression
+    /// @param compressible whether the target's format supports compression
     void check(boolean compressible) throws BlockException {
         if (workers < 1 || workers > WORKERS_MAX) {
             throw new BlockException(Kind.INVALID, "-m %d: the value must be from 1 to 16".formatted(workers));
@@ -109,10 +108,10 @@ final class CopyArguments {
         return new BlockException(
                 Kind.UNSUPPORTED,
                 "-c: only qcow2 images without encryption, and VMDKs with -o subformat=streamOptimized, can "
-+ "be compressed");
+                        + "be compressed");
     }
 
-    /// How to copy to a target.
+    /// Returns the copy options for a target.
     CopyOptions options(Gate target) throws BlockException {
         int unit = unit(target);
         int sparseBytes = sparseBytes();
@@ -128,7 +127,7 @@ final class CopyArguments {
                 anyOrder);
     }
 
-    /// Where the copy goes.
+    /// Returns the sink that writes to a target.
     Sink sink(Gate target, CopyOptions options) {
         return compress ? Sink.compressing(target, options) : Sink.of(target, options);
     }

@@ -27,8 +27,8 @@ import picocli.CommandLine.Parameters;
             "Copy part of an image to a new image, with the operands of dd.",
             "",
             "The operands are if=FILE, of=FILE, bs=SIZE (default: 512), skip=BLOCKS (default: 0) and "
-+ "count=BLOCKS (default: all). As in qemu-img, count includes the skipped blocks. Zeroes take "
-+ "no space in the new image."
+                    + "count=BLOCKS (default: all). As in qemu-img, count includes the skipped blocks. Zeroes take "
+                    + "no space in the new image."
         },
         footer = {"", "Example:", "  lockstep img dd -O qcow2 bs=1M skip=1 if=disk.raw of=disk.qcow2"})
 final class DdCommand implements Callable<Integer> {
@@ -52,14 +52,15 @@ final class DdCommand implements Callable<Integer> {
     @Parameters(arity = "1..*", paramLabel = "OPERAND", description = "The operands, such as if=FILE.")
     private List<String> operands = List.of();
 
-    /// What the operands say. As with qemu-img, both numbers count from the start of the input.
+    /// The parsed operands. As in qemu-img, both `skip` and `count` are measured from the start of the
+    /// input.
     private record Wanted(String input, String output, long blockBytes, long skip, long count) {
-        /// Where the part begins.
+        /// Returns the offset of the first byte to copy.
         long start() {
             return saturated(skip);
         }
 
-        /// Where the part ends.
+        /// Returns the offset after the last byte to copy.
         long end(long size) {
             return Math.min(size, saturated(count));
         }
@@ -117,7 +118,8 @@ final class DdCommand implements Callable<Integer> {
         String block = operand("bs");
         long blockBytes = Numbers.bytes("bs", block == null ? BLOCK_BYTES_DEFAULT : block);
         if (blockBytes < 1 || blockBytes > Integer.MAX_VALUE) {
-            throw new BlockException(Kind.INVALID, "bs=%s: the block size must be from 1 to 2147483647".formatted(block));
+            throw new BlockException(
+                    Kind.INVALID, "bs=%s: the block size must be from 1 to 2147483647".formatted(block));
         }
         String skip = operand("skip");
         String count = operand("count");
@@ -129,7 +131,7 @@ final class DdCommand implements Callable<Integer> {
                 count == null ? Long.MAX_VALUE : Numbers.bytes("count", count));
     }
 
-    /// The last of its name counts.
+    /// The last occurrence of an operand wins.
     private @Nullable String operand(String name) {
         String found = null;
         for (String operand : operands) {

@@ -13,43 +13,43 @@ import java.util.ArrayDeque;
 import java.util.Deque;
 import org.jspecify.annotations.Nullable;
 
-/// An image of a [DiskFormat] that is open without what lies below it, to be asked about itself.
+/// Opens an image of a [DiskFormat] without its backing image, for inspection and checks.
 final class HeldImage implements DiskFormat.Parts, AutoCloseable {
     private final ImageSpec spec;
-    private final Holder holder;
+    private final ContainerFile container;
     private final Inherited inherited;
-    private final Deque<Holder> extents = new ArrayDeque<>();
+    private final Deque<ContainerFile> extents = new ArrayDeque<>();
 
-    /// @param spec what its user said
-    /// @param inherited how the holder was opened
-    HeldImage(ImageSpec spec, Holder holder, Inherited inherited) {
+    /// @param spec the image as the user specified it
+    /// @param inherited the flags with which `container` was opened
+    HeldImage(ImageSpec spec, ContainerFile container, Inherited inherited) {
         this.spec = spec;
-        this.holder = holder;
+        this.container = container;
         this.inherited = inherited;
     }
 
-    /// Opens it.
+    /// Opens the image.
     ///
-    /// @throws BlockException with `UNSUPPORTED` if its format is not known
+    /// @throws BlockException with `UNSUPPORTED` if its format is not supported
     DiskFormat.Image open() throws BlockException {
-        DiskFormat format = Formats.find(holder.format());
+        DiskFormat format = Formats.find(container.format());
         if (format == null) {
             throw new BlockException(
                     Kind.UNSUPPORTED,
                     "%s is a %s image, which is not supported; pass -f raw to use the file's bytes as the disk"
-                            .formatted(holder.filename(), holder.format()));
+                            .formatted(container.filename(), container.format()));
         }
         return format.open(this);
     }
 
     @Override
     public Gate file() {
-        return holder.gate();
+        return container.gate();
     }
 
     @Override
     public String filename() {
-        return holder.filename();
+        return container.filename();
     }
 
     @Override
@@ -69,15 +69,15 @@ final class HeldImage implements DiskFormat.Parts, AutoCloseable {
 
     @Override
     public Gate extent(String name) throws BlockException {
-        String path = ImageName.asSaved(ImageName.relativeTo(holder.filename(), name));
-        extents.push(Holder.open(new ImageSpec(path, "raw", false), inherited));
+        String path = ImageName.asSaved(ImageName.relativeTo(container.filename(), name));
+        extents.push(ContainerFile.open(new ImageSpec(path, "raw", false), inherited));
         return extents.getFirst().gate();
     }
 
-    /// The space that its files take, or -1 if one is no file.
+    /// Returns the disk usage of all its files in bytes, or -1 if one is not a file.
     long allocatedBytes() {
-        long bytes = holder.allocatedBytes();
-        for (Holder extent : extents) {
+        long bytes = container.allocatedBytes();
+        for (ContainerFile extent : extents) {
             long more = extent.allocatedBytes();
             bytes = bytes < 0 || more < 0 ? -1 : bytes + more;
         }

@@ -7,7 +7,7 @@ import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
 
-/// The options that say what FILE is.
+/// The options that specify how FILE is interpreted.
 final class ImageArguments {
     @Mixin
     private ObjectArguments objects = new ObjectArguments();
@@ -21,7 +21,7 @@ final class ImageArguments {
     @Option(names = "--image-opts", description = "FILE is a list of options, as in driver=raw,file.filename=PATH.")
     private boolean dotted;
 
-    /// What `-f` says, where that has another name besides.
+    /// Sets the format from an alias of `-f`.
     void setFormat(@Nullable String name) {
         format = name;
     }
@@ -30,12 +30,12 @@ final class ImageArguments {
         return spec(file, format);
     }
 
-    /// The same for another file, whose format has an option of its own.
+    /// Returns the specification of a second file, whose format has its own option.
     ImageSpec spec(String file, @Nullable String otherFormat) throws BlockException {
         return new ImageSpec(file, otherFormat, dotted, objects());
     }
 
-    /// What `--object` defines.
+    /// Returns the objects defined with `--object`.
     UserObjects objects() throws BlockException {
         return objects.objects();
     }

@@ -23,12 +23,12 @@ import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// What can be told about one image.
+/// The information that `img info` shows for one image.
 ///
-/// @param spec what its user calls it
-/// @param bytes the length of the guest's disk
-/// @param allocatedBytes the space that its file takes, or -1 if nobody knows
-/// @param known more of it, if it has a format that tells more
+/// @param spec the image as the user specified it
+/// @param bytes the virtual disk size
+/// @param allocatedBytes the disk usage, or -1 if unknown
+/// @param known format-specific information, or null
 public record ImageFacts(
         ImageSpec spec,
         String format,
@@ -38,34 +38,38 @@ public record ImageFacts(
     private static final String JSON_NAME = "json:";
     private static final String FILE = "file:";
 
-    /// Looks at an image.
+    /// Reads an image's header.
     ///
-    /// @param forceShare others may be writing to it
+    /// @param forceShare whether other processes may be writing to it
     public static ImageFacts of(ImageSpec spec, boolean forceShare) throws BlockException {
         Inherited inherited = Images.inherited(true, "writeback", forceShare);
-        try (Holder holder = Holder.open(spec, inherited);
-                HeldImage image = new HeldImage(spec, holder, inherited)) {
-            return switch (holder.format()) {
-                case "qcow2" -> of(spec, holder, QcowFacts.read(holder.gate()));
-                case "qed" -> of(spec, holder, QedFacts.read(holder.gate()));
-                case "luks" -> of(spec, holder, LuksFacts.read(holder.gate()));
-                case "overlay" -> of(spec, holder, new OverlayFacts(DurableStore.header(holder.gate())));
-                case "raw" -> new ImageFacts(spec, "raw", holder.gate().size(), holder.allocatedBytes(), null);
+        try (ContainerFile container = ContainerFile.open(spec, inherited);
+                HeldImage image = new HeldImage(spec, container, inherited)) {
+            return switch (container.format()) {
+                case "qcow2" -> of(spec, container, QcowFacts.read(container.gate()));
+                case "qed" -> of(spec, container, QedFacts.read(container.gate()));
+                case "luks" -> of(spec, container, LuksFacts.read(container.gate()));
+                case "overlay" -> of(spec, container, new OverlayFacts(DurableStore.header(container.gate())));
+                case "raw" -> new ImageFacts(spec, "raw", container.gate().size(), container.allocatedBytes(), null);
                 default -> {
                     DiskFormat.Image open = image.open();
                     long bytes = open.device().size();
                     yield new ImageFacts(
-                            spec, holder.format(), bytes, image.allocatedBytes(), new TableFacts(bytes, open.facts()));
+                            spec,
+                            container.format(),
+                            bytes,
+                            image.allocatedBytes(),
+                            new TableFacts(bytes, open.facts()));
                 }
             };
         }
     }
 
-    private static ImageFacts of(ImageSpec spec, Holder holder, FormatFacts facts) {
-        return new ImageFacts(spec, holder.format(), facts.bytes(), holder.allocatedBytes(), facts);
+    private static ImageFacts of(ImageSpec spec, ContainerFile container, FormatFacts facts) {
+        return new ImageFacts(spec, container.format(), facts.bytes(), container.allocatedBytes(), facts);
     }
 
-    /// Looks at an image and all images below it.
+    /// Reads the headers of an image and its backing chain.
     static List<ImageFacts> chain(ImageSpec top, boolean forceShare) throws BlockException {
         List<ImageFacts> images = new ArrayList<>();
         List<String> names = new ArrayList<>();
@@ -83,14 +87,14 @@ public record ImageFacts(
         return images;
     }
 
-    /// The backing file's name as it is recorded, or null.
+    /// Returns the recorded backing file name, or null.
     @Nullable
     String backingFile() {
         return known == null ? null : known.backingFile();
     }
 
-    /// The image below it, or null: what its user's options say, or else what is recorded, relative
-    /// to this image's folder. A name that says its driver itself has the last word.
+    /// Returns the backing image, or null. The user's options override the recorded name, which is
+    /// relative to this image's directory. A `json:` name overrides the recorded format.
     @Nullable
     ImageSpec backing() throws BlockException {
         Option said = spec.tree().find("backing");
@@ -113,12 +117,12 @@ public record ImageFacts(
         return new ImageSpec(name, format, false, spec.objects());
     }
 
-    /// What a name that is recorded in it, or could be, means.
+    /// Resolves a backing file name against this image's directory.
     String fullBackingName(String recorded) {
         return ImageName.relativeTo(file(), recorded);
     }
 
-    /// The name of its file, or what its user calls it if the options name none.
+    /// Returns the image's file name, or the user's text if the options name no file.
     String file() {
         return isTree() && spec.tree().find("file.filename") instanceof Option.Text(String path) ? path : spec.text();
     }
@@ -127,7 +131,7 @@ public record ImageFacts(
         return spec.dotted() || spec.text().startsWith(JSON_NAME);
     }
 
-    /// What its user calls it, or the file's name if that is all that the options say of it.
+    /// Returns the user's text, or the file name if the options specify nothing else.
     private String name() {
         if (!isTree()) {
             return spec.text().startsWith(FILE) ? spec.text().substring(FILE.length()) : spec.text();
@@ -140,7 +144,7 @@ public record ImageFacts(
         return plain && file.find("filename") instanceof Option.Text(String path) ? path : spec.text();
     }
 
-    /// `ImageInfo`.
+    /// Returns QEMU's `ImageInfo` object.
     ObjectNode json() {
         ObjectNode facts = Json.object();
         facts.put("filename", name());
@@ -157,7 +161,7 @@ public record ImageFacts(
         return facts;
     }
 
-    /// The same for people.
+    /// Returns the human-readable output.
     String text() {
         StringBuilder text = new StringBuilder();
         line(text, "image", name());
@@ -192,17 +196,17 @@ public record ImageFacts(
         return text.append(specificText()).toString();
     }
 
-    /// The length of its clusters, or 0 if it has none.
+    /// Returns the cluster size in bytes, or 0 if the format has no clusters.
     public int clusterBytes() {
         return known == null ? 0 : known.clusterBytes();
     }
 
-    /// Where the state of a machine would be stored, which is beyond the disk, or 0.
+    /// Returns the offset past the end of the disk at which VM state is stored, or 0.
     public long stateOffset() {
         return known == null ? 0 : known.stateOffset();
     }
 
-    /// What is specific to its format, for people.
+    /// Returns the human-readable format-specific information.
     public String specificText() {
         ObjectNode specific = known == null ? null : known.specific();
         return specific == null ? "" : "Format specific information:\n" + TextOutput.of(specific, 1);

@@ -6,7 +6,7 @@ import dev.lockstep.image.UserObjects;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Parameters;
 
-/// The one image that a command is about.
+/// The FILE argument of a command that works on one image.
 final class ImageFile {
     @Mixin
     private ImageArguments arguments = new ImageArguments();
@@ -15,7 +15,7 @@ final class ImageFile {
     @SuppressWarnings("NullAway.Init")
     private String name;
 
-    /// As it was given.
+    /// Returns the argument as given.
     String name() {
         return name;
     }
@@ -24,7 +24,7 @@ final class ImageFile {
         return arguments.spec(name);
     }
 
-    /// What `--object` defines.
+    /// Returns the objects defined with `--object`.
     UserObjects objects() throws BlockException {
         return arguments.objects();
     }

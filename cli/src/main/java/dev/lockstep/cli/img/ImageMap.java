@@ -11,27 +11,27 @@ import dev.lockstep.cli.img.BackingLayers.Owner;
 import dev.lockstep.image.OpenImage;
 import org.jspecify.annotations.Nullable;
 
-/// Where the bytes of an image lie, through all of its layers.
+/// Maps an image's guest offsets to file offsets, through its whole backing chain.
 final class ImageMap {
     private final OpenImage image;
     private final Allocation allocation;
     private final BackingLayers layers;
 
-    /// What is known of the position that was asked for last, to tell what is alike in one piece.
+    /// The look-ahead entry, used to merge adjacent entries.
     private @Nullable Entry ahead;
 
     private long aheadAt = -1;
 
-    /// A stretch that is alike throughout, and lies in one piece.
+    /// A range with uniform status that is contiguous in its file.
     ///
-    /// @param depth of its layer, 0 for the image itself
-    /// @param present whether that layer has it
+    /// @param depth its layer, 0 for the top image
+    /// @param present whether it is allocated in that layer
     /// @param zero whether it is known to read as zeroes
-    /// @param data whether space is kept for it
-    /// @param position where it lies in a file, or -1
-    /// @param file the file's name, or empty
+    /// @param data whether it occupies space
+    /// @param position its file offset, or -1
+    /// @param file the file name, or empty
     record Entry(long length, int depth, boolean present, boolean zero, boolean data, long position, String file) {
-        /// Whether another that follows goes on as this one does.
+        /// Returns whether the following entry `other` can be merged into this one.
         boolean continuesWith(Entry other) {
             return depth == other.depth
                     && present == other.present
@@ -52,7 +52,7 @@ final class ImageMap {
         this.layers = BackingLayers.of(image);
     }
 
-    /// The entry that begins at a position, as long as it goes on alike. Positions never go back.
+    /// Returns the longest uniform entry that starts at `position`. Positions must not decrease.
     Entry entry(long position, long end) throws BlockException {
         Entry found = aheadAt == position && ahead != null ? ahead : one(position, end);
         while (position + found.length() < end) {
@@ -95,7 +95,7 @@ final class ImageMap {
         return new Entry(place.length(), owner.index(), owner.present(), true, false, place.position(), "");
     }
 
-    /// What a person calls it: a path, or where its server is.
+    /// Returns a layer's path or server address.
     private static String name(Node layer) {
         String file = layer.filename();
         return file.isEmpty() ? layer.device().description() : file;

@@ -17,16 +17,16 @@ import dev.lockstep.image.OpenImage;
 import java.util.Locale;
 import org.jspecify.annotations.Nullable;
 
-/// Opens images, for all commands.
+/// Opens images for the subcommands.
 final class Images {
     private Images() {}
 
-    /// Those that an image is opened with.
+    /// Returns the driver registry for an image.
     static Registry drivers(ImageSpec spec) {
         return Drivers.forCopies(spec.objects());
     }
 
-    /// What a description means, as it was at a snapshot unless that is null.
+    /// Returns an image's option tree, which selects an internal snapshot unless `snapshot` is null.
     static Options tree(ImageSpec spec, @Nullable String snapshot) throws BlockException {
         try {
             return spec.tree(snapshot);
@@ -35,27 +35,27 @@ final class Images {
         }
     }
 
-    /// For reading.
+    /// Opens an image read-only.
     ///
-    /// @param forceShare others may be writing to it
+    /// @param forceShare whether other processes may be writing to it
     static OpenImage openToRead(ImageSpec spec, String cache, boolean forceShare) throws BlockException {
         return openToRead(spec, null, cache, forceShare);
     }
 
-    /// For reading what it was when a snapshot inside it was taken.
+    /// Opens an image or one of its internal snapshots read-only.
     ///
-    /// @param snapshot what `-l` says, or null for the image as it is
+    /// @param snapshot the value of `-l`, or null for the current state
     static OpenImage openToRead(ImageSpec spec, @Nullable String snapshot, String cache, boolean forceShare)
             throws BlockException {
         return open(spec, tree(spec, snapshot), inherited(true, cache, forceShare));
     }
 
-    /// For writing.
+    /// Opens an image for writing.
     static OpenImage openToWrite(ImageSpec spec, String cache) throws BlockException {
         return openAs(spec, inherited(false, cache, false), cache);
     }
 
-    /// As somebody wants it, who also says which cache mode that is.
+    /// Opens an image with the given flags and cache mode.
     static OpenImage openAs(ImageSpec spec, Inherited inherited, String cache) throws BlockException {
         OpenImage image = open(spec, tree(spec, null), inherited);
         if (!inherited.readOnly() && isWriteThrough(cache)) {
@@ -64,20 +64,21 @@ final class Images {
         return image;
     }
 
-    /// For somebody who changes its length and flushes by himself: nothing lies above it.
+    /// Opens an image for writing without a write-through filter, so that it can be resized. The caller
+    /// flushes.
     static OpenImage openToResize(ImageSpec spec, String cache) throws BlockException {
         return open(spec, tree(spec, null), inherited(false, cache, false));
     }
 
-    /// The same without what lies below it.
+    /// Opens an image for writing without its backing image.
     static OpenImage openAlone(ImageSpec spec, String cache) throws BlockException {
         return openAlone(spec, inherited(false, cache, false));
     }
 
-    /// The same as somebody wants it.
+    /// Opens an image with the given flags and without its backing image.
     static OpenImage openAlone(ImageSpec spec, Inherited inherited) throws BlockException {
-        try (Holder holder = Holder.open(spec, inherited(true, "writeback", true))) {
-            if (!Formats.isFormat(holder.format())) {
+        try (ContainerFile container = ContainerFile.open(spec, inherited(true, "writeback", true))) {
+            if (!Formats.isFormat(container.format())) {
                 return open(spec, tree(spec, null), inherited);
             }
         }
@@ -121,7 +122,7 @@ final class Images {
                         + " unsafe");
     }
 
-    /// The name of an open image's format: what is no format is a raw disk.
+    /// Returns the format of an open image; `raw` for a driver that is not a format.
     static String format(Node image) {
         return Formats.isFormat(image.driver()) ? image.driver() : "raw";
     }

@@ -16,10 +16,10 @@ import picocli.CommandLine.Spec;
         name = "img",
         description = {
             "Create, inspect, check, convert and compare disk images, with qemu-img's options, output and"
-+ " exit statuses.",
+                    + " exit statuses.",
             "",
             "FILE is a path, an NBD URI or json:{...}. SIZE is a number of bytes, optionally with k, M, G"
-+ " or T. If no format is given, it is detected."
+                    + " or T. If no format is given, it is detected."
         },
         footer = {
             "",
@@ -59,8 +59,8 @@ public final class ImgCommand implements Callable<Integer> {
     @SuppressWarnings("NullAway.Init")
     private CommandSpec spec;
 
-    /// The command with its subcommands. Reading what one takes is slow, so where a name is that of
-    /// one, it has that one alone.
+    /// Builds the command. Building subcommands is slow, so if `name` is one of them, only that one is
+    /// added.
     public static CommandLine commandLine(String name) {
         CommandLine commandLine = new CommandLine(new ImgCommand());
         (COMMANDS.contains(name) ? List.of(name) : COMMANDS)
@@ -68,8 +68,8 @@ public final class ImgCommand implements Callable<Integer> {
         return commandLine;
     }
 
-    /// The program's arguments, in which a SIZE such as -4M does not look like an option. It is the
-    /// last one, as for qemu-img.
+    /// Returns the arguments with a negative SIZE such as -4M protected from option parsing. As in
+    /// qemu-img, it must be the last argument.
     public static String[] separated(String... arguments) {
         int last = arguments.length - 1;
         if (last < 2

@@ -4,8 +4,8 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicReference;
 
-/// While it is open, Ctrl-C and SIGTERM do not end the process at once: they ask for an end, and
-/// the process ends when this is closed. So whatever is being made can be completed or taken away.
+/// Defers Ctrl-C and SIGTERM while it is open. A signal requests cancellation, and the process exits
+/// when this is closed, so that a partial result can be completed or deleted.
 final class Interruption implements AutoCloseable {
     private final CountDownLatch closed = new CountDownLatch(1);
     private final AtomicBoolean asked = new AtomicBoolean();
@@ -14,14 +14,14 @@ final class Interruption implements AutoCloseable {
 
     private Interruption() {}
 
-    /// From now on.
+    /// Starts deferring signals.
     static Interruption awaited() {
         Interruption interruption = new Interruption();
         Runtime.getRuntime().addShutdownHook(interruption.hook);
         return interruption;
     }
 
-    /// Names what can be asked to end soon. If an end was asked for, it is called now.
+    /// Registers the cancellation action. Runs it immediately if a signal has already arrived.
     void stops(Runnable action) {
         stop.set(action);
         if (asked.get()) {

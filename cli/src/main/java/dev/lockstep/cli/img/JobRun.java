@@ -4,19 +4,19 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.job.Job;
 
-/// Runs a job in front of its user.
+/// Runs a job in the foreground.
 final class JobRun {
     private JobRun() {}
 
-    /// Runs it to its end, or until Ctrl-C.
+    /// Runs a job until it completes or the user presses Ctrl-C.
     ///
-    /// @param progress whether it is told
+    /// @param progress whether to show progress
     static void run(Job job, boolean progress) throws BlockException {
         try (Interruption interruption = Interruption.awaited()) {
             interruption.stops(() -> job.cancel(new BlockException(Kind.GONE, "it was interrupted")));
-            try (PercentProgress telling = new PercentProgress(progress, job::doneBytes, job.totalBytes())) {
+            try (PercentProgress reporting = new PercentProgress(progress, job::doneBytes, job.totalBytes())) {
                 job.run();
-                telling.complete();
+                reporting.complete();
             }
         }
     }

@@ -15,9 +15,9 @@ import java.io.StringWriter;
 import java.io.UncheckedIOException;
 import java.util.Map;
 
-/// Prints a tree as qemu-img does: four columns a level, every item on a line of its own.
+/// Prints JSON as qemu-img does: indented by four spaces, one item per line.
 final class JsonOutput {
-    /// Alone, without a mapper: that would take 30 ms to make, and has nothing to map.
+    /// A mapper is not needed, and would take 30 ms to create.
     private static final JsonFactory FACTORY = new JsonFactory();
 
     private static final DefaultIndenter INDENTER = new DefaultIndenter("    ", "\n");

@@ -18,16 +18,16 @@ import dev.lockstep.image.OpenImage;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// How much space a new image takes, in bytes.
+/// The file size of a new image, in bytes.
 ///
-/// @param required at first
-/// @param fullyAllocated when all of it was written to
-/// @param bitmaps what copies of the source's dirty bitmaps take besides, or -1 if the source or
-///     the new image has none by its format
+/// @param required the initial size
+/// @param fullyAllocated the size when all of the disk is written
+/// @param bitmaps the extra size of the source's dirty bitmaps, or -1 if either format cannot store
+///     bitmaps
 record Measure(long required, long fullyAllocated, long bitmaps) {
     private static final int SECTOR_BYTES = 512;
 
-    /// @param source what is copied into it, or null
+    /// @param source the image to be converted, or null
     static Measure of(@Nullable OpenImage source, NewImage target) throws BlockException {
         return switch (target) {
             case NewRaw raw -> whole((raw.bytes() + SECTOR_BYTES - 1) & -SECTOR_BYTES);
@@ -37,25 +37,24 @@ record Measure(long required, long fullyAllocated, long bitmaps) {
                         ? ofQcow2(options, 0, -1)
                         : ofQcow2(options, dataBytes(source, options), bitmapBytes(source, options));
             default ->
-                throw new BlockException(
-                        Kind.UNSUPPORTED, "this format cannot be measured; use -O qcow2, luks or raw");
+                throw new BlockException(Kind.UNSUPPORTED, "this format cannot be measured; use -O qcow2, luks or raw");
         };
     }
 
-    /// All of it, whatever holes it may have.
+    /// Counts the whole disk, including holes.
     private static Measure whole(long bytes) {
         return new Measure(bytes, bytes, -1);
     }
 
-    /// The metadata is that of a full image, which is too much, but not by much.
+    /// Assumes the metadata of a full image, which slightly overestimates.
     private static Measure ofQcow2(CreateOptions options, long dataBytes, long bitmapBytes) throws BlockException {
         ImageSize size = ImageSize.of(options);
         boolean full = options.preallocation() == Preallocation.FALLOC || options.preallocation() == Preallocation.FULL;
         return new Measure(size.metadata() + (full ? size.data() : dataBytes), size.full(), bitmapBytes);
     }
 
-    /// All clusters that have some data. What a backing file will have of them is not known, so
-    /// that above one everything is counted.
+    /// Counts the clusters that contain data. If the target has a backing file, whose contents are
+    /// unknown, all clusters are counted.
     private static long dataBytes(OpenImage source, CreateOptions options) throws BlockException {
         int cluster = options.clusterSize();
         Gate gate = source.connect(true);

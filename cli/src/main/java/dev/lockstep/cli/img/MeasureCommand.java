@@ -21,7 +21,7 @@ import picocli.CommandLine.Parameters;
         name = "measure",
         description = {
             "Calculate the file size of a new image, empty or converted from FILE: initially, and when "
-+ "fully allocated.",
+                    + "fully allocated.",
             "",
             "The result is an upper bound."
         },
@@ -83,7 +83,7 @@ final class MeasureCommand implements Callable<Integer> {
         }
     }
 
-    /// The backing file is not looked at.
+    /// Does not open the backing file.
     private NewImage target(long bytes) throws IOException {
         return NewImage.of(
                 new NewImage.Request(format, options, bytes, null, null),

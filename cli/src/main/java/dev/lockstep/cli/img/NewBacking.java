@@ -10,16 +10,16 @@ import dev.lockstep.image.UserObjects;
 import java.io.IOException;
 import org.jspecify.annotations.Nullable;
 
-/// How what is to lie below a new image is found.
+/// Validates the backing file of a new image.
 ///
-/// @param file the image's name, from which a relative name counts
-/// @param unsafe the backing file is not looked at
-/// @param objects what the options of the backing file may name
+/// @param file the new image's name, against which a relative backing name is resolved
+/// @param unsafe whether the backing file is left unopened
+/// @param objects the objects that the backing file's options may refer to
 record NewBacking(String file, boolean unsafe, UserObjects objects) implements NewImage.Context {
-    /// How long the image becomes: looks at the backing file, which says so if nobody else does.
+    /// Returns the size of the new image, which defaults to that of the backing file.
     ///
-    /// @param options that are complained about
-    /// @param bytes what its user said, or negative
+    /// @param options used to report errors
+    /// @param bytes the size that the user gave, or negative
     @Override
     public long length(OptionReader options, long bytes, @Nullable String backing, @Nullable String format)
             throws IOException {

@@ -16,16 +16,16 @@ import java.nio.channels.FileChannel;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
 
-/// The length that an image is to get.
+/// A requested resize.
 ///
-/// @param preallocation how much of the space that it gains takes its place at once
+/// @param preallocation how the added space is allocated
 public record NewLength(long bytes, Preallocation preallocation) {
     private static final int SECTOR_BYTES = 512;
     private static final int STEP_BYTES = 1 << 20;
 
-    /// Reads what QEMU's tools call a preallocation.
+    /// Parses a preallocation mode.
     ///
-    /// @throws BlockException if there is none of this name
+    /// @throws BlockException if the name is unknown
     public static Preallocation preallocation(String label) throws BlockException {
         for (Preallocation each : Preallocation.values()) {
             if (each.label().equals(label)) {
@@ -36,10 +36,10 @@ public record NewLength(long bytes, Preallocation preallocation) {
                 Kind.INVALID, "unknown preallocation mode '%s'; use off, metadata, falloc or full".formatted(label));
     }
 
-    /// Gives an open image this length.
+    /// Resizes an open image.
     ///
-    /// @param spec what the image was opened by
-    /// @param gate a way to it that may write
+    /// @param spec the specification that it was opened with
+    /// @param gate a writable edge to it
     public void apply(ImageSpec spec, OpenImage image, Gate gate) throws IOException {
         long before = gate.size();
         checkPossible(image, before);
@@ -71,7 +71,7 @@ public record NewLength(long bytes, Preallocation preallocation) {
         }
     }
 
-    /// Gives the new end its place.
+    /// Preallocates the added space.
     private void preallocate(OpenImage image, Gate gate, long from) throws BlockException {
         Qcow2Device device = image.find(Qcow2Device.class);
         if (device != null) {
@@ -83,7 +83,7 @@ public record NewLength(long bytes, Preallocation preallocation) {
         }
     }
 
-    /// Writes zeroes as data from a position to the end.
+    /// Writes zeroes as data from `from` to the end.
     private static void writeZeroes(Gate gate, long from) throws BlockException {
         ByteBuffer zeroes = ByteBuffer.allocateDirect(STEP_BYTES);
         for (long at = from; at < gate.size(); at += STEP_BYTES) {

@@ -7,20 +7,20 @@ import java.util.List;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Option;
 
-/// `--object`: what the options of an image name.
+/// The `--object` option.
 public final class ObjectArguments {
     @Option(
             names = "--object",
             paramLabel = "TYPE,id=ID,...",
             description = "Define an object that image options can refer to: tls-creds-x509 (dir), tls-creds-psk (dir, "
-+ "username), throttle-group (x-bps-total, ...), secret.")
+                    + "username), throttle-group (x-bps-total, ...), secret.")
     private List<String> definitions = List.of();
 
     private @Nullable UserObjects objects;
 
-    /// What it defines, the same at each call.
+    /// Returns the defined objects. Every call returns the same instance.
     ///
-    /// @throws BlockException if a definition is wrong
+    /// @throws BlockException if a definition is invalid
     public UserObjects objects() throws BlockException {
         UserObjects known = objects;
         if (known == null) {

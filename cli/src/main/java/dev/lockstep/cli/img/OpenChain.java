@@ -20,7 +20,7 @@ import java.util.Deque;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// An image and the images below it, open so that one of those can be written to.
+/// A backing chain that is opened with one of its lower images writable.
 final class OpenChain implements AutoCloseable {
     private final Graph graph;
 
@@ -41,9 +41,9 @@ final class OpenChain implements AutoCloseable {
 
     /// Opens a chain.
     ///
-    /// @param spec the image at the top
-    /// @param name the image to be written to, or null for the one right below the top
-    /// @param topReadOnly whether the top is not written to
+    /// @param spec the top image
+    /// @param name the image to make writable, or null for the top's direct backing image
+    /// @param topReadOnly whether the top image is opened read-only
     static OpenChain open(ImageSpec spec, @Nullable String name, String cache, boolean topReadOnly)
             throws BlockException {
         List<ImageFacts> chain = ImageFacts.chain(spec, false);
@@ -84,8 +84,8 @@ final class OpenChain implements AutoCloseable {
         attempts.finish();
     }
 
-    /// The place of an image below the top that goes by this name, or -1. A relative name may be
-    /// one in the folder of the image above.
+    /// Returns the index of the backing image with this name, or -1. A relative name is also resolved
+    /// against the directory of the image above.
     private static int find(List<ImageFacts> chain, String name) {
         for (int index = 1; index < chain.size(); index++) {
             ImageFacts above = chain.get(index - 1);
@@ -108,27 +108,27 @@ final class OpenChain implements AutoCloseable {
         }
     }
 
-    /// The image at the top.
+    /// Returns the top image.
     Node top() {
         return images.getFirst().root();
     }
 
-    /// A way to the top, to read it.
+    /// Returns a read-only edge to the top image.
     Gate topGate() {
         return topGate;
     }
 
-    /// A way to the image that can be written to.
+    /// Returns a writable edge to the base.
     Gate baseGate() {
         return baseGate;
     }
 
-    /// How many images lie above that.
+    /// Returns the number of images above the base.
     int layers() {
         return layers;
     }
 
-    /// Tells the user which files were guessed to be raw and are written to.
+    /// Warns about writable files whose format was detected as raw.
     void warnOfGuesses() {
         images.reversed().forEach(OpenImage::warnOfGuesses);
     }

@@ -1,6 +1,6 @@
 package dev.lockstep.cli.img;
 
-/// How facts are printed.
+/// The values of `--output`.
 enum OutputForm {
     /// For people.
     HUMAN,

@@ -5,8 +5,8 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.function.LongSupplier;
 
-/// Tells people, and programs that read it from a pipe, how far a command is: ` (12.34/100%)` over
-/// and over on one line. Where nobody wants that, SIGUSR1 asks for it once, on standard error.
+/// Prints a command's progress as ` (12.34/100%)`, repeatedly on one line. If progress is not enabled,
+/// SIGUSR1 prints it once on standard error.
 final class PercentProgress implements AutoCloseable {
     private static final int PERIOD_MILLIS = 200;
     private static final double WHOLE = 100;
@@ -18,16 +18,16 @@ final class PercentProgress implements AutoCloseable {
     private final Thread thread;
     private boolean complete;
 
-    /// Begins to tell.
+    /// Starts reporting.
     ///
-    /// @param wanted whether without being asked
+    /// @param wanted whether progress is printed continuously
     PercentProgress(boolean wanted, LongSupplier doneBytes, long totalBytes) {
         this.wanted = wanted;
         this.doneBytes = doneBytes;
         this.totalBytes = totalBytes;
         thread = wanted
                 ? Thread.ofVirtual().name("progress").start(this::tellUntilTheEnd)
-                : Thread.ofPlatform().daemon().name("progress").start(this::tellWhenAsked);
+                : Thread.ofPlatform().daemon().name("progress").start(this::reportOnSignal);
     }
 
     private void tellUntilTheEnd() {
@@ -40,8 +40,8 @@ final class PercentProgress implements AutoCloseable {
         }
     }
 
-    /// The launcher has the signal blocked where there is a progress to ask for.
-    private void tellWhenAsked() {
+    /// The launcher blocks SIGUSR1 for commands that can report progress.
+    private void reportOnSignal() {
         while (Signals.isBlocked(Signals.USR1)) {
             int _ = Signals.await(Signals.USR1);
             System.err.printf("    (%3.2f/100%%)%n", percent());
@@ -57,7 +57,7 @@ final class PercentProgress implements AutoCloseable {
         System.out.flush();
     }
 
-    /// Everything was done.
+    /// Reports completion.
     void complete() {
         complete = true;
     }

@@ -25,8 +25,8 @@ import picocli.CommandLine.Option;
             "Change an image's backing file.",
             "",
             "The disk's contents stay the same: where the two backing files differ, the old data is first"
-+ " copied into the image. With -u only the recorded name changes; use this after moving a "
-+ "backing file."
+                    + " copied into the image. With -u only the recorded name changes; use this after moving a "
+                    + "backing file."
         },
         footer = {
             "",
@@ -42,8 +42,7 @@ final class RebaseCommand implements Callable<Integer> {
     @Option(
             names = {"-b", "--backing"},
             paramLabel = "BACKING",
-            description =
-                    "The new backing file, relative to the image's directory. '' makes the image standalone.")
+            description = "The new backing file, relative to the image's directory. '' makes the image standalone.")
     private @Nullable String backing;
 
     @Option(
@@ -80,7 +79,7 @@ final class RebaseCommand implements Callable<Integer> {
     private boolean forceShare;
 
     @Mixin
-    private Telling telling = new Telling();
+    private ProgressOptions reporting = new ProgressOptions();
 
     @Override
     public Integer call() throws IOException {
@@ -101,7 +100,7 @@ final class RebaseCommand implements Callable<Integer> {
                 Gate gate = opened.connect(false);
                 copy(compress ? new Gate(new CompressDevice(gate)) : gate);
             }
-            try (PercentProgress shown = new PercentProgress(telling.progress() && unsafe, () -> 0, 0)) {
+            try (PercentProgress shown = new PercentProgress(reporting.progress() && unsafe, () -> 0, 0)) {
                 layer.changeBacking(name(), name() == null ? null : backingFormat);
                 shown.complete();
             }
@@ -130,14 +129,14 @@ final class RebaseCommand implements Callable<Integer> {
     private void copy(Gate gate) throws IOException {
         String name = name();
         if (name == null) {
-            JobRun.run(new RebaseJob(gate, null), telling.progress());
+            JobRun.run(new RebaseJob(gate, null), reporting.progress());
             return;
         }
         ImageSpec below =
                 new ImageSpec(ImageName.relativeTo(image.name(), name), backingFormat, false, image.objects());
         try (OpenImage opened = Images.openToRead(below, sourceCache, forceShare)) {
             ChainLimit.checkAbove(opened.graph(), opened.image());
-            JobRun.run(new RebaseJob(gate, opened.connect(true)), telling.progress());
+            JobRun.run(new RebaseJob(gate, opened.connect(true)), reporting.progress());
         }
     }
 }

@@ -38,8 +38,7 @@ final class ResizeCommand implements Callable<Integer> {
     @Option(
             names = "--preallocation",
             paramLabel = "MODE",
-            description =
-                    "Preallocation of the new space: off (the default), metadata, falloc or full.")
+            description = "Preallocation of the new space: off (the default), metadata, falloc or full.")
     private String preallocation = "off";
 
     @Parameters(index = "1", paramLabel = "SIZE", description = "The new size.")
@@ -68,7 +67,7 @@ final class ResizeCommand implements Callable<Integer> {
         return 0;
     }
 
-    /// The new length.
+    /// Returns the new size.
     private long target(long before) throws BlockException {
         boolean relative = size.startsWith("+") || size.startsWith("-");
         long bytes = Numbers.bytes("SIZE", relative ? size.substring(1) : size);

@@ -1,12 +1,12 @@
 package dev.lockstep.cli.img;
 
-/// Numbers of bytes, as qemu-img writes them.
+/// Formats byte counts as qemu-img does.
 public final class Sizes {
     private static final String[] UNITS = {"B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"};
 
     private Sizes() {}
 
-    /// `4 MiB`, `232 KiB`, `1.5 GiB`: three digits, in the largest unit of which there is one.
+    /// Returns three significant digits in the largest unit that fits: `4 MiB`, `232 KiB`, `1.5 GiB`.
     public static String human(long bytes) {
         int unit = 0;
         double value = bytes;

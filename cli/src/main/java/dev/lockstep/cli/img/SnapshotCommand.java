@@ -31,7 +31,7 @@ import picocli.CommandLine.Option;
             "  lockstep img snapshot -c before-upgrade disk.qcow2"
         })
 final class SnapshotCommand implements Callable<Integer> {
-    /// What to do; nothing is to list them.
+    /// The mutually exclusive actions. The default is to list.
     static final class Action {
         @Option(
                 names = {"-l", "--list"},
@@ -88,11 +88,12 @@ final class SnapshotCommand implements Callable<Integer> {
     }
 
     private void list() throws IOException {
-        try (Holder holder = Holder.open(image.spec(), Images.inherited(true, "writeback", forceShare))) {
-            if (!holder.format().equals("qcow2")) {
+        try (ContainerFile container =
+                ContainerFile.open(image.spec(), Images.inherited(true, "writeback", forceShare))) {
+            if (!container.format().equals("qcow2")) {
                 return;
             }
-            List<SnapshotEntry> snapshots = QcowFacts.read(holder.gate()).snapshots();
+            List<SnapshotEntry> snapshots = QcowFacts.read(container.gate()).snapshots();
             if (!quiet && !snapshots.isEmpty()) {
                 System.out.print(SnapshotTable.of(snapshots));
             }

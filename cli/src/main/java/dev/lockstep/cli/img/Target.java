@@ -10,8 +10,7 @@ import dev.lockstep.image.NewRaw;
 import dev.lockstep.image.OpenImage;
 import java.io.IOException;
 
-/// The image that a command writes. If there was none before and the command does not [#keep] it,
-/// it is taken away again.
+/// The image that a command writes. A newly created one is deleted on close unless [#keep] was called.
 final class Target implements AutoCloseable {
     private final OpenImage image;
     private final Gate gate;
@@ -26,16 +25,16 @@ final class Target implements AutoCloseable {
         this.undoing = undoing;
     }
 
-    /// One that was there.
+    /// Wraps an existing image.
     ///
     /// @param zero whether it is known to read as zeroes
     static Target existing(OpenImage image, boolean zero) {
         return new Target(image, zero, () -> {});
     }
 
-    /// Makes one.
+    /// Creates an image.
     ///
-    /// @param bare whether nothing lies below it
+    /// @param bare whether it has no backing image
     static Target make(NewImage image, ImageSpec spec, String cache, boolean bare) throws IOException {
         NewFile file = NewFile.of(spec.text(), Images.inherited(false, cache, false));
         Undoing undoing = file.create(image);
@@ -70,12 +69,12 @@ final class Target implements AutoCloseable {
         return gate;
     }
 
-    /// Whether it reads as zeroes wherever nothing was written yet.
+    /// Returns whether the unwritten parts read as zeroes.
     boolean readsAsZero() {
         return zero;
     }
 
-    /// It is complete.
+    /// Marks the image as complete.
     void keep() {
         kept = true;
     }

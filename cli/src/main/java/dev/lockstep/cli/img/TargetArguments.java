@@ -10,7 +10,7 @@ import java.util.List;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Option;
 
-/// The options that say what the target of a copy is.
+/// The options that describe the target of a copy.
 final class TargetArguments {
     /// The one kind of VMDK that is compressed.
     private static final Text STREAM = new Text("streamOptimized");
@@ -30,9 +30,8 @@ final class TargetArguments {
     @Option(
             names = {"-B", "-b", "--backing"},
             paramLabel = "FILE",
-            description =
-                    "The target's backing file. It must have the same contents as the source's backing file, "
-+ "because only the data above that is copied.")
+            description = "The target's backing file. It must have the same contents as the source's backing file, "
+                    + "because only the data above that is copied.")
     private @Nullable String backing;
 
     @Option(
@@ -56,7 +55,7 @@ final class TargetArguments {
             names = {"-t", "--target-cache"},
             paramLabel = "CACHE",
             description = "The target's cache mode. Default: unsafe, which is fast but loses the copy if the host "
-+ "crashes before writing it back.")
+                    + "crashes before writing it back.")
     private String cache = "unsafe";
 
     boolean hasBacking() throws BlockException {
@@ -73,13 +72,13 @@ final class TargetArguments {
         return new ImageSpec(file, dotted ? null : formatName(), dotted);
     }
 
-    /// Whether it can be compressed. Of one that is there, only it can tell.
+    /// Returns whether the target can be compressed. An existing target is checked when it is opened.
     boolean isCompressible() throws BlockException {
         Object subformat = NewImage.parse(options).find("subformat");
         return existing || formatName().equals("qcow2") || STREAM.equals(subformat);
     }
 
-    /// Whether nothing is to be copied, but its format's options are asked for.
+    /// Returns whether the user asked for the format's options instead of a copy.
     boolean isHelp() throws BlockException {
         return NewImage.isHelp(options);
     }
@@ -88,9 +87,9 @@ final class TargetArguments {
         return format == null ? "raw" : format;
     }
 
-    /// Makes the target, or finds it, and opens it.
+    /// Opens the target, creating it if necessary.
     ///
-    /// @param bytes the length that it needs
+    /// @param bytes the required size
     Target prepare(ImageSpec spec, long bytes) throws IOException {
         if (existing) {
             return Target.existing(Images.openToWrite(spec, cache), zero);

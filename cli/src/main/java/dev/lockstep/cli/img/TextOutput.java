@@ -3,14 +3,14 @@ package dev.lockstep.cli.img;
 import com.fasterxml.jackson.databind.JsonNode;
 import java.util.Map;
 
-/// Prints a tree for people, as qemu-img does with what is specific to a format: a name and a value
-/// a line, hyphens as blanks, four columns a level.
+/// Prints format-specific information as qemu-img does: one name and value per line, hyphens replaced
+/// by spaces, indented by four spaces.
 final class TextOutput {
     private static final String LEVEL = "    ";
 
     private TextOutput() {}
 
-    /// The members of an object.
+    /// Formats the members of an object.
     static String of(JsonNode object, int level) {
         StringBuilder text = new StringBuilder();
         for (Map.Entry<String, JsonNode> member : object.properties()) {

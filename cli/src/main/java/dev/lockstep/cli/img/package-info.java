@@ -1,14 +1,12 @@
-/// `lockstep img`: disk images made, looked at, checked, copied and compared, with qemu-img's
-/// options, output, JSON and exit statuses.
+/// `lockstep img`: creates, inspects, checks, converts and compares images, with qemu-img's options,
+/// output, JSON and exit statuses.
 ///
-/// [ImgCommand] has one subcommand a file. What they share: [ImageArguments] are the options that
-/// say which image is meant, [Images] opens it, [Sizes] writes numbers as qemu-img does,
-/// [JsonOutput] and [TextOutput] print one tree of facts in both forms, [PercentProgress] tells how
-/// far a long command is, and [Interruption] lets Ctrl-C end it with what it was making taken away
-/// again.
+/// [ImgCommand] has one class for each subcommand. [ImageArguments] specifies an image and [Images]
+/// opens it. [Sizes], [JsonOutput] and [TextOutput] format output as qemu-img does. [PercentProgress]
+/// reports progress, and [Interruption] cleans up after Ctrl-C.
 ///
-/// What is told about an image comes from its header, so that `info` works on an image whose
-/// backing file is gone or whose tables are damaged. Everything else goes through an open disk.
+/// `info` reads only the header, so it works on an image with a missing backing file or corrupt tables.
+/// The other subcommands open the disk.
 @NullMarked
 package dev.lockstep.cli.img;
 

@@ -15,17 +15,17 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.image.ImageSpec;
 import org.jspecify.annotations.Nullable;
 
-/// What an image lies in, open without its format: so that something can be told of an image whose
-/// backing file is gone, and a damaged one can be repaired.
+/// The file that contains an image, opened without a format driver. This allows inspecting an image
+/// whose backing file is missing, and repairing a corrupt one.
 ///
-/// @param format the format that was named, or that was found by looking
-/// @param filename the file's name as it was given, or empty if it is no file
-record Holder(String format, String filename, Opened opened, Graph graph, Gate gate) implements AutoCloseable {
+/// @param format the specified or detected format
+/// @param filename the file name as given, or empty if it is not a file
+record ContainerFile(String format, String filename, Opened opened, Graph graph, Gate gate) implements AutoCloseable {
 
-    /// Opens what holds an image.
+    /// Opens the file of an image.
     ///
-    /// @param inherited how
-    static Holder open(ImageSpec spec, Inherited inherited) throws BlockException {
+    /// @param inherited the flags to open it with
+    static ContainerFile open(ImageSpec spec, Inherited inherited) throws BlockException {
         Options tree = Images.tree(spec, null);
         String driver = tree.find("driver") instanceof Option.Text(String name) ? name : "";
         boolean formatted = driver.isEmpty() || Formats.isFormat(driver);
@@ -33,21 +33,21 @@ record Holder(String format, String filename, Opened opened, Graph graph, Gate g
         Graph graph = new Graph();
         Opened opened = Images.drivers(spec).open(graph, held, inherited);
         Gate gate = graph.connect(opened.root(), inherited.readOnly());
-        Holder holder = new Holder(driver, opened.root().filename(), opened, graph, gate);
+        ContainerFile container = new ContainerFile(driver, opened.root().filename(), opened, graph, gate);
         if (!driver.isEmpty()) {
-            return formatted ? holder : holder.as("raw");
+            return formatted ? container : container.as("raw");
         }
-        return holder.probed();
+        return container.probed();
     }
 
-    private Holder as(String name) {
-        return new Holder(name, filename, opened, graph, gate);
+    private ContainerFile as(String name) {
+        return new ContainerFile(name, filename, opened, graph, gate);
     }
 
-    private Holder probed() throws BlockException {
+    private ContainerFile probed() throws BlockException {
         boolean done = false;
         try {
-            Holder known = as(ImageFormat.probe(gate, filename).label());
+            ContainerFile known = as(ImageFormat.probe(gate, filename).label());
             done = true;
             return known;
         } finally {
@@ -57,7 +57,7 @@ record Holder(String format, String filename, Opened opened, Graph graph, Gate g
         }
     }
 
-    /// The space that its file takes, or -1 if it is no file.
+    /// Returns the file's disk usage in bytes, or -1 if it is not a file.
     long allocatedBytes() {
         @Nullable Node node = opened.root();
         while (node != null && node.children().containsKey("file")) {

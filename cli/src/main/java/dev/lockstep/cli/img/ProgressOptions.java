@@ -2,8 +2,8 @@ package dev.lockstep.cli.img;
 
 import picocli.CommandLine.Option;
 
-/// The options that say how much a command that takes long tells.
-final class Telling {
+/// The `--progress` and `--quiet` options of long-running commands.
+final class ProgressOptions {
     @Option(
             names = {"-p", "--progress"},
             description = "Show progress.")
@@ -18,7 +18,7 @@ final class Telling {
         return quiet;
     }
 
-    /// Whether its progress is shown.
+    /// Returns whether progress is shown.
     boolean progress() {
         return progress && !quiet;
     }
