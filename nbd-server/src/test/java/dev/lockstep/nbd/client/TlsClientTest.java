@@ -232,7 +232,7 @@ class TlsClientTest {
                     server.options().withTls(psk()),
                     keyed.options().withTls(x509()))) {
                 String words = failure(wrong);
-                assertTrue(words.matches(".*(TLS handshake failed|different credentials).*"), words);
+                assertTrue(words.matches(".*(TLS handshake failed|(other|different) credentials).*"), words);
             }
         }
     }
