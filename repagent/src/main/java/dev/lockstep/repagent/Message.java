@@ -152,7 +152,7 @@ public sealed interface Message {
     /// Ends a failback: the agent's disks are current again, and nothing is stale.
     record Handover(UUID generation) implements Message {}
 
-    /// The last message of an agent that is stopping, sent once all its writes are acknowledged.
+    /// The last message of an agent that is stopping or is about to reconnect.
     record AgentShutdown() implements Message {}
 
     private static void checkRange(long offsetSectors, long sizeSectors) {

@@ -262,7 +262,12 @@ public final class Agent implements DiskAgent {
     private void reconnect(String reason) {
         if (session != null) {
             plannedDisconnect = reason;
-            disconnect();
+            if (problem.isEmpty()) {
+                // The hub then logs no warning.
+                outgoing.send(new AgentShutdown());
+            } else {
+                disconnect();
+            }
         }
     }
 

@@ -85,9 +85,9 @@ final class StateReporter {
             case AWAY -> "not connected to the hub %s: %s".formatted(status.hub(), status.problem());
             case RETURNING -> "the hub has started a failback";
             case SYNCHRONISING ->
-                status.problem().isEmpty()
-                        ? "%d KiB are out of sync".formatted(status.staleBytes() >> 10)
-                        : status.problem();
+                status.staleBytes() == 0
+                        ? "a volume has been resized"
+                        : "%d KiB are out of sync".formatted(status.staleBytes() >> 10);
             case BEHIND -> "the hub's newest recovery point is %d s old".formatted(status.behindMillis() / 1000);
             case PROTECTED -> "the hub %s is in sync".formatted(status.hub());
         };

@@ -172,7 +172,7 @@ final class ProtectedMachine implements Closeable {
         Disconnect why = new Disconnect("the connection to the agent failed", false);
         try {
             joined.run();
-            why = new Disconnect("the agent has stopped", true);
+            why = new Disconnect("the agent has disconnected cleanly", true);
             return null;
         } catch (IOException e) {
             why = new Disconnect("the connection to the agent ended: " + e.getMessage(), false);
