@@ -21,10 +21,9 @@ import dev.lockstep.block.qcow2.table.Tables;
 import java.nio.ByteBuffer;
 import java.util.List;
 
-/// Makes an image one of another version, or with other features. What is not possible is refused
-/// before anything changes; what is, is one change of the header, after an image of version 2 has
-/// got along without what that does not know: zero clusters and bitmaps. Those of snapshots may
-/// leave leaks behind.
+/// Changes an image's version or features. Invalid requests are rejected before anything changes. A
+/// downgrade first removes zero clusters and bitmaps, which version 2 lacks; zero clusters in snapshots
+/// may leave leaks. The change itself is one header update.
 final class Amender {
     private static final int STEP_BYTES = 2 << 20;
 
@@ -91,7 +90,7 @@ final class Amender {
         }
     }
 
-    /// Refuses what version 2 does not know.
+    /// Rejects features that version 2 does not have.
     private void checkOld(Header before) throws BlockException {
         String no = "cannot downgrade to version 2: ";
         require(!before.has(Feature.EXTERNAL_DATA), no + "it has an external data file");
@@ -114,7 +113,8 @@ final class Amender {
         }
     }
 
-    /// In a snapshot, only what needs no new place goes: a zero cluster where nothing is below.
+    /// In a snapshot, a zero cluster can be removed only if there is no backing file, because nothing
+    /// can be allocated there.
     private void checkZeroClusters(String no, SnapshotEntry snapshot, long[] table) throws BlockException {
         for (long entry : table) {
             require(
@@ -127,8 +127,8 @@ final class Amender {
         return !L2Entry.isCompressed(entry) && (entry & L2Entry.ZERO) != 0;
     }
 
-    /// Images that share the table see the same in it as before, also after a crash. Places that
-    /// zero clusters kept are leaked: who shares them, and how, only a check knows.
+    /// Snapshots that share the table read the same data as before, even after a crash. Preallocated
+    /// clusters are leaked, because only a full check can determine their references.
     private void withoutZeroClusters(long offset, long[] table) throws BlockException {
         boolean changed = false;
         for (int index = 0; index < table.length; index++) {
@@ -156,7 +156,7 @@ final class Amender {
         }
     }
 
-    /// Version 2 has no way to say that they are up to date.
+    /// Version 2 has no autoclear bit to show that bitmaps are current.
     private void dropBitmaps() throws BlockException {
         DirtyBitmaps bitmaps = device.bitmaps();
         for (DirtyBitmap each : bitmaps.all()) {
@@ -167,8 +167,7 @@ final class Amender {
         device.storeBitmaps();
     }
 
-    /// Where nothing is below the image, what is not mapped reads as zeroes too; elsewhere zeroes
-    /// are written.
+    /// Without a backing file, zero clusters are deallocated. Otherwise zeroes are written.
     private void dropZeroClusters() throws BlockException {
         Gate gate = new Gate(device);
         ByteBuffer zeroes = ByteBuffer.allocate(STEP_BYTES);

@@ -2,18 +2,18 @@ package dev.lockstep.block.qcow2;
 
 import org.jspecify.annotations.Nullable;
 
-/// What is to become of an image that exists; null is as it was.
+/// The changes to make to an existing image. Null keeps the current value.
 ///
 /// @param version 2 or 3
-/// @param lazyRefcounts whether refcounts are kept lazily from now on
-/// @param dataFile by what name the external data file is recorded
-/// @param rawDataFile whether the external data file stays a raw image; it cannot become one
+/// @param lazyRefcounts whether to enable lazy refcounts
+/// @param dataFile the name to record for the external data file
+/// @param rawDataFile whether the external data file remains a raw image; cannot be turned on
 public record Amendment(
         @Nullable Integer version,
         @Nullable Boolean lazyRefcounts,
         @Nullable String dataFile,
         @Nullable Boolean rawDataFile) {
-    /// Another version and nothing else.
+    /// Returns an amendment that changes only the version.
     public static Amendment ofVersion(int version) {
         return new Amendment(version, null, null, null);
     }

@@ -5,11 +5,11 @@ import java.time.Duration;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 
-/// Drops from memory what was not used for a while (`cache-clean-interval`).
+/// Evicts unused cache entries periodically (`cache-clean-interval`).
 final class CacheCleaner {
     private final CountDownLatch stopped = new CountDownLatch(1);
 
-    /// Begins, until it is stopped; not at all if the interval is zero.
+    /// Starts the periodic eviction, unless the interval is zero.
     void start(Tables tables, Duration interval, String image) {
         if (interval.isPositive()) {
             Thread.ofVirtual().name("clean caches of " + image).start(() -> clean(tables, interval));

@@ -14,16 +14,15 @@ import java.util.Set;
 
 /// Zeroes and discards clusters by changing their mappings. The caller holds them exclusively.
 ///
-/// What is zeroed is so whatever will lie below the image one day: as in QEMU, it becomes zero
-/// clusters also where nothing is below and it reads as zeroes already. So does what a discard
-/// gives up; but where nothing is below, a discard leaves alone what has no place.
+/// As in QEMU, a zeroed range becomes zero clusters even without a backing file, so that a later
+/// backing file cannot show through. A discard does the same, except that it leaves unallocated
+/// clusters alone if there is no backing file.
 ///
-/// Version 2 has no zero clusters: there a cluster can be given up only in an image without a
-/// backing image, and everything else is left to the gate, which writes zeroes.
+/// Version 2 has no zero clusters. There, a cluster can be deallocated only if there is no backing
+/// file; otherwise the gate falls back to writing zeroes.
 ///
-/// An external data file that is a raw image holds at any time what the guest sees, so there the
-/// zeroes go to the file. The mappings stay: what they say is data is zero there, and the rest
-/// reads as zeroes as it did before.
+/// A raw external data file must always match the virtual disk, so zeroes are written to that file and
+/// the mappings do not change.
 final class ClusterEraser {
     private final Image image;
     private final Mappings mappings;
@@ -50,9 +49,9 @@ final class ClusterEraser {
         }
     }
 
-    /// Makes a range read as zeroes: whole clusters by their mapping, what is left by writing.
+    /// Zeroes a range: whole clusters through their mappings, and the rest by writing.
     ///
-    /// @param toEnd the range reaches to the end of the disk, and thereby of its last cluster
+    /// @param toEnd whether the range reaches the end of the disk, and so covers its last cluster
     void zero(long offset, long length, boolean toEnd, Set<WriteFlag> flags, ClusterWriter writer)
             throws BlockException {
         if (image.rawData()) {
@@ -69,7 +68,7 @@ final class ClusterEraser {
         zeroPart(last, end, false, unmap, writer);
     }
 
-    /// Zeroes a part of a subcluster, and by its mapping if all the rest of it reads as zeroes too.
+    /// Zeroes part of a subcluster. Uses the mapping if the rest of it already reads as zeroes.
     private void zeroPart(long from, long to, boolean toEnd, boolean unmap, ClusterWriter writer)
             throws BlockException {
         if (from == to) {
@@ -119,7 +118,7 @@ final class ClusterEraser {
         }
     }
 
-    /// Gives whole clusters up. They read as zeroes afterwards where that can be said.
+    /// Deallocates whole clusters. They then read as zeroes, if the format version allows it.
     void discard(long offset, long length) throws BlockException {
         if (image.rawData()) {
             image.data().zero(offset, length, image.discards() ? WriteFlag.UNMAP : WriteFlag.NONE);
@@ -145,13 +144,14 @@ final class ClusterEraser {
         }
     }
 
-    /// Whether it takes no space, or is to keep it.
+    /// Returns whether a discard has nothing to do: the cluster is unallocated, or must stay allocated.
     private boolean isGivenUp(Mapping.Zero zero) {
         return !zero.allocated() || image.keepsPlaces();
     }
 
-    /// Erases whole clusters whose entries are alike and lead to places in a row. Who holds a
-    /// cluster exclusively can discard a place that it keeps: whatever crashes, zeroes are right.
+    /// Erases whole clusters that have the same kind of entry and are contiguous in the file. A cluster
+    /// that stays allocated may be discarded in the file at once, because zeroes are correct after any
+    /// crash.
     private void erase(long start, long end, boolean unmap, Freed why) throws BlockException {
         Entry first = mappings.entry(start);
         mappings.change(start, end, (before, _) -> zeroed(before, unmap), why);
@@ -170,12 +170,12 @@ final class ClusterEraser {
         return keeps ? zero(before) : Entry.ZERO;
     }
 
-    /// Whether the place of what is given up stays its own (`discard-no-unref`).
+    /// Returns whether a discarded cluster stays allocated (`discard-no-unref`).
     private boolean keepsPlace(Entry before) {
         return image.keepsPlaces() && before.isOwned();
     }
 
-    /// The entry of a cluster that reads as zeroes and keeps its place.
+    /// Returns the entry for a preallocated zero cluster.
     private static Entry zero(Entry before) {
         return new Entry(before.word(), L2Entry.ALL_ZERO);
     }

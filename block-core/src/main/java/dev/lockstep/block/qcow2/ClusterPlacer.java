@@ -14,9 +14,9 @@ import dev.lockstep.block.qcow2.table.HostRange;
 import dev.lockstep.block.qcow2.table.Mappings;
 import dev.lockstep.block.qcow2.table.Tables;
 
-/// Gives clusters their place before they are written, which nobody notices: what reads as zeroes
-/// is mapped to clusters that were never used and read as zeroes too. So there is no data that
-/// would have to be written first, and the writes that come are writes in place.
+/// Allocates clusters ahead of writes. Ranges that read as zeroes are mapped to unused clusters that
+/// also read as zeroes. The contents therefore do not change, no data has to be written first, and
+/// later writes are in place.
 final class ClusterPlacer {
     private final Image image;
     private final Tables tables;
@@ -30,8 +30,8 @@ final class ClusterPlacer {
         geometry = tables.geometry();
     }
 
-    /// Returns whether all of it has its place now. In an encrypted image no cluster reads as
-    /// zeroes before it is written.
+    /// Returns whether the whole range is now allocated. In an encrypted image, an unwritten cluster
+    /// never reads as zeroes.
     boolean place(long offset, long length) throws BlockException {
         if (image.isEncrypted()) {
             return false;
@@ -60,9 +60,9 @@ final class ClusterPlacer {
         }
     }
 
-    /// Maps clusters that read as zeroes to others that do.
+    /// Maps clusters that read as zeroes to unused host clusters.
     ///
-    /// @return how many it was possible for
+    /// @return the number of clusters mapped
     private long map(long start, long count) throws BlockException {
         Allocated found = allocate(start, count);
         HostRange range = found.range();
@@ -80,8 +80,8 @@ final class ClusterPlacer {
         return range.count();
     }
 
-    /// In an external data file each cluster has its place. What was given up may still be there,
-    /// but not in a raw one, which is what the guest sees.
+    /// In an external data file each cluster has a fixed offset. Discarded data may still be there,
+    /// unless the file is raw.
     private Allocated allocate(long guest, long count) throws BlockException {
         if (!image.dataElsewhere()) {
             return tables.refcounts().allocate(count);
@@ -92,7 +92,7 @@ final class ClusterPlacer {
         return new Allocated(new HostRange(geometry.cluster(guest), count), true);
     }
 
-    /// With extended entries a subcluster stays what it was until it is written.
+    /// With extended L2 entries, a subcluster keeps its state until it is written.
     private Entry placed(Entry before, long host) {
         return geometry.extended() ? new Entry(host | L2Entry.COPIED, before.bitmap()) : Entry.data(host);
     }

@@ -15,12 +15,11 @@ import dev.lockstep.block.qcow2.table.Mappings;
 import dev.lockstep.block.qcow2.table.Tables;
 import java.nio.ByteBuffer;
 
-/// Writes to clusters that cannot be written in place. The caller holds them exclusively.
+/// Performs allocating writes. The caller holds the clusters exclusively.
 ///
-/// New clusters are written whole as far as they are mapped: what the request does not cover is
-/// copied from what was there before, unless both that and the new cluster are known to be zero.
-/// With extended entries, only the subclusters that are touched are mapped where the cluster had no
-/// place before.
+/// The mapped part of a new cluster is written completely. What the request does not cover is copied
+/// from the old contents, unless both they and the new cluster are known to be zero. With extended L2
+/// entries, a previously unallocated cluster maps only the subclusters that are written.
 final class ClusterWriter {
     private final Image image;
     private final Tables tables;
@@ -54,9 +53,9 @@ final class ClusterWriter {
         }
     }
 
-    /// Writes some of the buffer, at least a byte.
+    /// Writes at least one byte of the buffer.
     ///
-    /// @param alike how many bytes from there on are mapped alike
+    /// @param alike the number of bytes from `offset` that have the same mapping
     private void writeNew(long offset, long alike, ByteBuffer source) throws BlockException {
         Entry entry = mappings.entry(offset);
         long start = geometry.clusterStart(offset);
@@ -96,30 +95,30 @@ final class ClusterWriter {
         return image.isEncrypted() ? new Allocated(found.range(), false) : found;
     }
 
-    /// How many clusters in a row need a place.
+    /// Returns the number of consecutive clusters that need to be allocated.
     private long clustersToPlace(long offset, int length) throws BlockException {
         long start = geometry.clusterStart(offset);
         long end = mappings.firstOwned(start, geometry.clusterEnd(offset + length));
         return (end - start) >> geometry.clusterBits();
     }
 
-    /// Some of a request, and the clusters that take it.
+    /// Part of a request, with the clusters allocated for it.
     ///
-    /// @param from where it begins on the guest's disk
-    /// @param to where it ends, exclusive
-    /// @param start the beginning of its first cluster
-    /// @param host where that cluster lies
-    /// @param fresh whether the clusters there are known to be zero
+    /// @param from its guest offset
+    /// @param to its end, exclusive
+    /// @param start the guest offset of its first cluster
+    /// @param host the file offset of that cluster
+    /// @param fresh whether the allocated clusters are known to be zero
     private record Piece(long from, long to, long start, long host, boolean fresh) {
         long host(long guest) {
             return host + guest - start;
         }
     }
 
-    /// What of a piece's clusters has been written: `[from, to)` of the guest's disk.
+    /// The guest range `[from, to)` that has been written to a piece's clusters.
     private record Filled(long from, long to) {}
 
-    /// Writes a piece together with what is around it.
+    /// Writes a piece together with its copy-on-write head and tail.
     private Filled put(Piece piece, Entry firstBefore, ByteBuffer source) throws BlockException {
         long lastCluster = geometry.clusterStart(piece.to() - 1);
         Entry lastBefore = lastCluster == piece.start() ? firstBefore : mappings.entry(lastCluster);
@@ -146,8 +145,8 @@ final class ClusterWriter {
         return new Filled(fillFrom, fillTo);
     }
 
-    /// Whether the subclusters that are not touched stay what they are. Not so where the cluster
-    /// has a place that it shares, or is compressed: there everything is copied.
+    /// Returns whether untouched subclusters keep their state. A shared or compressed cluster is copied
+    /// completely instead.
     private boolean keepsParts(Entry before) {
         return geometry.extended() && !before.isCompressed() && (before.isOwned() || before.host() == 0);
     }
@@ -166,7 +165,7 @@ final class ClusterWriter {
         }
     }
 
-    /// Copies what the guest sees at a range to the range's new place.
+    /// Copies a range of the virtual disk to its newly allocated cluster.
     private void copy(Piece piece, long from, long to) throws BlockException {
         ByteBuffer buffer = CopyBuffers.take();
         try {
@@ -193,7 +192,7 @@ final class ClusterWriter {
                 Freed.OTHER);
     }
 
-    /// The new entry of a cluster.
+    /// Returns the new L2 entry of a cluster.
     private Entry mapped(Entry before, long cluster, long host, Filled filled) {
         if (!geometry.extended() || !keepsParts(before)) {
             return Entry.data(host);

@@ -15,9 +15,9 @@ import dev.lockstep.block.qcow2.table.HostRange;
 import dev.lockstep.block.qcow2.table.Tables;
 import java.nio.ByteBuffer;
 
-/// Stores clusters compressed, one behind the other without gaps, so that several share a cluster
-/// of the file. Compressing holds no lock. What was there before is given up like any cluster that
-/// is replaced; QEMU refuses to compress over what is allocated.
+/// Writes compressed clusters back to back, so that several share one host cluster. Compression holds
+/// no lock. Unlike in QEMU, an allocated cluster may be overwritten; it is freed like any other
+/// replaced cluster.
 final class CompressedWriter {
     private final Tables tables;
     private final Image image;
@@ -35,7 +35,7 @@ final class CompressedWriter {
 
     /// Compresses a cluster, which may be short at the end of the disk.
     ///
-    /// @param device takes it as it is if it does not shrink, and is told of it
+    /// @param device receives the data uncompressed if it does not shrink, and is notified of the write
     Compressed compress(long offset, ByteBuffer source, Qcow2Device device) throws BlockException {
         ByteBuffer plain = source.slice();
         CompressedClusters.Result result = compressed.compress(source);

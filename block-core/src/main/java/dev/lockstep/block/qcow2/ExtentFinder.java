@@ -13,12 +13,11 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Tells what ranges of an image are made of.
+/// Computes block status.
 ///
-/// Clusters may lie in holes of the file, as they do where only metadata was preallocated: they
-/// read as zeroes. Asking the file about each cluster would make most images slow to look through
-/// for nothing. So it is found out once, as QEMU does, whether more clusters are in use than the
-/// file has data for.
+/// With metadata preallocation, allocated clusters may lie in holes of the file and read as zeroes.
+/// Querying the file for every cluster would slow down all other images. As in QEMU, the file is
+/// therefore queried only if a one-time check finds more allocated clusters than data in the file.
 final class ExtentFinder {
     private static final Logger LOG = LoggerFactory.getLogger(ExtentFinder.class);
 
@@ -29,7 +28,7 @@ final class ExtentFinder {
         this.image = image;
     }
 
-    /// The extents from `offset` on. Called between entering and leaving.
+    /// Returns the extents from `offset` on. The caller has entered an epoch.
     List<Extent> find(long offset, long length) throws BlockException {
         Extents found = new Extents(offset, image.backing());
         for (long end = offset + length; found.end() < end && !found.isFull(); ) {
@@ -78,7 +77,7 @@ final class ExtentFinder {
         return data;
     }
 
-    /// Where the beginning of a range lies.
+    /// Returns the file offset of the start of a range.
     Place locate(long offset, long length) throws BlockException {
         Mapping found = image.tables().mappings().lookup(offset, length);
         long position = switch (found) {
@@ -90,7 +89,7 @@ final class ExtentFinder {
         return new Place(found.length(), position, image.dataElsewhere() ? "data-file" : "file");
     }
 
-    /// Where a subcluster would lie that is not allocated while its cluster is, or -1.
+    /// Returns the file offset reserved for an unallocated subcluster of an allocated cluster, or -1.
     private long reserved(long offset) throws BlockException {
         long host = image.tables().mappings().entry(offset).host();
         return host == 0 ? -1 : host + offset - image.tables().geometry().clusterStart(offset);

@@ -13,13 +13,13 @@ import dev.lockstep.block.qcow2.table.Mapping;
 import dev.lockstep.block.qcow2.table.Tables;
 import java.nio.ByteBuffer;
 
-/// What an open image consists of, and reading it.
+/// The components of an open image, and its read path.
 ///
-/// @param data where clusters lie: the image's file, or its external data file
-/// @param discards whether what a guest gives up is discarded in the file that it lies in
-/// @param keepsPlaces whether it keeps its place there
-/// @param compressed those of its clusters that are compressed
-/// @param backing what is read where the image has nothing
+/// @param data the file that holds guest data: the image file or its external data file
+/// @param discards whether guest discards are passed to that file
+/// @param keepsPlaces whether discarded clusters stay allocated
+/// @param compressed reads compressed clusters
+/// @param backing supplies the unallocated ranges
 record Image(
         Tables tables,
         HostFile data,
@@ -27,28 +27,27 @@ record Image(
         boolean keepsPlaces,
         CompressedClusters compressed,
         Backing backing) {
-    /// Whether clusters lie in an external data file, each where the guest sees it.
+    /// Returns whether guest data is in an external data file, at its guest offsets.
     boolean dataElsewhere() {
         return tables.header().current().has(Feature.EXTERNAL_DATA);
     }
 
-    /// Whether the external data file is a raw image too, which holds at any time what the guest
-    /// sees.
+    /// Returns whether the external data file is also a valid raw image of the disk.
     boolean rawData() {
         return dataElsewhere() && tables.header().current().has(Feature.RAW_EXTERNAL);
     }
 
-    /// Whether clusters are encrypted, so that zeroes in the file are none to the guest.
+    /// Returns whether clusters are encrypted, so that zeroes in the file are not zeroes to the guest.
     boolean isEncrypted() {
         return tables.header().current().encryption() != null;
     }
 
-    /// Whether another image lies below this one, however short.
+    /// Returns whether there is a backing image, of any size.
     boolean hasBacking() {
         return backing.gate() != null;
     }
 
-    /// Fills the buffer from the guest's bytes at `offset` on. Called between entering and leaving.
+    /// Fills the buffer from the guest offset `offset`. The caller has entered an epoch.
     void read(long offset, ByteBuffer target) throws BlockException {
         int end = target.limit();
         while (target.hasRemaining()) {
@@ -122,7 +121,7 @@ record Image(
         return zeroBytes(offset, length) == length;
     }
 
-    /// How many bytes from `offset` on are known to read as zeroes, at most `length`.
+    /// Returns how many bytes from `offset` on are known to read as zeroes, at most `length`.
     long zeroBytes(long offset, long length) throws BlockException {
         long end = offset + length;
         for (long at = offset; at < end; ) {
@@ -137,8 +136,7 @@ record Image(
         return length;
     }
 
-    /// Whether what lies between two positions is known to read as zeroes, also by what the images
-    /// below say, which may take a while.
+    /// Returns whether a range is known to read as zeroes. Queries the backing chain, and may block.
     boolean isHole(long from, long to) throws BlockException {
         for (long at = from; at < to; ) {
             Mapping found = tables.mappings().lookup(at, to - at);

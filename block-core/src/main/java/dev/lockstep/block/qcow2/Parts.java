@@ -24,7 +24,7 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// What an image is put together from when it is opened.
+/// Assembles the components of an image when it is opened.
 final class Parts {
     private static final Logger LOG = LoggerFactory.getLogger(Parts.class);
 
@@ -39,8 +39,7 @@ final class Parts {
         return Header.parse(head.flip(), file.size(), file.description());
     }
 
-    /// The header of an image that can be written to. One whose refcounts may be wrong, since it
-    /// was not closed, is repaired first.
+    /// Returns the header of an image that is safe to write. A dirty image is repaired first.
     static Header soundHeader(HostFile file) throws BlockException {
         Header header = header(file);
         if (header.has(Feature.CORRUPT)) {

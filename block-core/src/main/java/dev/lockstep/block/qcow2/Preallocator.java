@@ -8,12 +8,12 @@ import dev.lockstep.block.qcow2.layout.Geometry;
 import dev.lockstep.block.qcow2.table.Entry;
 import java.nio.ByteBuffer;
 
-/// Gives the end of a disk, which reads as zeroes, its place at once.
+/// Preallocates the end of a disk, which reads as zeroes.
 record Preallocator(Qcow2Device device, Image image) {
     /// A multiple of every cluster size.
     private static final int STEP_BYTES = 2 << 20;
 
-    /// @param from where the end begins
+    /// @param from the guest offset from which to preallocate
     void run(long from, Preallocation how) throws BlockException {
         Gate gate = new Gate(device);
         ByteBuffer zeroes = ByteBuffer.allocate(STEP_BYTES);
@@ -38,7 +38,7 @@ record Preallocator(Qcow2Device device, Image image) {
         gate.flush();
     }
 
-    /// Has the file system reserve space for clusters, which read as zeroes.
+    /// Reserves file system space for clusters that read as zeroes.
     private void reserve(long from, long end) throws BlockException {
         if (image.dataElsewhere()) {
             image.data().zero(from, end - from, WriteFlag.NONE);

@@ -39,15 +39,15 @@ import java.util.Set;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.jspecify.annotations.Nullable;
 
-/// A qcow2 image. See the package's description for how requests go together.
+/// An open qcow2 image. The package description explains the locking.
 ///
-/// A flush makes data and metadata durable. Closing writes the metadata too, so that an image which
-/// was closed has no leaks, but only a flush before makes that durable.
+/// A flush makes data and metadata durable. Closing also writes the metadata, so that a closed image
+/// has no leaks, but it is durable only after a flush.
 public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarget, Located, Placing, Layer, Bitmapped {
-    /// What one step of a long zero or discard locks and changes: some 128 slices of 4 KiB.
+    /// A long zero or discard request locks this many clusters at a time: about 128 L2 slices of 4 KiB.
     private static final long STEP_CLUSTERS = 1 << 16;
 
-    /// Requests need not be larger than this to be cheap, however large clusters are.
+    /// Requests of this size are efficient even if clusters are larger.
     private static final int PREFERRED_BYTES_MAX = 64 << 10;
 
     private final String description;
@@ -94,10 +94,10 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
 
     /// Opens an image.
     ///
-    /// @param file what the image lies in; it grows as the image does
-    /// @param backing what is read where the image has nothing, or null
-    /// @param dataFile the external data file, where the image says that it has one
-    /// @throws BlockException with one sentence that names the image and says what is wrong
+    /// @param file the image's file, which grows with the image
+    /// @param backing the backing image, or null
+    /// @param dataFile the external data file, if the image has one
+    /// @throws BlockException with a message that names the image and the cause
     public static Qcow2Device open(
             Gate file, @Nullable Gate backing, @Nullable Gate dataFile, Qcow2Options options, boolean readOnly)
             throws BlockException {
@@ -113,8 +113,8 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
         return device;
     }
 
-    /// Opens the disk as it was when a snapshot inside the image was taken. It can only be read,
-    /// and has the length that the disk has now, as with QEMU.
+    /// Opens an internal snapshot read-only. As in QEMU, it has the image's current size.
+    ///
     /// @throws BlockException as [#open]
     public static Qcow2Device openSnapshot(
             Gate file, @Nullable Gate backing, @Nullable Gate dataFile, Qcow2Options options, SnapshotEntry snapshot)
@@ -131,14 +131,14 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
         return new Qcow2Device(Parts.image(tables, new Backing(backing), options), header, true);
     }
 
-    /// Reads and checks the header of an image.
+    /// Reads and validates the header of an image.
     ///
-    /// @throws BlockException with one sentence that names the field that is wrong
+    /// @throws BlockException with a message that names the invalid field
     public static Header header(Gate file) throws BlockException {
         return Parts.header(HostFile.ofImage(file));
     }
 
-    /// The header as it is at this moment. Nothing is read.
+    /// Returns the current header, without I/O.
     public Header header() {
         return tables.header().current();
     }
@@ -148,7 +148,7 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
         return bitmaps.live();
     }
 
-    /// What is stored of the bitmaps at this moment.
+    /// Returns the bitmap directory as it is currently stored.
     public List<BitmapEntry> bitmapDirectory() throws BlockException {
         return bitmaps.directory();
     }
@@ -205,8 +205,8 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
         }
     }
 
-    /// What can be written in place is, without a lock; at the first byte that cannot, the rest is
-    /// locked.
+    /// Writes in place without a lock as far as possible. From the first cluster that needs allocation,
+    /// the rest of the range is locked.
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
         beforeChange();
@@ -278,13 +278,13 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
         }
     }
 
-    /// Is called before the disk's contents change, by requests that have not entered yet.
+    /// Called before the disk's contents change, and before the request enters an epoch.
     void beforeChange() throws BlockException {
         bitmaps.beforeWrite();
         tables.beforeChange();
     }
 
-    /// Tells the bitmaps what was written, or may have been.
+    /// Marks a range that was or may have been written in the dirty bitmaps.
     void record(long offset, long length) {
         bitmaps.mark(offset, length);
     }
@@ -358,7 +358,7 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
         return size;
     }
 
-    /// What becomes part of the disk reads as zeroes, whatever the backing file has there.
+    /// The new part of the disk reads as zeroes, even if the backing file has data there.
     @Override
     public void resize(long bytes) throws BlockException {
         Resizer resizer = new Resizer(image);
@@ -375,12 +375,12 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
         }
     }
 
-    /// Gives what is on the disk from a position on, where it reads as zeroes, its place at once.
+    /// Preallocates the disk from `from` to its end. That range must read as zeroes.
     public void preallocate(long from, Preallocation how) throws BlockException {
         new Preallocator(this, image).run(from, how);
     }
 
-    /// Makes the image one of another version, or with other features. No request is in flight.
+    /// Changes the image's version or features. No request may be in flight.
     public void amend(Amendment changes) throws BlockException {
         new Amender(this, image, Snapshots.of(tables).list()).run(changes);
     }
@@ -422,20 +422,20 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
         tables.commit();
     }
 
-    /// The internal snapshots. Where the header tells of none, nothing is read.
+    /// Returns the internal snapshots. Does no I/O if the header lists none.
     public List<SnapshotEntry> snapshots() throws BlockException {
         return header().snapshotCount() == 0 ? List.of() : Snapshots.of(tables).list();
     }
 
-    /// Makes an internal snapshot of the disk as it is. No request is in flight.
+    /// Creates an internal snapshot. No request may be in flight.
     public SnapshotEntry createSnapshot(String name, Instant now) throws BlockException {
         // What a machine's state was that another snapshot brought back is no part of this one.
         new Resizer(image).drop(size);
         return Snapshots.of(tables).create(name, now);
     }
 
-    /// Makes the disk what it was when a snapshot was made, which is named by its id or else its
-    /// name, also in its length. No request is in flight.
+    /// Reverts the disk's contents and size to a snapshot, found by ID or else by name. No request may
+    /// be in flight.
     public SnapshotEntry applySnapshot(String idOrName) throws BlockException {
         beforeChange();
         Snapshots table = Snapshots.of(tables);
@@ -451,7 +451,7 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
         return applied;
     }
 
-    /// Deletes the first internal snapshot of a name. No request is in flight.
+    /// Deletes the first internal snapshot with this name. No request may be in flight.
     public SnapshotEntry deleteSnapshot(String name) throws BlockException {
         return Snapshots.of(tables).delete(name);
     }

@@ -7,24 +7,24 @@ import dev.lockstep.block.crypto.SectorCipher;
 import java.time.Duration;
 import org.jspecify.annotations.Nullable;
 
-/// How a qcow2 image is used, with QEMU's names and defaults. Sizes that are [#UNSAID] follow from
-/// the image, see [#caches].
+/// The runtime options of a qcow2 image, with QEMU's names and defaults. Sizes that are [#UNSAID] are
+/// derived from the image; see [#caches].
 ///
-/// @param lazyRefcounts whether counts of references may be out of date on disk while the image is
-///     open, which is then marked dirty
-/// @param passDiscardRequest whether what a guest discards, or zeroes and does not need, is
-///     discarded in the image's file
-/// @param passDiscardSnapshot whether what deleting or applying a snapshot frees is
-/// @param passDiscardOther whether what becomes free otherwise is, such as a cluster that another
-///     took the place of; but what a shorter disk frees always is
-/// @param discardNoUnref whether what a guest discards keeps its place in the file, and only reads
-///     as zeroes, so that the file does not become fragmented; not in version 2
-/// @param cacheBytes what all caches may hold
-/// @param l2CacheBytes what the cache of L2 tables may hold
-/// @param l2CacheEntryBytes how much of an L2 table is cached at once
-/// @param refcountCacheBytes what the cache of refcount blocks may hold
-/// @param cacheCleanInterval what was not used for so long leaves the caches; zero is never
-/// @param cipher what the clusters of an encrypted image are encrypted with; null for any other
+/// @param lazyRefcounts whether refcounts on disk may be stale while the image is open and marked dirty
+/// @param passDiscardRequest whether clusters freed by a guest's discard or unmapping zero write are
+///     discarded in the file
+/// @param passDiscardSnapshot whether clusters freed by deleting or applying a snapshot are discarded
+///     in the file
+/// @param passDiscardOther whether clusters freed for other reasons, such as copy-on-write, are
+///     discarded in the file. Clusters freed by shrinking always are
+/// @param discardNoUnref whether discarded clusters stay allocated and only read as zeroes, which
+///     avoids fragmentation; version 3 only
+/// @param cacheBytes the total size of the caches
+/// @param l2CacheBytes the size of the L2 cache
+/// @param l2CacheEntryBytes the size of one cached L2 slice
+/// @param refcountCacheBytes the size of the refcount cache
+/// @param cacheCleanInterval entries unused for this long are evicted; zero disables this
+/// @param cipher the cipher of an encrypted image, otherwise null
 public record Qcow2Options(
         LazyRefcounts lazyRefcounts,
         boolean passDiscardRequest,
@@ -38,10 +38,10 @@ public record Qcow2Options(
         Duration cacheCleanInterval,
         @Nullable SectorCipher cipher)
         implements CipherBridge {
-    /// Stands for a size that nobody named.
+    /// Marks a size as not specified.
     public static final long UNSAID = -1;
 
-    /// What all options are if nobody says otherwise, and discards are not asked for.
+    /// The default options, without discards.
     public static final Qcow2Options DEFAULTS = new Qcow2Options(
             LazyRefcounts.AS_IN_IMAGE,
             false,
@@ -55,7 +55,7 @@ public record Qcow2Options(
             Duration.ofMinutes(10),
             null);
 
-    /// With clusters of 64 KiB enough for 256 GiB of disk: an entry of 8 bytes a cluster.
+    /// Maps 256 GiB with 64 KiB clusters, at 8 bytes per cluster.
     private static final long L2_CACHE_DEFAULT_MAX = 32 << 20;
 
     private static final long L2_CACHE_TABLES_MIN = 2;
@@ -64,20 +64,20 @@ public record Qcow2Options(
 
     private static final long L2_CACHE_ENTRY_MIN = 512;
 
-    /// A page: what a miss reads, and what a commit writes for a single changed mapping.
+    /// One page: the unit that a cache miss reads and that a commit writes for one changed mapping.
     private static final long L2_CACHE_ENTRY_DEFAULT_MAX = 4096;
 
-    /// Whether counts of references are kept lazily.
+    /// Whether lazy refcounts are used.
     public enum LazyRefcounts {
-        /// If the image has the feature.
+        /// If the image has the feature bit.
         AS_IN_IMAGE,
-        /// Yes.
+        /// Always.
         ON,
-        /// No.
+        /// Never.
         OFF
     }
 
-    /// The same for an encrypted image.
+    /// Returns a copy with the cipher of an encrypted image.
     public Qcow2Options with(SectorCipher unlocked) {
         return new Qcow2Options(
                 lazyRefcounts,
@@ -95,24 +95,23 @@ public record Qcow2Options(
 
     /// The sizes of an image's caches.
     ///
-    /// @param l2Bytes what the cache of L2 tables may hold, at least two entries
-    /// @param l2EntryBytes how much of an L2 table is one entry of the cache, a power of two up to
-    ///     a cluster
-    /// @param refcountBytes what the cache of refcount blocks may hold, at least four clusters
+    /// @param l2Bytes the size of the L2 cache, at least two slices
+    /// @param l2EntryBytes the size of an L2 slice, a power of two up to the cluster size
+    /// @param refcountBytes the size of the refcount cache, at least four clusters
     public record Caches(long l2Bytes, int l2EntryBytes, long refcountBytes) {}
 
-    /// What the caches of an image hold.
+    /// Computes the cache sizes for an image.
     ///
-    /// All of a disk takes `size / clusterBytes * l2EntryBytes` of L2 tables: 128 KiB a GiB with
-    /// clusters of 64 KiB. So much is cached unless it is more than 32 MiB or than was allowed; a
-    /// cache larger than that would never be full. Refcount blocks are four clusters, since they
-    /// are used in order. Of a total, L2 tables take what they can use and refcounts the rest, but
-    /// their four clusters first.
+    /// Mapping the whole disk takes `size / clusterBytes * l2EntryBytes` of L2 tables, which is 128 KiB
+    /// per GiB with 64 KiB clusters. The L2 cache has that size, up to the configured limit or 32 MiB.
+    /// The refcount cache has four clusters, because refcount blocks are used sequentially. If a total
+    /// is given, the refcount cache gets four clusters first, the L2 cache gets what it can use, and
+    /// the refcount cache gets the rest.
     ///
-    /// @param size of the disk, in bytes
-    /// @param clusterBytes of the image
-    /// @param l2EntryBytes of the image's L2 tables: 8, or 16 with subclusters
-    /// @throws BlockException if the sizes contradict each other
+    /// @param size the virtual disk size in bytes
+    /// @param clusterBytes the cluster size
+    /// @param l2EntryBytes the size of an L2 entry: 8, or 16 with subclusters
+    /// @throws BlockException if the configured sizes conflict
     public Caches caches(long size, int clusterBytes, int l2EntryBytes) throws BlockException {
         long clusters = (size + clusterBytes - 1) / clusterBytes;
         long useful = (clusters * l2EntryBytes + clusterBytes - 1) / clusterBytes * clusterBytes;

@@ -13,7 +13,7 @@ import dev.lockstep.block.qcow2.table.HostRange;
 import dev.lockstep.block.qcow2.table.Tables;
 import java.util.Arrays;
 
-/// What becoming longer or shorter means for the tables of an image. No request is in flight.
+/// Updates an image's tables for a resize. No request may be in flight.
 final class Resizer {
     private static final int SECTOR_BYTES = 512;
 
@@ -27,7 +27,7 @@ final class Resizer {
         geometry = tables.geometry();
     }
 
-    /// Says in one sentence why the disk cannot become so long, if it cannot.
+    /// Fails if the disk cannot have this size.
     void check(long bytes) throws BlockException {
         Header header = tables.header().current();
         require(
@@ -50,7 +50,7 @@ final class Resizer {
         }
     }
 
-    /// Makes the L1 table, and an external data file, long enough. Comes after [#drop].
+    /// Grows the L1 table and any external data file. Called after [#drop].
     void makeRoom(long before, long bytes) throws BlockException {
         if (image.dataElsewhere()) {
             image.data().grow(bytes);
@@ -84,10 +84,10 @@ final class Resizer {
         }
     }
 
-    /// Gives L1 entries that have none their L2 tables, which map each cluster to where the guest
-    /// sees it: in a raw external data file all of them are data.
+    /// Creates the missing L2 tables for a raw external data file, mapping each cluster to its guest
+    /// offset.
     ///
-    /// @param clusters how many the disk has
+    /// @param clusters the number of clusters in the disk
     private void mapWhere(int first, int end, long clusters) throws BlockException {
         long place = tables.allocate(end - first);
         TableWriter out = new TableWriter(tables.file().gate(), place);
@@ -103,9 +103,8 @@ final class Resizer {
         writeL1(l1, first, end);
     }
 
-    /// Gives everything up that lies beyond a length. There is more than the disk: behind it lies
-    /// the state of a virtual machine, if a snapshot that has one was gone back to. No table
-    /// differs from the file afterwards.
+    /// Frees everything past `bytes`. That includes any VM state, which lies past the end of the disk
+    /// after a snapshot with state was applied. All tables are written when it returns.
     void drop(long bytes) throws BlockException {
         long end = tables.header().current().l1Entries() * geometry.l2Coverage();
         for (long at = geometry.clusterEnd(bytes); at < end; ) {
@@ -133,7 +132,7 @@ final class Resizer {
         }
     }
 
-    /// Puts an L1 table in place of the one in use, which differs in some entries alone.
+    /// Replaces the active L1 table with one that differs only in the entries from `first` to `end`.
     private void writeL1(long[] l1, int first, int end) throws BlockException {
         long start = tables.header().current().l1Offset() + (long) first * Long.BYTES;
         tables.file().write(start, HostFile.bytes(Arrays.copyOfRange(l1, first, end)));
@@ -142,7 +141,7 @@ final class Resizer {
         tables.guard();
     }
 
-    /// Has the header tell the new length.
+    /// Writes the new size to the header.
     void publish(long bytes) throws BlockException {
         tables.commit();
         tables.header().update(header -> header.withSize(bytes));

@@ -9,11 +9,11 @@ import java.util.List;
 import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 
-/// A bitmap directory in an image.
+/// An image's bitmap directory.
 ///
-/// @param offset where it lies; 0 if it is nowhere, since it has no entries
+/// @param offset its file offset, or 0 if it is empty and not stored
 record Directory(long offset, List<BitmapEntry> entries) {
-    /// That of an image without bitmaps.
+    /// The directory of an image without bitmaps.
     static final Directory NONE = new Directory(0, List.of());
 
     Directory {
@@ -23,7 +23,7 @@ record Directory(long offset, List<BitmapEntry> entries) {
         }
     }
 
-    /// The entry whose table lies there, or null.
+    /// Returns the entry with this bitmap table offset, or null.
     @Nullable
     BitmapEntry find(long tableOffset) {
         return entries.stream()
@@ -32,7 +32,7 @@ record Directory(long offset, List<BitmapEntry> entries) {
                 .orElse(null);
     }
 
-    /// The same with all but some of them in use.
+    /// Returns a copy in which all entries that do not match `but` are flagged as in use.
     Directory inUse(Predicate<BitmapEntry> but) {
         return new Directory(
                 offset,
@@ -41,7 +41,7 @@ record Directory(long offset, List<BitmapEntry> entries) {
                         .toList());
     }
 
-    /// Returns this one, after it was written, durably, where another lay, if they differ.
+    /// Durably writes this directory over `before` if they differ, and returns it.
     Directory replacing(Directory before, HostFile file) throws BlockException {
         if (!equals(before)) {
             write(file);
@@ -58,7 +58,7 @@ record Directory(long offset, List<BitmapEntry> entries) {
         return BitmapEntry.encodeDirectory(entries);
     }
 
-    /// What the header says of it.
+    /// Returns the header extension that points to this directory.
     @Nullable
     BitmapsExtension extension() {
         return offset == 0

@@ -20,9 +20,9 @@ import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 
-/// Keeps the persistent bitmaps of an open image in the image.
+/// Loads and stores the persistent bitmaps of an open image.
 ///
-/// What stores them is called while no request is in flight that writes.
+/// The methods that store bitmaps require that no write is in flight.
 public final class ImageBitmaps implements BitmapKeeper {
     /// Even an empty bitmap needs about 1/2000 of its size in memory.
     private static final long ALL_BITMAPS_BYTES_MAX = 1L << 40;
@@ -31,15 +31,15 @@ public final class ImageBitmaps implements BitmapKeeper {
     private final Header header;
     private final DirtyBitmaps bitmaps;
 
-    /// Guards: reading the directory once.
+    /// Guards: loading the directory.
     private final ReentrantLock reading = new ReentrantLock();
 
     private volatile boolean loaded;
 
-    /// What the directory in the file tells of.
+    /// The directory as it is stored in the file.
     private volatile Directory directory = Directory.NONE;
 
-    /// One that the header may name instead, since replacing the other has failed.
+    /// A second directory that the header may point to, after a failed replacement.
     private Directory doubtful = Directory.NONE;
 
     private ImageBitmaps(HostFile file, Header header) {
@@ -48,11 +48,11 @@ public final class ImageBitmaps implements BitmapKeeper {
         bitmaps = new DirtyBitmaps(file.description(), header.size(), header.clusterBytes(), this);
     }
 
-    /// Those of an image. Of one that is not written to nothing is read before somebody asks.
+    /// Returns the bitmaps of an image. For a read-only image, the directory is loaded on demand.
     ///
-    /// @param file the image
-    /// @param writable whether the disk can be written to, so that bitmaps have to record that
-    /// @throws BlockException if the directory is not possible
+    /// @param file the image's file
+    /// @param writable whether the disk is writable, so that bitmaps must record writes
+    /// @throws BlockException if the directory is invalid
     public static ImageBitmaps of(HostFile file, Header header, boolean writable) throws BlockException {
         ImageBitmaps all = new ImageBitmaps(file, header);
         if (writable) {
@@ -97,9 +97,9 @@ public final class ImageBitmaps implements BitmapKeeper {
                 && (entry.extraDataCompatible() || !entry.extraData().hasRemaining());
     }
 
-    /// The bitmaps themselves.
+    /// Returns the in-memory bitmaps.
     ///
-    /// @throws BlockException if the directory is not possible
+    /// @throws BlockException if the directory is invalid
     public DirtyBitmaps live() throws BlockException {
         reading.lock();
         try {
@@ -112,20 +112,20 @@ public final class ImageBitmaps implements BitmapKeeper {
         }
     }
 
-    /// What is stored of them at this moment.
+    /// Returns the directory as it is currently stored.
     ///
-    /// @throws BlockException if the directory is not possible
+    /// @throws BlockException if the directory is invalid
     public List<BitmapEntry> directory() throws BlockException {
         DirtyBitmaps _ = live();
         return directory.entries();
     }
 
-    /// Reads nothing any more, since the image is closed.
+    /// Prevents loading after the image is closed.
     public void close() {
         loaded = true;
     }
 
-    /// Marks what was written, or may have been.
+    /// Marks a range that was or may have been written.
     public void mark(long offset, long length) {
         bitmaps.mark(offset, length);
     }
@@ -167,23 +167,23 @@ public final class ImageBitmaps implements BitmapKeeper {
         say(this::staysAsKept);
     }
 
-    /// Whether something may be written to the disk at once, as [DirtyBitmaps#isReady] has it.
+    /// See [DirtyBitmaps#isReady].
     public boolean isReady() {
         return bitmaps.isReady();
     }
 
-    /// Is called before something is written to the disk.
+    /// Must be called before a write to the disk.
     public void beforeWrite() throws BlockException {
         bitmaps.beforeWrite();
     }
 
-    /// Says of all but some that they are in use.
+    /// Durably flags the bitmaps that do not match `but` as in use.
     private void say(Predicate<BitmapEntry> but) throws BlockException {
         directory = directory.inUse(but).replacing(directory, file);
         doubtful = doubtful.inUse(_ -> false).replacing(doubtful, file);
     }
 
-    /// Whether a bitmap stays as the directory has it although the disk is written to.
+    /// Returns whether a stored bitmap is unaffected by writes to the disk.
     private boolean staysAsKept(BitmapEntry entry) {
         return bitmaps.all().stream()
                 .anyMatch(bitmap -> bitmap.stored() instanceof StoredBits stored
@@ -192,17 +192,17 @@ public final class ImageBitmaps implements BitmapKeeper {
                         && !bitmap.isEnabled());
     }
 
-    /// What gives the disk another length.
+    /// An action that resizes the disk.
     @FunctionalInterface
     public interface Resizing {
-        /// Does it, and has the header tell of it.
+        /// Resizes the disk and updates the header.
         void run() throws BlockException;
     }
 
-    /// Goes with a disk that gets another length. Says on disk that all are in use before: after a
-    /// crash their tables may not go with the disk. Nothing is recorded meanwhile.
+    /// Resizes the bitmaps together with the disk. All are first flagged as in use, because after a
+    /// crash their tables might not match the disk size. Nothing is recorded during the resize.
     ///
-    /// @throws BlockException also if one is inconsistent, as in QEMU
+    /// @throws BlockException also if a bitmap is inconsistent, as in QEMU
     public void follow(Tables tables, Resizing resizing) throws BlockException {
         for (DirtyBitmap bitmap : bitmaps.all()) {
             ClusterBitmap _ = bitmap.bits();
@@ -216,7 +216,7 @@ public final class ImageBitmaps implements BitmapKeeper {
         store(tables);
     }
 
-    /// Stores what was marked and what was edited, durably, and says that nothing is in use.
+    /// Durably stores all marks and edits, and clears the in-use flags.
     public void store(Tables tables) throws BlockException {
         List<DirtyBitmap> kept =
                 bitmaps.all().stream().filter(DirtyBitmap::isPersistent).toList();
@@ -234,7 +234,7 @@ public final class ImageBitmaps implements BitmapKeeper {
         bitmaps.stored();
     }
 
-    /// Stores marks in addition to bits that are stored.
+    /// Merges new marks into the stored bits.
     private void storeMarks(Tables tables, List<DirtyBitmap> kept) throws BlockException {
         record Pending(StoredBits bits, ByteBuffer table) {}
         List<Pending> pending = new ArrayList<>();
@@ -282,7 +282,7 @@ public final class ImageBitmaps implements BitmapKeeper {
         free(tables, before);
     }
 
-    /// Gives up what the present directory does not refer to any more.
+    /// Frees what the current directory no longer references.
     private void free(Tables tables, Directory before) throws BlockException {
         for (BitmapEntry gone : before.entries()) {
             if (directory.find(gone.tableOffset()) == null) {
@@ -306,10 +306,9 @@ public final class ImageBitmaps implements BitmapKeeper {
                 ByteBuffer.allocate(0));
     }
 
-    /// As bitmaps that are stored are to be in the directory. What cannot be believed stays as it
-    /// is there.
+    /// Returns the directory entries for the stored bitmaps. An inconsistent bitmap keeps its entry.
     ///
-    /// @param created where those lie that were not stored
+    /// @param created the newly stored bitmaps
     private List<BitmapEntry> entries(List<DirtyBitmap> kept, Map<DirtyBitmap, StoredBits> created) {
         List<BitmapEntry> entries = new ArrayList<>();
         for (DirtyBitmap bitmap : kept) {
@@ -323,7 +322,7 @@ public final class ImageBitmaps implements BitmapKeeper {
         return entries;
     }
 
-    /// What the directory says of stored bits.
+    /// Returns the current directory entry for stored bits.
     private BitmapEntry said(StoredBits stored) {
         BitmapEntry found = directory.find(stored.entry().tableOffset());
         return found == null ? stored.entry() : found;

@@ -13,8 +13,8 @@ import dev.lockstep.block.qcow2.table.Tables;
 import java.nio.ByteBuffer;
 import java.util.BitSet;
 
-/// The bits of a bitmap as they lie in the image: a table of clusters, each of which is stored, all
-/// zeroes or all ones. Bit `n` is bit `n % 8` of byte `n / 8`, the least significant first.
+/// A bitmap's data in the image: a table of clusters, each of which is stored, all zeroes or all ones.
+/// Bit `n` is bit `n % 8` of byte `n / 8`, least significant first.
 final class StoredBits implements StoredMarks {
     private static final long OFFSET_MASK = 0x00fffffffffffe00L;
     private static final long ALL_ONES = 1;
@@ -32,11 +32,11 @@ final class StoredBits implements StoredMarks {
         this.count = count;
     }
 
-    /// The bits of a bitmap.
+    /// Returns the stored data of a bitmap.
     ///
-    /// @param size of the disk in bytes
-    /// @throws BlockException if the table is not as long as the disk demands; that of a bitmap
-    ///     which cannot be believed may be, since the disk may have got another length
+    /// @param size the virtual disk size in bytes
+    /// @throws BlockException if the table size does not match the disk. This is allowed for an
+    ///     inconsistent bitmap, because the disk may have been resized
     static StoredBits of(HostFile file, BitmapEntry entry, int clusterBytes, long size) throws BlockException {
         StoredBits bits = new StoredBits(file, entry, clusterBytes, DirtyBitmap.count(size, entry.granularityBits()));
         if (bits.tableEntries() != entry.tableEntries() && !entry.inUse()) {
@@ -46,7 +46,7 @@ final class StoredBits implements StoredMarks {
         return bits;
     }
 
-    /// Stores bits where nothing was, table and all. Nothing refers to it yet.
+    /// Writes bits and their table to newly allocated clusters, which nothing references yet.
     static StoredBits create(Tables tables, BitmapEntry entry, ClusterBitmap bits) throws BlockException {
         int clusterBytes = tables.geometry().clusterBytes();
         StoredBits fresh = new StoredBits(tables.file(), entry, clusterBytes, bits.size());
@@ -59,7 +59,7 @@ final class StoredBits implements StoredMarks {
         return stored;
     }
 
-    /// Gives the clusters of a bitmap up, which nothing refers to any more.
+    /// Frees the clusters of a bitmap that is no longer referenced.
     static void free(Tables tables, BitmapEntry entry) throws BlockException {
         int clusterBytes = tables.geometry().clusterBytes();
         StoredBits gone = new StoredBits(tables.file(), entry, clusterBytes, 0);
@@ -73,13 +73,13 @@ final class StoredBits implements StoredMarks {
         free(tables, entry.tableOffset(), table.capacity());
     }
 
-    /// Gives up what lies in whole clusters.
+    /// Frees the clusters of a range.
     static void free(Tables tables, long offset, long bytes) throws BlockException {
         Geometry geometry = tables.geometry();
         tables.free(new HostRange(geometry.cluster(offset), geometry.clusters(bytes)), Freed.OTHER);
     }
 
-    /// As the directory tells of it.
+    /// Returns the directory entry.
     BitmapEntry entry() {
         return entry;
     }
@@ -104,9 +104,9 @@ final class StoredBits implements StoredMarks {
         }
     }
 
-    /// Stores bits in addition to those that are stored, all but the table.
+    /// Merges `bits` into the stored data, without writing the table.
     ///
-    /// @return the table that has to be written once the clusters that it refers to are durable
+    /// @return the table, to be written once the clusters that it references are durable
     ByteBuffer merge(ClusterBitmap bits, Tables tables) throws BlockException {
         ByteBuffer table = table();
         merge(table, bits, tables);
@@ -142,7 +142,7 @@ final class StoredBits implements StoredMarks {
         file.write(entry.tableOffset(), table);
     }
 
-    /// A damaged image may have put something else there as well.
+    /// In a corrupt image the cluster may also be used for something else.
     private long own(long offset, int index, Tables tables) throws BlockException {
         if (tables.refcounts().get(tables.geometry().cluster(offset)) != 1) {
             throw corrupt("entry %d of the bitmap table is 0x%x, whose refcount is not 1".formatted(index, offset));

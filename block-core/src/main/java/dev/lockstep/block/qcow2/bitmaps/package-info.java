@@ -1,37 +1,32 @@
-/// The dirty bitmaps that a qcow2 image keeps (sections "Bitmaps extension" and "Bitmaps" of its
-/// specification): which parts of the disk were written to since some moment.
+/// Persistent dirty bitmaps in qcow2 images. See "Bitmaps extension" and "Bitmaps" in the
+/// specification.
 ///
-/// [ImageBitmaps] keeps those of one open image, which are [dev.lockstep.block.bitmap.DirtyBitmaps]
-/// while it is open. Only the directory is read then. The bits of a bitmap are read when somebody
-/// asks for them; what is written to the disk meanwhile is marked in memory, in a bitmap of its own
-/// that is empty at first. A range is marked after it was written: who takes a mark away and then
-/// copies the range misses nothing, since either the copy has the new bytes or the mark comes back.
-/// What failed is marked too, since any of its bytes may have been written.
+/// [ImageBitmaps] loads and stores the [dev.lockstep.block.bitmap.DirtyBitmaps] of one open image.
+/// Opening reads only the directory. A bitmap's bits are read on demand; until then, writes are marked
+/// in an initially empty bitmap in memory. A range is marked after it was written, so a job that clears
+/// a bit and then copies the range misses nothing: either the copy has the new data or the bit is set
+/// again. A failed write is also marked, because it may have changed data.
 ///
-/// **What is on disk.** A bitmap that records is marked *in use* on disk, durably, before the first
-/// write reaches the image. Storing them, at the latest when the image is closed, puts what was
-/// marked into the stored bits, in place, and then takes the mark away until the next write. So a
-/// crash in between leaves a bitmap that says of itself that it is not to be believed, and nothing
-/// has to be written twice. Order:
+/// **On disk.** An enabled bitmap is durably flagged *in use* before the first write reaches the image.
+/// Storing, at the latest when the image is closed, merges the new marks into the stored bits in place
+/// and then clears the flag. A crash in between leaves a bitmap that is recognizably inconsistent. The
+/// order is:
 ///
-///   1. data clusters of the bitmap, newly allocated ones too; their reference counts; sync
-///   2. the bitmap tables, which now refer to them; sync
-///   3. the flags in the directory; sync
+/// 1. the bitmap's data clusters and their refcounts; sync
+/// 2. the bitmap tables, which now reference them; sync
+/// 3. the flags in the directory; sync
 ///
-/// **Edits** are in memory too. What was edited is stored anew as a whole: its clusters and its
-/// table where nothing was; then a new directory; sync; the header, which tells of that directory;
-/// sync; and only then is what was replaced given up. So after a crash there are the bitmaps before
-/// the edits, or those after them. A disk gets another length between two of those directories, of
-/// which the first says of all bitmaps that they are in use.
+/// **Edits** are made in memory. An edited bitmap is written to new clusters, followed by a new
+/// directory, a sync, the header, and another sync. Only then are the old clusters freed. A crash
+/// therefore leaves the bitmaps from before or after the edits. A resize happens between two
+/// directories, of which the first flags all bitmaps as in use.
 ///
-/// A bitmap that does not record, or says that it is in use, is left as it is: of the latter all
-/// that can be done is to remove it. Who changes an image and knows nothing of bitmaps clears the
-/// autoclear bit, and then there are none that can be believed
-/// ([dev.lockstep.block.qcow2.layout.Header#bitmaps]).
+/// Disabled and inconsistent bitmaps are left unchanged; an inconsistent one can only be removed. A
+/// program that modifies the image without supporting bitmaps clears the autoclear bit, which
+/// invalidates all of them ([dev.lockstep.block.qcow2.layout.Header#bitmaps]).
 ///
-/// **Memory.** Bits that are set take what [dev.lockstep.block.bitmap.ClusterBitmap] says, at most
-/// 512 MiB a bitmap as the format has it in QEMU. [dev.lockstep.block.bitmap.DirtyBitmaps] limits
-/// the total.
+/// **Memory.** See [dev.lockstep.block.bitmap.ClusterBitmap]. As in QEMU, one bitmap is limited to 512
+/// MiB. [dev.lockstep.block.bitmap.DirtyBitmaps] limits the total.
 @NullMarked
 package dev.lockstep.block.qcow2.bitmaps;
 

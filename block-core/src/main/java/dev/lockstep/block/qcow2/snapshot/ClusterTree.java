@@ -8,10 +8,10 @@ import dev.lockstep.block.qcow2.table.Freed;
 import dev.lockstep.block.qcow2.table.HostRange;
 import dev.lockstep.block.qcow2.table.Tables;
 
-/// The clusters that an L1 table reaches: L2 tables and what they point to. Nothing of them is
-/// changed in memory and not in the file.
+/// The clusters reachable from an L1 table: its L2 tables and their data clusters. The tables must have
+/// no unwritten changes.
 final class ClusterTree {
-    /// The refcounts of so many are in few blocks.
+    /// The refcounts of this many adjacent clusters are in few refcount blocks.
     private static final int COLLECTED_MAX = 4096;
 
     private final Tables tables;
@@ -19,12 +19,12 @@ final class ClusterTree {
     private final HostFile file;
     private final long[] l1;
 
-    /// How many references were changed, and how many may be.
+    /// The number of references changed so far, and the limit.
     private long changed;
 
     private long limit;
 
-    /// Clusters in a row that a reference is to be taken from.
+    /// The pending run of adjacent clusters whose refcounts are to be decremented.
     private long first;
 
     private long collected;
@@ -38,7 +38,7 @@ final class ClusterTree {
 
     /// Adds a reference to each cluster.
     ///
-    /// @throws BlockException if that is not possible; nothing has changed then
+    /// @throws BlockException on failure; the refcounts are then unchanged
     void hold() throws BlockException {
         boolean done = false;
         try {
@@ -51,14 +51,14 @@ final class ClusterTree {
         }
     }
 
-    /// Takes a reference from each cluster.
+    /// Removes a reference from each cluster.
     void release() throws BlockException {
         walk(-1, Long.MAX_VALUE);
     }
 
-    /// Puts the COPIED flags of L2 tables right.
+    /// Corrects the COPIED flags in the L2 tables.
     ///
-    /// @return the L1 table with the right flags
+    /// @return the L1 table with corrected flags
     long[] flag() throws BlockException {
         long[] flagged = l1.clone();
         for (int index = 0; index < l1.length; index++) {
@@ -129,7 +129,7 @@ final class ClusterTree {
         }
     }
 
-    /// Takes references away from neighbours together, so that they are discarded together.
+    /// Batches adjacent clusters, so that they are discarded together.
     private void collect(long cluster) throws BlockException {
         if (collected > 0 && (cluster != first + collected || collected == COLLECTED_MAX)) {
             freeCollected();

@@ -13,18 +13,18 @@ import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/// The snapshots inside an image.
+/// The snapshot table of an image.
 ///
-/// @param image what opens every error
-/// @param entries in the order of the table
-/// @param bytes how long the table is in the file
+/// @param image prefixes every error message
+/// @param entries in table order
+/// @param bytes the size of the table in the file
 public record SnapshotList(String image, List<SnapshotEntry> entries, int bytes) {
-    /// Most tables are not longer.
+    /// The size of the first read, which covers most tables.
     private static final int FIRST_BYTES = 64 << 10;
 
-    /// Reads the table, which does not tell its length: as much of it as is needed.
+    /// Reads the table. Its size is not recorded, so it is read in growing steps.
     ///
-    /// @throws BlockException if the table is damaged
+    /// @throws BlockException if the table is corrupt
     public static SnapshotList read(Gate file, Header header) throws BlockException {
         for (int limit = FIRST_BYTES; ; limit *= 2) {
             long there = Math.max(0, file.size() - header.snapshotsOffset());
@@ -48,9 +48,9 @@ public record SnapshotList(String image, List<SnapshotEntry> entries, int bytes)
         }
     }
 
-    /// Finds one.
+    /// Finds a snapshot.
     ///
-    /// @param id its id, or null for any
+    /// @param id its ID, or null for any
     /// @param name its name, or null for any
     /// @throws BlockException if there is none
     public SnapshotEntry find(@Nullable String id, @Nullable String name) throws BlockException {
@@ -60,7 +60,7 @@ public record SnapshotList(String image, List<SnapshotEntry> entries, int bytes)
                 Stream.of(id, name).filter(Objects::nonNull).collect(Collectors.joining(", ")));
     }
 
-    /// Finds one by its id or, if none has that, by its name.
+    /// Finds a snapshot by ID, or else by name.
     ///
     /// @throws BlockException if there is none
     public SnapshotEntry find(String idOrName) throws BlockException {

@@ -21,10 +21,10 @@ import java.util.List;
 import java.util.OptionalLong;
 import org.jspecify.annotations.Nullable;
 
-/// The internal snapshots of an open image. While one of these methods runs no request is in flight
-/// on the image.
+/// Manages the internal snapshots of an open image. No request may be in flight during any of these
+/// methods.
 public final class Snapshots {
-    /// Its length has 16 bits.
+    /// The name's length is a 16-bit field.
     private static final int NAME_BYTES_MAX = 0xffff;
 
     /// An upper bound on a new table entry without its name.
@@ -36,7 +36,7 @@ public final class Snapshots {
     private final Geometry geometry;
     private List<SnapshotEntry> entries;
 
-    /// Where the snapshot table is, or null if there is none.
+    /// The clusters of the snapshot table, or null if there is none.
     private @Nullable HostRange place;
 
     private Snapshots(Tables tables) throws BlockException {
@@ -59,9 +59,9 @@ public final class Snapshots {
         return entries;
     }
 
-    /// Makes a snapshot of the disk as it is.
+    /// Creates a snapshot of the current state.
     ///
-    /// @param name what people call it; it need not be the only one of that name
+    /// @param name need not be unique
     public SnapshotEntry create(String name, Instant now) throws BlockException {
         checkPossible(name);
         begin();
@@ -93,7 +93,7 @@ public final class Snapshots {
         return entry;
     }
 
-    /// Makes the disk what it was, also in its length. The snapshot stays.
+    /// Reverts the disk's contents and size to a snapshot, which is kept.
     public void apply(SnapshotEntry entry) throws BlockException {
         Header before = header.current();
         long size = entry.diskBytes().orElse(before.size());
@@ -117,13 +117,13 @@ public final class Snapshots {
         tables.settle();
     }
 
-    /// Deletes the first snapshot of a name. As with qemu-img its id does not do: ids are given
-    /// again, so that a command which is repeated would delete another one.
+    /// Deletes the first snapshot with this name. As in qemu-img, an ID is not accepted: IDs are
+    /// reused, so a repeated command could delete a different snapshot.
     public SnapshotEntry delete(String name) throws BlockException {
         return delete(new SnapshotList(file.description(), entries, 0).find(null, name));
     }
 
-    /// Deletes one of the table.
+    /// Deletes a snapshot from the table.
     public SnapshotEntry delete(SnapshotEntry entry) throws BlockException {
         ClusterTree tree = new ClusterTree(tables, l1(entry));
         begin();
@@ -162,7 +162,7 @@ public final class Snapshots {
         }
     }
 
-    /// Brings the tables in the file up to date, and marks the image.
+    /// Writes all cached metadata and marks the image dirty.
     private void begin() throws BlockException {
         tables.commit();
         // What the first one unmapped is given back only now.
@@ -184,7 +184,7 @@ public final class Snapshots {
         }
     }
 
-    /// Puts the COPIED flags of the active tables right.
+    /// Corrects the COPIED flags of the active tables.
     private void flagActive() throws BlockException {
         long[] flagged = new ClusterTree(tables, tables.mappings().l1Table()).flag();
         file.write(header.current().l1Offset(), HostFile.bytes(flagged));

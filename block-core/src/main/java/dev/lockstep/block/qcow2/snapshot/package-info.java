@@ -1,15 +1,14 @@
-/// Internal snapshots of an open qcow2 image: making one, going back to one, deleting one.
+/// Creates, applies and deletes the internal snapshots of an open qcow2 image.
 ///
-/// A snapshot is a copy of the L1 table, and one more reference to each cluster that the table
-/// reaches ([dev.lockstep.block.qcow2.snapshot.ClusterTree]). These operations touch everything, so
-/// no request is in flight meanwhile, and in version 3 the image is marked as dirty from before the
-/// first change to after the last: a crash in between is repaired when the image is next opened.
-/// The order of the changes is such that in version 2, which has no such mark, a crash leaves no
-/// more than leaks and COPIED flags that are missing, and never a cluster that is in use and free:
+/// A snapshot is a copy of the L1 table plus one reference to each cluster reachable from it
+/// ([ClusterTree]). These operations touch the whole image, so no request may be in flight. In version
+/// 3 the image is marked dirty throughout, and a crash is repaired at the next open. Version 2 has no
+/// dirty flag. The following order ensures that a crash there leaves only leaks and missing COPIED
+/// flags, and never a cluster that is both referenced and free:
 ///
-/// - references are added, and are on stable storage, before anything refers to a cluster once more
-///   and before its COPIED flag is taken away;
-/// - references are taken away when what referred is gone from stable storage.
+/// - A refcount is raised durably before the new reference is written and before the COPIED flag is
+///   cleared.
+/// - A refcount is lowered only after the reference is durably gone.
 @NullMarked
 package dev.lockstep.block.qcow2.snapshot;
 
