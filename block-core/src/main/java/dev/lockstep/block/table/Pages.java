@@ -37,7 +37,7 @@ public final class Pages {
     private final Map<Long, Page> l2 = new HashMap<>();
 
     /// The pages that a commit is writing.
-    private Set<Page> leaving = Set.of();
+    private Set<Page> committingPages = Set.of();
 
     /// Whether all changes have been written, though not necessarily synced.
     private volatile boolean clean = true;
@@ -95,7 +95,7 @@ public final class Pages {
     }
 
     private boolean canGo(Page page) {
-        return !l1.containsKey(page.offset()) && !l2.containsKey(page.offset()) && !leaving.contains(page);
+        return !l1.containsKey(page.offset()) && !l2.containsKey(page.offset()) && !committingPages.contains(page);
     }
 
     /// Changes an entry of the L1 table.
@@ -164,7 +164,7 @@ public final class Pages {
                 write(Step.L1_UPDATE, upper);
                 done = true;
             } finally {
-                settle(done ? List.of() : upper.keySet(), done ? List.of() : lower.keySet());
+                endCommit(done ? List.of() : upper.keySet(), done ? List.of() : lower.keySet());
             }
         } finally {
             committing.unlock();
@@ -180,7 +180,7 @@ public final class Pages {
             l2.clear();
             Set<Page> all = new HashSet<>(lower.keySet());
             all.addAll(upper.keySet());
-            leaving = all;
+            committingPages = all;
         } finally {
             lock.unlock();
         }
@@ -199,10 +199,10 @@ public final class Pages {
     }
 
     /// Ends a commit. The given pages could not be written and become dirty again.
-    private void settle(Collection<Page> upper, Collection<Page> lower) {
+    private void endCommit(Collection<Page> upper, Collection<Page> lower) {
         lock.lock();
         try {
-            leaving = Set.of();
+            committingPages = Set.of();
             upper.forEach(page -> l1.put(page.offset(), page));
             lower.forEach(page -> l2.put(page.offset(), page));
             clean = l1.isEmpty() && l2.isEmpty();

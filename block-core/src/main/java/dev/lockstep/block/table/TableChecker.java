@@ -48,14 +48,14 @@ public final class TableChecker {
         for (long block = 0; block < blocks; ) {
             long next = block + 1;
             try {
-                look(block, repair);
+                checkBlock(block, repair);
                 next = Math.max(next, block + map.blocksWithoutTable(block));
             } catch (BlockException e) {
                 if (e.kind() != Kind.CORRUPT) {
                     throw e;
                 }
                 next = block + map.restOfTable(block);
-                tellTable(block, repair);
+                reportTable(block, repair);
             }
             block = next;
         }
@@ -83,7 +83,7 @@ public final class TableChecker {
     }
 
     /// Reports or drops a lower table with an invalid offset.
-    private void tellTable(long block, Repair repair) throws BlockException {
+    private void reportTable(long block, Repair repair) throws BlockException {
         if (repair == Repair.ALL) {
             map.dropTable(block);
             lost++;
@@ -92,7 +92,7 @@ public final class TableChecker {
         }
     }
 
-    private void look(long block, Repair repair) throws BlockException {
+    private void checkBlock(long block, Repair repair) throws BlockException {
         long entry = map.entry(block);
         Run.Kind kind = layout.kind(entry);
         if (kind != Run.Kind.DATA && kind != Run.Kind.PACKED) {

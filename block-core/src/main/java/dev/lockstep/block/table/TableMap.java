@@ -356,10 +356,10 @@ public final class TableMap implements BlockMap {
 
     @Override
     public void commit() throws BlockException {
-        pages.commit(this::tellEnd);
+        pages.commit(this::recordEnd);
     }
 
-    private void tellEnd() throws BlockException {
+    private void recordEnd() throws BlockException {
         lock.lock();
         try {
             if (end >= 0) {
@@ -375,7 +375,7 @@ public final class TableMap implements BlockMap {
     public void close() throws BlockException {
         if (changed && file.damage() == null) {
             commit();
-            tellEnd();
+            recordEnd();
             file.sync();
         }
     }

@@ -38,14 +38,14 @@ record Footer(DiskType type, long size, long headerOffset, ByteBuffer bytes) {
     static Footer read(HostFile file, String sizeBy) throws BlockException {
         Fields last = Fields.read(file, "VHD", Math.max(0, file.size() - BYTES), BYTES, ByteOrder.BIG_ENDIAN);
         Fields first = Fields.read(file, "VHD", 0, BYTES, ByteOrder.BIG_ENDIAN);
-        boolean copied = isWhole(first) || (!isWhole(last) && first.has(0, COOKIE));
+        boolean copied = isValid(first) || (!isValid(last) && first.has(0, COOKIE));
         Fields chosen = copied && !isFixed(last) && !isFixed(first) ? first : last;
         chosen.require(chosen.has(0, COOKIE), "neither its first nor its last sector is a footer");
-        chosen.require(isWhole(chosen), "the footer's checksum is wrong; restore the file from a backup");
+        chosen.require(isValid(chosen), "the footer's checksum is wrong; restore the file from a backup");
         return of(chosen, sizeBy);
     }
 
-    private static boolean isWhole(Fields fields) {
+    private static boolean isValid(Fields fields) {
         return fields.has(0, COOKIE) && fields.bytes().getInt(CHECKSUM) == checksum(fields.bytes(), CHECKSUM);
     }
 

@@ -48,7 +48,7 @@ final class Metadata {
         Fields list = null;
         for (long start : REGION_LISTS) {
             list = Fields.read(file, "VHDX", start, LIST_BYTES, ByteOrder.LITTLE_ENDIAN);
-            if (VhdxHeader.isWhole(list, "regi")) {
+            if (VhdxHeader.isValid(list, "regi")) {
                 return regions(list);
             }
         }

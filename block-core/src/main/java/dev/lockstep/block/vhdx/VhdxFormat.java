@@ -49,7 +49,7 @@ public final class VhdxFormat implements DiskFormat {
             VhdxLog log = VhdxLog.open(file, header);
             file = parts.readOnly() ? copy(parts.file(), log.fileBytes()) : file;
             log.replay(file);
-            header = header.renew(file, false);
+            header = header.rewrite(file, false);
         }
         VhdxLayout layout = VhdxLayout.read(file, header);
         Parent parent = layout.parent();
@@ -74,7 +74,7 @@ public final class VhdxFormat implements DiskFormat {
                                 parts, name(), found -> VhdxHeader.read(found).dataWriteGuid()),
                 parts.readOnly(),
                 facts,
-                () -> current.renew(held, true));
+                () -> current.rewrite(held, true));
         return logged && !parts.readOnly()
                 ? new Image(
                         image.device(),
@@ -150,7 +150,7 @@ public final class VhdxFormat implements DiskFormat {
         }
         Metadata.writeRegions(file, table, items);
         Metadata.writeItems(file, items, block, size, fixed);
-        VhdxHeader _ = VhdxHeader.of(VhdxHeader.END, log).renew(HostFile.ofData(file), true);
+        VhdxHeader _ = VhdxHeader.of(VhdxHeader.END, log).rewrite(HostFile.ofData(file), true);
         byte[] mark = (SIGNATURE + "Lockstep").getBytes(StandardCharsets.US_ASCII);
         file.write(0, ByteBuffer.wrap(mark), WriteFlag.NONE);
         file.flush();

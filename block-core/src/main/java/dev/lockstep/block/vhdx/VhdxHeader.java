@@ -31,8 +31,8 @@ record VhdxHeader(long place, ByteBuffer bytes) {
     static VhdxHeader read(HostFile file) throws BlockException {
         Fields first = Fields.read(file, "VHDX", FIRST, BYTES, ByteOrder.LITTLE_ENDIAN);
         Fields second = Fields.read(file, "VHDX", SECOND, BYTES, ByteOrder.LITTLE_ENDIAN);
-        boolean one = isWhole(first, SIGNATURE);
-        boolean two = isWhole(second, SIGNATURE);
+        boolean one = isValid(first, SIGNATURE);
+        boolean two = isValid(second, SIGNATURE);
         first.require(one || two, "both headers are damaged");
         boolean later = two && (!one || second.u64(SEQUENCE) > first.u64(SEQUENCE));
         Fields current = later ? second : first;
@@ -41,7 +41,7 @@ record VhdxHeader(long place, ByteBuffer bytes) {
     }
 
     /// Returns whether a structure has the given signature and a valid checksum at offset 4.
-    static boolean isWhole(Fields fields, String signature) {
+    static boolean isValid(Fields fields, String signature) {
         return fields.has(0, signature) && fields.bytes().getInt(4) == checksum(fields.bytes());
     }
 
@@ -91,7 +91,7 @@ record VhdxHeader(long place, ByteBuffer bytes) {
     /// Writes both headers in turn, marking the log as empty.
     ///
     /// @param changed whether the disk is about to be modified, which requires new write GUIDs
-    VhdxHeader renew(HostFile file, boolean changed) throws BlockException {
+    VhdxHeader rewrite(HostFile file, boolean changed) throws BlockException {
         VhdxHeader next = this;
         for (int round = 0; round < 2; round++) {
             ByteBuffer copy = ByteBuffer.allocate(BYTES).order(ByteOrder.LITTLE_ENDIAN);

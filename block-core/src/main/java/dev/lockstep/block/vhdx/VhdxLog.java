@@ -82,7 +82,7 @@ final class VhdxLog {
     /// Applies the entries to the file or to a copy of it. Does not update the header.
     void replay(HostFile target) throws BlockException {
         for (Entry entry : active) {
-            carryOut(entry, target);
+            apply(entry, target);
         }
         target.sync();
     }
@@ -160,7 +160,7 @@ final class VhdxLog {
         return List.of();
     }
 
-    private void carryOut(Entry entry, HostFile changed) throws BlockException {
+    private void apply(Entry entry, HostFile changed) throws BlockException {
         int table = ENTRY_BYTES + entry.descriptors * DESCRIPTOR_BYTES;
         long data = entry.at + Math.ceilDiv(table, SECTOR) * (long) SECTOR;
         for (int index = 0; index < entry.descriptors; index++) {

@@ -15,7 +15,7 @@ final class FlatExtent extends FilterDevice {
     /// Guards: the update of the CID.
     private final ReentrantLock lock = new ReentrantLock();
 
-    private volatile boolean saysChanged;
+    private volatile boolean cidChanged;
 
     FlatExtent(RawDevice extent, DescriptorText text) {
         super(extent);
@@ -23,14 +23,14 @@ final class FlatExtent extends FilterDevice {
     }
 
     private void beforeChange() throws BlockException {
-        if (saysChanged) {
+        if (cidChanged) {
             return;
         }
         lock.lock();
         try {
-            if (!saysChanged) {
+            if (!cidChanged) {
                 text.changeIdentity();
-                saysChanged = true;
+                cidChanged = true;
             }
         } finally {
             lock.unlock();
@@ -45,7 +45,7 @@ final class FlatExtent extends FilterDevice {
 
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-        return saysChanged && super.writeNow(offset, source);
+        return cidChanged && super.writeNow(offset, source);
     }
 
     @Override

@@ -164,7 +164,7 @@ public final class ImageBitmaps implements BitmapKeeper {
 
     @Override
     public void begin() throws BlockException {
-        say(this::staysAsKept);
+        flagInUse(this::isUnaffectedByWrites);
     }
 
     /// See [DirtyBitmaps#isReady].
@@ -178,13 +178,13 @@ public final class ImageBitmaps implements BitmapKeeper {
     }
 
     /// Durably flags the bitmaps that do not match `but` as in use.
-    private void say(Predicate<BitmapEntry> but) throws BlockException {
+    private void flagInUse(Predicate<BitmapEntry> but) throws BlockException {
         directory = directory.inUse(but).replacing(directory, file);
         doubtful = doubtful.inUse(_ -> false).replacing(doubtful, file);
     }
 
     /// Returns whether a stored bitmap is unaffected by writes to the disk.
-    private boolean staysAsKept(BitmapEntry entry) {
+    private boolean isUnaffectedByWrites(BitmapEntry entry) {
         return bitmaps.all().stream()
                 .anyMatch(bitmap -> bitmap.stored() instanceof StoredBits stored
                         && stored.entry().tableOffset() == entry.tableOffset()
@@ -207,7 +207,7 @@ public final class ImageBitmaps implements BitmapKeeper {
         for (DirtyBitmap bitmap : bitmaps.all()) {
             ClusterBitmap _ = bitmap.bits();
         }
-        say(_ -> false);
+        flagInUse(_ -> false);
         try {
             resizing.run();
         } finally {
@@ -241,7 +241,7 @@ public final class ImageBitmaps implements BitmapKeeper {
         for (DirtyBitmap bitmap : kept) {
             if (bitmap.isConsistent()
                     && bitmap.stored() instanceof StoredBits stored
-                    && said(stored).inUse()
+                    && storedEntry(stored).inUse()
                     && bitmap.marked().count() > 0) {
                 pending.add(new Pending(stored, stored.merge(bitmap.marked(), tables)));
             }
@@ -316,14 +316,17 @@ public final class ImageBitmaps implements BitmapKeeper {
             if (fresh != null) {
                 entries.add(fresh.entry());
             } else if (bitmap.stored() instanceof StoredBits stored) {
-                entries.add(bitmap.isConsistent() ? stored.entry().withFlags(false, bitmap.isEnabled()) : said(stored));
+                entries.add(
+                        bitmap.isConsistent()
+                                ? stored.entry().withFlags(false, bitmap.isEnabled())
+                                : storedEntry(stored));
             }
         }
         return entries;
     }
 
     /// Returns the current directory entry for stored bits.
-    private BitmapEntry said(StoredBits stored) {
+    private BitmapEntry storedEntry(StoredBits stored) {
         BitmapEntry found = directory.find(stored.entry().tableOffset());
         return found == null ? stored.entry() : found;
     }

@@ -12,7 +12,7 @@ import java.util.List;
 final class BitmapScan {
     private static final long OFFSET_MASK = 0x00ff_ffff_ffff_fe00L;
 
-    /// An entry without an offset may say with this bit that all bits are set.
+    /// In an entry without an offset, this bit means that the whole cluster of the bitmap is set.
     private static final long ALL_ONES = 1;
 
     private final CheckedFile image;
@@ -27,7 +27,7 @@ final class BitmapScan {
         this.references = references;
     }
 
-    /// Counts, and tells whether the bitmaps are as they can be.
+    /// Counts the references, and returns whether the bitmaps are valid.
     boolean run() throws BlockException {
         BitmapsExtension extension = image.header().bitmaps();
         if (extension == null) {

@@ -26,9 +26,9 @@ final class CheckedFile {
         this.snapshots = readSnapshots();
     }
 
-    /// Reads what is needed to find the rest.
+    /// Reads the header and the tables that it points to.
     ///
-    /// @throws BlockException if the image cannot be opened at all, by anybody
+    /// @throws BlockException if the image cannot be opened at all
     static CheckedFile open(Gate file) throws BlockException {
         ByteBuffer probe = read(file, 0, Header.PROBE_BYTES);
         int clusterBytes = Header.clusterBytes(probe, file.description());
@@ -95,8 +95,7 @@ final class CheckedFile {
         }
     }
 
-    /// Writes what has changed of the header: fixed fields, which lie in one sector, so that a
-    /// crash cannot leave a part of it.
+    /// Writes the header's fixed fields. They are in one sector, so the update is atomic.
     void writeHeader(Header changed) throws BlockException {
         ByteBuffer old = header.encode();
         ByteBuffer encoded = changed.encode();
@@ -111,7 +110,7 @@ final class CheckedFile {
         header = changed;
     }
 
-    /// Takes away the bit that vouches for the bitmaps, without which nobody looks at them.
+    /// Clears the autoclear bit of the bitmaps, so that all readers ignore them.
     void dropBitmaps() throws BlockException {
         writeHeader(header.with(Feature.BITMAPS, false));
         header = header.withBitmaps(null);

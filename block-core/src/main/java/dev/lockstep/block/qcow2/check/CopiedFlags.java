@@ -4,8 +4,7 @@ import dev.lockstep.block.qcow2.layout.Feature;
 import dev.lockstep.block.qcow2.layout.Geometry;
 import dev.lockstep.block.qcow2.layout.L2Entry;
 
-/// Puts the COPIED flags of the active tables right: they are set exactly where there is one
-/// reference.
+/// Corrects the COPIED flags of the active tables. The flag is set exactly if the refcount is 1.
 final class CopiedFlags implements L2Visitor {
     private final Geometry geometry;
     private final References references;

@@ -7,7 +7,7 @@ import dev.lockstep.block.qcow2.layout.Geometry;
 import dev.lockstep.block.qcow2.layout.Header;
 import dev.lockstep.block.qcow2.layout.L2Entry;
 
-/// Counts what L2 entries point to, and judges the entries.
+/// Validates L2 entries and counts their references.
 final class EntryScan implements L2Visitor {
     private final Header header;
     private final Geometry geometry;
@@ -27,7 +27,7 @@ final class EntryScan implements L2Visitor {
     /// Where the cluster after the last one would be if it were not fragmented, or 0.
     private long contiguous;
 
-    /// @param mend whether entries that cannot be are mended or given up
+    /// @param mend whether invalid entries are fixed or dropped
     EntryScan(CheckedFile image, Findings findings, References references, boolean mend) {
         header = image.header();
         geometry = image.geometry();
@@ -51,12 +51,12 @@ final class EntryScan implements L2Visitor {
         return compressed;
     }
 
-    /// How many of the contradictions are just a COPIED flag and a refcount.
+    /// Returns the number of corruptions that are only a mismatch of COPIED flag and refcount.
     long wrongFlags() {
         return wrongFlags;
     }
 
-    /// How many clusters of data are not where their entries say.
+    /// Returns the number of data clusters that are missing from the file.
     long lost() {
         return lost;
     }
@@ -95,8 +95,8 @@ final class EntryScan implements L2Visitor {
         return changed;
     }
 
-    /// Deals with an entry if it is what nearly all entries are: of one cluster of data, with
-    /// nothing to say of it. Large images are checked at the speed of this.
+    /// The fast path: handles a valid entry for an ordinary data cluster. Determines the speed of
+    /// checking large images.
     private boolean isOrdinary(long word, long bitmap, long tables, boolean active) throws BlockException {
         long offset = word & ordinaryOffsets;
         long cluster = geometry.cluster(offset);
@@ -116,7 +116,7 @@ final class EntryScan implements L2Visitor {
         return true;
     }
 
-    /// @param at where it is in the file
+    /// @param at the entry's file offset
     private record Entry(long at, long word, long bitmap) {
         Entry with(long changed) {
             return new Entry(at, changed, bitmap);
@@ -127,7 +127,7 @@ final class EntryScan implements L2Visitor {
         }
     }
 
-    /// @return what the entry is to be
+    /// @return the corrected entry
     private Entry compressed(Entry entry, long tables, boolean active) throws BlockException {
         if (external) {
             findings.corruption("the L2 entry at 0x%x is compressed, which is not allowed with an external data file"
@@ -151,7 +151,7 @@ final class EntryScan implements L2Visitor {
         return references.add("a compressed cluster", start, bytes, tables) ? wanted : withoutData(entry);
     }
 
-    /// @return what the entry is to be
+    /// @return the corrected entry
     private Entry standard(Entry entry, long tables, boolean active) throws BlockException {
         Entry wanted = entry;
         long offset = L2Entry.offset(entry.word);
@@ -176,7 +176,7 @@ final class EntryScan implements L2Visitor {
         return located(wanted, tables, active);
     }
 
-    /// @return what an entry that has an offset is to be
+    /// @return the corrected form of an entry that has a host offset
     private Entry located(Entry entry, long tables, boolean active) throws BlockException {
         long offset = L2Entry.offset(entry.word);
         if (geometry.clusterStart(offset) != offset) {
@@ -198,7 +198,7 @@ final class EntryScan implements L2Visitor {
         return entry;
     }
 
-    /// What reads as zeroes goes on doing so, and what reads from below.
+    /// Removes the host offset. Zero and unallocated parts keep their state.
     private Entry withoutPlace(Entry entry) {
         if (geometry.extended()) {
             long data = entry.bitmap & L2Entry.ALL_ALLOCATED;
@@ -208,8 +208,8 @@ final class EntryScan implements L2Visitor {
         return (entry.word & L2Entry.ZERO) != 0 ? entry.with(L2Entry.ZERO) : withoutData(entry);
     }
 
-    /// What was data reads as zeroes: the backing file has something older there. Version 2 cannot
-    /// say so.
+    /// Turns lost data into zeroes, so that older data from the backing file does not appear. Version 2
+    /// cannot express this.
     private Entry withoutData(Entry entry) {
         lost++;
         if (geometry.extended()) {
@@ -229,7 +229,7 @@ final class EntryScan implements L2Visitor {
         return L2Entry.isDamaged(aligned, geometry);
     }
 
-    /// The bits of a bitmap that cannot be.
+    /// Returns the invalid bits of a subcluster bitmap.
     private long impossibleSubclusters(long bitmap, boolean hasPlace) {
         long both = bitmap & (bitmap >>> 32) & L2Entry.ALL_ALLOCATED;
         return hasPlace ? both : bitmap & L2Entry.ALL_ALLOCATED;

@@ -4,18 +4,18 @@ import dev.lockstep.block.BlockException;
 import java.util.Map;
 import java.util.TreeMap;
 
-/// Where the image's L1 tables are. They may share clusters, or bytes: what is shared is visited
-/// once, with the number of tables that share it, so that thousands of snapshots cannot make a
-/// hostile image expensive.
+/// The positions of an image's L1 tables, which may overlap. Each shared range is visited once, with
+/// the number of tables that share it, so that a malicious image with thousands of snapshots is cheap
+/// to check.
 final class L1Ranges {
-    /// What is done with a part of the file that so many tables have.
+    /// Visits a file range that a given number of tables share.
     @FunctionalInterface
     interface Visitor {
         /// The part is not empty.
         void visit(long start, long end, long tables) throws BlockException;
     }
 
-    /// By position, by how much the number of tables changes there.
+    /// The change in the number of overlapping tables at each offset.
     private final TreeMap<Long, Long> changes = new TreeMap<>();
 
     void add(long start, long end) {

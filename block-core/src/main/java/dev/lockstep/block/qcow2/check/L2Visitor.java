@@ -2,11 +2,11 @@ package dev.lockstep.block.qcow2.check;
 
 import dev.lockstep.block.BlockException;
 
-/// What is done with tables. Each is shown once.
+/// Visits each L2 table once.
 interface L2Visitor {
-    /// An entry of the active L1 table that points to an L2 table which is possible.
+    /// Visits an entry of the active L1 table that points to a valid L2 table.
     ///
-    /// @return what the entry is to be
+    /// @return the corrected entry
     long activeEntry(long word) throws BlockException;
 
     /// An L2 table.

@@ -13,7 +13,7 @@ import java.util.function.Consumer;
 
 /// Checks an image, and repairs it.
 public final class Qcow2Checker {
-    /// What a pass over the image may take of the heap.
+    /// The heap memory allowed for one pass.
     private static final long MEMORY_BYTES = Runtime.getRuntime().maxMemory() / 2;
 
     private final CheckedFile image;
@@ -24,23 +24,23 @@ public final class Qcow2Checker {
         this.memoryBytes = memoryBytes;
     }
 
-    /// Checks the image in a file which nobody else uses, and repairs what is asked for.
+    /// Checks an image that is not in use, and makes the requested repairs.
     ///
-    /// @param file the image; without its backing file and its data file, which are not looked at
-    /// @param findings is told a sentence for each thing that is wrong
-    /// @return what is wrong still, and what was repaired
-    /// @throws BlockException if the header or the snapshot table are such that the image cannot
-    ///     even be opened, if it takes too much memory, or a repair could not be written
+    /// @param file the image file; its backing file and data file are not read
+    /// @param findings receives one message for each problem
+    /// @return the remaining and the repaired problems
+    /// @throws BlockException if the header or snapshot table is invalid, the check needs too much
+    ///     memory, or a repair cannot be written
     public static CheckResult check(Gate file, Repair repair, Consumer<String> findings) throws BlockException {
         return check(file, repair, findings, MEMORY_BYTES);
     }
 
-    /// Gives the image in a file which nobody else uses refcounts of another width: a new structure
-    /// is written beside the old one, and then the header tells of it.
+    /// Changes the refcount width of an image that is not in use. Writes a new refcount structure and
+    /// then switches the header to it.
     ///
     /// @param bits a power of two from 1 to 64
-    /// @throws BlockException if the image is damaged, or a refcount does not fit; nothing has
-    ///     changed then
+    /// @throws BlockException if the image is corrupt or a refcount does not fit; the image is then
+    ///     unchanged
     public static void changeRefcountWidth(Gate file, int bits) throws BlockException {
         CheckedFile image = CheckedFile.open(file);
         Qcow2Checker checker = new Qcow2Checker(image, MEMORY_BYTES);
@@ -88,7 +88,7 @@ public final class Qcow2Checker {
         return after.since(before, lost);
     }
 
-    /// @return how much of the guest's data it gave up
+    /// @return the number of clusters or tables that were lost
     private long repair(Repair repair, CheckResult before) throws BlockException {
         boolean all = repair == Repair.ALL;
         long lost = 0;

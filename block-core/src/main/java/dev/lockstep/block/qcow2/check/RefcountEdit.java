@@ -6,7 +6,7 @@ import dev.lockstep.block.qcow2.layout.RefcountBlock;
 import java.nio.ByteBuffer;
 import org.jspecify.annotations.Nullable;
 
-/// Changes refcounts where they are.
+/// Changes refcounts in place.
 final class RefcountEdit {
     private final CheckedFile image;
     private final Geometry geometry;
@@ -73,7 +73,7 @@ final class RefcountEdit {
         return Long.compareUnsigned(references.recorded(cluster), references.total(cluster)) > 0;
     }
 
-    /// Where the block of a cluster's refcount is, or 0. Blocks were found sound.
+    /// Returns the file offset of a cluster's refcount block, or 0. The blocks have been validated.
     private long block(long cluster) throws BlockException {
         long index = cluster / geometry.refcountsPerBlock();
         long entries = ((long) image.header().refcountTableClusters() << geometry.clusterBits()) / Long.BYTES;

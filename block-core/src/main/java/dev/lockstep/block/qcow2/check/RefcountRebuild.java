@@ -9,8 +9,8 @@ import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
 
-/// Writes a new refcount structure beside the old one. It lies in one piece: the table, then the
-/// blocks that have a refcount which is not 0.
+/// Writes a new refcount structure without touching the old one. It is contiguous: the table, followed
+/// by the blocks that have a non-zero refcount.
 final class RefcountRebuild {
     private final CheckedFile image;
     private final Geometry geometry;
@@ -26,7 +26,7 @@ final class RefcountRebuild {
         this(image, references, image.header().refcountOrder());
     }
 
-    /// @param order a refcount has `1 << order` bits from now on, enough for each
+    /// @param order log2 of the new refcount width in bits, which must fit every refcount
     RefcountRebuild(CheckedFile image, References references, int order) {
         this.image = image;
         Geometry before = image.geometry();
@@ -53,8 +53,8 @@ final class RefcountRebuild {
         image.sync();
     }
 
-    /// The structure counts itself, so where it lies and how long it is depend on each other: it
-    /// only grows, until it holds all that it must.
+    /// The structure counts its own clusters, so its position and size depend on each other. It is
+    /// enlarged until it covers everything.
     private void place() {
         int perBlock = geometry.refcountsPerBlock();
         long length = 0;
@@ -68,8 +68,8 @@ final class RefcountRebuild {
         assert blocks.getLast() >= (start + length - 1) / perBlock;
     }
 
-    /// The first clusters that nobody refers to, the old structure neither; at the end of the file
-    /// if there is no gap.
+    /// Returns the first run of clusters that nothing references, not even the old structure. If there
+    /// is no gap, the run is at the end of the file.
     private long freeRun(long length) {
         long free = 1;
         for (long at = references.next(1); at >= 0; at = references.next(at + 1)) {

@@ -27,7 +27,7 @@ final class RefcountScan {
         this.references = references;
     }
 
-    /// Whether refcounts cannot be changed where they are.
+    /// Returns whether the refcount structure must be rebuilt instead of edited in place.
     boolean damaged() {
         return damaged;
     }

@@ -7,7 +7,7 @@ import dev.lockstep.block.format.MemoryBudget;
 import java.util.Map;
 import java.util.TreeMap;
 
-/// How often each cluster of the file is referred to, and what its refcount is.
+/// The references found for each host cluster, and its stored refcount.
 final class References {
     private final CheckedFile image;
     private final Findings findings;
@@ -22,7 +22,7 @@ final class References {
     /// The refcounts of the image.
     private final Counts recorded;
 
-    /// Regions that have their place by themselves: where each begins and ends.
+    /// The start and end of each region that the header or a directory points to.
     private final TreeMap<Long, Long> fixed = new TreeMap<>();
 
     private boolean overlapping;
@@ -70,16 +70,14 @@ final class References {
         found.add(cluster, count);
     }
 
-    /// Counts a reference to a region that has its place by itself: not an L2 table or a cluster of
-    /// data, which entries point to.
+    /// Counts a reference to a fixed region, meaning anything but an L2 table or a data cluster.
     void addFixed(String what, long offset, long bytes, long count) throws BlockException {
         if (bytes > 0 && add(what, offset, bytes, count)) {
             fixed.merge(offset, offset + bytes, Math::max);
         }
     }
 
-    /// Whether a cluster is part of a table that has its place by itself, so that it cannot be an
-    /// L2 table.
+    /// Returns whether a cluster belongs to a fixed region, and so cannot be an L2 table.
     boolean isFixed(long cluster) {
         int bits = image.header().clusterBits();
         Map.Entry<Long, Long> before = fixed.lowerEntry((cluster + 1) << bits);
@@ -100,7 +98,7 @@ final class References {
         return recorded.get(cluster);
     }
 
-    /// Whether a part of the refcount structure is something else, too; known after [#compare].
+    /// Returns whether the refcount structure overlaps something else. Valid after [#compare].
     boolean isStructureShared() {
         return overlapping;
     }
@@ -109,8 +107,7 @@ final class References {
         return clusters;
     }
 
-    /// The next cluster that may have a reference or a refcount, or -1. Whoever goes on within a
-    /// page knows that the page is there.
+    /// Returns the next cluster that may have a reference or a refcount, or -1.
     long next(long cluster) {
         if (cluster % Counts.PAGE_CLUSTERS != 0 && cluster < clusters) {
             return cluster;

@@ -37,9 +37,9 @@ final class Scan {
         return scan;
     }
 
-    /// The same for whoever is going to change refcounts or flags.
+    /// Scans an image before refcounts or flags are changed.
     ///
-    /// @throws BlockException if a table cannot be read: all that it refers to would look unused
+    /// @throws BlockException if a table cannot be read, because its clusters would appear unused
     static Scan toRepair(CheckedFile image, MemoryBudget budget) throws BlockException {
         Scan scan = of(image, new Findings(_ -> {}), budget);
         if (scan.isIncomplete()) {
@@ -54,9 +54,9 @@ final class Scan {
         return tables.incomplete();
     }
 
-    /// Mends entries that cannot be, or gives them up.
+    /// Fixes or drops invalid entries.
     ///
-    /// @return how many clusters, or tables of them, are lost
+    /// @return the number of clusters or tables that were lost
     static long mend(CheckedFile image, MemoryBudget budget) throws BlockException {
         Scan scan = new Scan(image, new Findings(_ -> {}), budget, true);
         scan.run();
@@ -86,7 +86,7 @@ final class Scan {
         }
     }
 
-    /// Puts COPIED flags right.
+    /// Corrects the COPIED flags.
     static void mendCopiedFlags(CheckedFile image, MemoryBudget budget) throws BlockException {
         Findings ignored = new Findings(_ -> {});
         Scan scan = toRepair(image, budget);
@@ -100,12 +100,12 @@ final class Scan {
         return references;
     }
 
-    /// Whether nothing is damaged but for COPIED flags: then it is certain what they are to be.
+    /// Returns whether only COPIED flags are wrong, so that their correct values are certain.
     boolean isSoundButForFlags() {
         return findings.corruptions() == entries.wrongFlags() && findings.readErrors() == 0;
     }
 
-    /// Whether refcounts cannot be changed where they are.
+    /// Returns whether the refcount structure must be rebuilt instead of edited in place.
     boolean isStructureDamaged() {
         return refcounts.damaged() || references.isStructureShared();
     }

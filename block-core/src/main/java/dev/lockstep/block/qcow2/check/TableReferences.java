@@ -5,7 +5,7 @@ import dev.lockstep.block.format.MemoryBudget;
 import java.util.Arrays;
 import java.util.BitSet;
 
-/// Which clusters L1 entries take for L2 tables, and how many entries do.
+/// The clusters that L1 entries reference as L2 tables, with the number of references.
 final class TableReferences {
     /// Cluster numbers have at most 47 bits: an entry's offset has 56, and a cluster 9.
     private static final int WEIGHT_BITS = 16;
@@ -68,7 +68,7 @@ final class TableReferences {
         return Arrays.binarySearch(words, 0, size, cluster);
     }
 
-    /// Notes a visit, and tells whether it is the first.
+    /// Marks a table as visited, and returns whether this is the first visit.
     boolean visit(int index) {
         boolean first = !visited.get(index);
         visited.set(index);

@@ -9,8 +9,8 @@ import dev.lockstep.block.qcow2.layout.L2Entry;
 import dev.lockstep.block.qcow2.layout.SnapshotEntry;
 import java.nio.ByteBuffer;
 
-/// Finds all L2 tables: first those of the disk, in its order, then those of snapshots alone, in
-/// the file's order.
+/// Finds all L2 tables: first the active ones in guest order, then those only in snapshots, in file
+/// order.
 final class TableWalk {
     private static final int PIECE_BYTES = 1 << 20;
 
@@ -23,7 +23,7 @@ final class TableWalk {
     private long lost;
     private boolean incomplete;
 
-    /// @param mend whether L1 entries that cannot be are mended or dropped
+    /// @param mend whether invalid L1 entries are fixed or dropped
     TableWalk(CheckedFile image, Findings findings, References references, MemoryBudget budget, boolean mend) {
         this.image = image;
         geometry = image.geometry();
@@ -33,7 +33,7 @@ final class TableWalk {
         tables = new TableReferences(budget);
     }
 
-    /// How many L2 tables are not there.
+    /// Returns the number of L2 tables that are missing.
     long lost() {
         return lost;
     }
@@ -91,7 +91,7 @@ final class TableWalk {
         }
     }
 
-    /// @return what the entry is to be
+    /// @return the corrected entry
     private long l1Entry(long word, long at, long weight) throws BlockException {
         long mended = word;
         if (L2Entry.isDamagedL1(word, geometry)) {
@@ -110,7 +110,7 @@ final class TableWalk {
         return mended;
     }
 
-    /// Shows the visitor everything. What it changes is written.
+    /// Passes all tables to the visitor, and writes those that it changes.
     void walk(L2Visitor visitor) throws BlockException {
         Header header = image.header();
         long end = header.l1Offset() + (long) header.l1Entries() * Long.BYTES;

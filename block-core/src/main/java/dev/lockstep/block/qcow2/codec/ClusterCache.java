@@ -10,21 +10,19 @@ import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
-/// The clusters that were decompressed last, by where their compressed bytes lie in the file. QEMU
-/// has no such thing, and so inflates a cluster of 64 KiB sixteen times for a guest that reads it
-/// in pages.
+/// An LRU cache of decompressed clusters, keyed by host offset. Without it, a guest that reads in pages
+/// would inflate a 64 KiB cluster 16 times.
 ///
-/// A cluster is kept in a slot, which is allocated once. A reader pins the slot while it copies out
-/// of it; who comes for a cluster that is being decompressed waits for that. If all slots are
-/// pinned, a reader waits for one: who holds a slot never waits for another, so that ends.
+/// Each cluster is in a slot that is allocated once. A reader pins the slot while it copies from it,
+/// and waits if the cluster is still being decompressed. If all slots are pinned, a reader waits for
+/// one. This cannot deadlock, because a thread that holds a slot never waits for another.
 final class ClusterCache {
-    /// The memory of one image: 256 clusters of the usual size, 8 of the largest.
+    /// The cache size for one image: 256 clusters of the default size, or 8 of the largest.
     static final int BYTES_MAX = 16 << 20;
 
     private final int clusterBytes;
 
-    /// Guards: slots, idle, made, and every slot's users and key. `unpinned` wakes who waits for a
-    /// slot.
+    /// Guards: `slots`, `idle`, `made`, and each slot's users and key. `unpinned` signals a free slot.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final Condition unpinned = lock.newCondition();
@@ -35,7 +33,7 @@ final class ClusterCache {
     private final Deque<Slot> idle = new ArrayDeque<>();
     private int made;
 
-    /// Where a cluster comes from.
+    /// Loads a cluster on a cache miss.
     @FunctionalInterface
     interface Loader {
         /// Fills the buffer.
@@ -46,9 +44,9 @@ final class ClusterCache {
         this.clusterBytes = clusterBytes;
     }
 
-    /// Copies a part of a cluster, which is loaded if it is not here.
+    /// Copies part of a cluster, loading it if necessary.
     ///
-    /// @param from where in the cluster the part begins
+    /// @param from the offset in the cluster
     void read(long key, int from, ByteBuffer target, Loader loader) throws BlockException {
         Slot slot = pin(key);
         try {
@@ -59,7 +57,7 @@ final class ClusterCache {
         }
     }
 
-    /// Copies a part of a cluster if it is here.
+    /// Copies part of a cluster if it is cached.
     boolean readIfPresent(long key, int from, ByteBuffer target) {
         Slot slot;
         lock.lock();
@@ -77,7 +75,7 @@ final class ClusterCache {
         return true;
     }
 
-    /// Something else will lie there from now on. Nobody reads the old cluster any more.
+    /// Invalidates a host offset that is about to be reused. No reader may still use the old cluster.
     void forget(long key) {
         lock.lock();
         try {
@@ -130,7 +128,7 @@ final class ClusterCache {
         return null;
     }
 
-    /// A slot whose cluster could not be loaded, or was forgotten meanwhile, is idle afterwards.
+    /// A slot becomes idle if its cluster failed to load or was invalidated meanwhile.
     private void unpin(Slot slot) {
         lock.lock();
         try {
@@ -169,7 +167,7 @@ final class ClusterCache {
             full = false;
         }
 
-        /// The cluster. Who finds that another could not load it tries for itself.
+        /// Returns the cluster. If another thread failed to load it, this one tries again.
         ByteBuffer loaded(Loader loader) throws BlockException {
             if (!full) {
                 loading.lock();

@@ -3,31 +3,30 @@ package dev.lockstep.block.qcow2.codec;
 import dev.lockstep.block.BlockException;
 import java.nio.ByteBuffer;
 
-/// Makes a cluster smaller, and whole again. For any number of threads at once; all buffers are
-/// direct.
+/// Compresses and decompresses clusters. Thread-safe. All buffers must be direct.
 public sealed interface ClusterCodec permits DeflateCodec, ZstdCodec {
-    /// Compression type 0: deflate without a header, whose matches reach back 4 KiB at most.
+    /// Compression type 0: raw deflate with a 4 KiB window.
     static ClusterCodec deflate() {
         return DeflateCodec.INSTANCE;
     }
 
-    /// Compression type 1: frames of zstd. Its library is loaded when it is first needed.
+    /// Compression type 1: zstd frames. The library is loaded on first use.
     static ClusterCodec zstd() {
         return ZstdCodec.INSTANCE;
     }
 
     /// Compresses a whole cluster.
     ///
-    /// @param target receives the result from its position on; its position moves behind it
-    /// @return false if the result does not fit `target`, whose bytes are then undefined and whose
+    /// @param target receives the result, and its position advances past it
+    /// @return false if the result does not fit; the contents of `target` are then undefined and its
     ///     position is unchanged
-    /// @throws BlockException with `UNSUPPORTED` if the library cannot be had on this machine
+    /// @throws BlockException with `UNSUPPORTED` if the library is not available
     boolean compress(ByteBuffer cluster, ByteBuffer target) throws BlockException;
 
-    /// Fills `cluster`, from its position to its limit.
+    /// Fills `cluster` from its position to its limit.
     ///
-    /// @param stored the compressed bytes and any others behind them; its position is undefined
+    /// @param stored the compressed data, possibly followed by other bytes; its position is undefined
     ///     afterwards
-    /// @throws BlockException with `CORRUPT` if they do not make a cluster, and as [#compress]
+    /// @throws BlockException with `CORRUPT` if the data does not yield a cluster, and as [#compress]
     void decompress(ByteBuffer stored, ByteBuffer cluster) throws BlockException;
 }

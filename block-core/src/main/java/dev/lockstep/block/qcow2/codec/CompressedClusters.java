@@ -7,10 +7,10 @@ import dev.lockstep.block.Pool;
 import java.nio.ByteBuffer;
 import org.jspecify.annotations.Nullable;
 
-/// Reads the compressed clusters of one image, and makes the bytes of new ones.
+/// Reads and compresses the clusters of one image.
 public final class CompressedClusters {
-    /// The memory for scratch buffers that is kept while nobody needs it: 32 of them for clusters
-    /// of the usual size, 2 for the largest.
+    /// The memory kept in idle scratch buffers: 32 buffers for the default cluster size, or 2 for the
+    /// largest.
     private static final int SCRATCH_IDLE_BYTES = 8 << 20;
 
     private static final int SCRATCH_IDLE_MAX = 32;
@@ -20,12 +20,11 @@ public final class CompressedClusters {
     private final int clusterBytes;
     private final ClusterCache cache;
 
-    /// A compressed cluster never takes more than its entry can say: `1 << (clusterBits - 8)`
-    /// sectors, twice a cluster. Hence this is also enough for a cluster to be compressed and what
-    /// came of it.
+    /// An L2 entry can describe at most two clusters of compressed data. A buffer of that size also
+    /// holds a cluster and its compressed form.
     private final Pool<ByteBuffer> scratch;
 
-    /// The compressed clusters of an image, whose file stays the caller's.
+    /// Creates the reader. The caller keeps ownership of `file`.
     public CompressedClusters(BlockDevice file, ClusterCodec codec, int clusterBytes) {
         this.file = file;
         this.codec = codec;
@@ -38,13 +37,13 @@ public final class CompressedClusters {
                 _ -> {});
     }
 
-    /// Reads a part of a cluster.
+    /// Reads part of a compressed cluster.
     ///
-    /// @param hostOffset where its compressed bytes begin
-    /// @param storedBytes how many bytes may belong to it, at most two clusters
-    /// @param from where in the cluster the part begins
-    /// @param target receives the part, which ends in the cluster
-    /// @throws BlockException with `CORRUPT` if they are damaged
+    /// @param hostOffset the file offset of the compressed data
+    /// @param storedBytes an upper bound on its size, at most two clusters
+    /// @param from the offset in the cluster
+    /// @param target must not extend past the end of the cluster
+    /// @throws BlockException with `CORRUPT` if the data is damaged
     public void read(long hostOffset, int storedBytes, int from, ByteBuffer target) throws BlockException {
         if (target.remaining() < clusterBytes || !target.isDirect()) {
             cache.read(hostOffset, from, target, cluster -> load(hostOffset, storedBytes, cluster));
@@ -53,17 +52,17 @@ public final class CompressedClusters {
         }
     }
 
-    /// Reads a part of a cluster if it was decompressed lately, without blocking.
+    /// Reads part of a cluster if it is cached, without blocking.
     public boolean readNow(long hostOffset, int from, ByteBuffer target) {
         return cache.readIfPresent(hostOffset, from, target);
     }
 
-    /// Says that another cluster will be stored where one was. Nobody reads the old one any more.
+    /// Invalidates a host offset that is about to be reused. No reader may still use the old cluster.
     public void replaced(long hostOffset) {
         cache.forget(hostOffset);
     }
 
-    /// What came of compressing a cluster.
+    /// The result of compressing a cluster.
     public final class Result implements AutoCloseable {
         private final @Nullable ByteBuffer stored;
         private final ByteBuffer memory;
@@ -73,7 +72,7 @@ public final class CompressedClusters {
             this.memory = memory;
         }
 
-        /// Fewer bytes than a cluster has, or null if it does not shrink.
+        /// Returns the compressed data, or null if the cluster did not shrink.
         public @Nullable ByteBuffer stored() {
             return stored;
         }

@@ -8,10 +8,9 @@ import java.util.function.Supplier;
 import java.util.zip.DataFormatException;
 import java.util.zip.Inflater;
 
-/// Deflate without a header. The JDK inflates, whatever the window; libz compresses, since only it
-/// can be told how far a match may reach back.
+/// Raw deflate. The JDK decompresses. libz compresses, because the JDK cannot limit the window size.
 final class DeflateCodec implements ClusterCodec {
-    /// How far a match may reach back: QEMU's window.
+    /// log2 of QEMU's window size.
     static final int WINDOW_BITS = 12;
 
     static final DeflateCodec INSTANCE = new DeflateCodec(Libz::newDeflater);
@@ -19,7 +18,7 @@ final class DeflateCodec implements ClusterCodec {
     private final Pool<Inflater> inflaters = new Pool<>(Pool.CORES, () -> new Inflater(true), Inflater::end);
     private final Pool<RawDeflater> deflaters;
 
-    /// @param newDeflater asked when something is compressed, and not before
+    /// @param newDeflater called on the first compression
     DeflateCodec(Supplier<RawDeflater> newDeflater) {
         deflaters = new Pool<>(Pool.CORES, newDeflater, RawDeflater::close);
     }

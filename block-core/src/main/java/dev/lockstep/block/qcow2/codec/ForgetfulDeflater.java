@@ -3,8 +3,8 @@ package dev.lockstep.block.qcow2.codec;
 import java.nio.ByteBuffer;
 import java.util.zip.Deflater;
 
-/// Deflates with the JDK, whose window is always 32 KiB: a full flush makes it forget what came
-/// before, so that no match reaches back further than a piece is long.
+/// Emulates a small window with the JDK's deflater, whose window is always 32 KiB. A full flush after
+/// each piece resets the history, so no match reaches back further than one piece.
 final class ForgetfulDeflater implements RawDeflater {
     private static final int PIECE_BYTES = 1 << DeflateCodec.WINDOW_BITS;
 

@@ -15,8 +15,8 @@ import java.nio.ByteBuffer;
 import java.util.NoSuchElementException;
 import org.jspecify.annotations.Nullable;
 
-/// The part of zlib.h that deflates, of the libz that the machine has. It is looked for when this
-/// class is first used: an image that is not compressed never pays for that.
+/// Bindings for the deflate functions of the system's libz. The library is loaded on first use of this
+/// class, so images without compression do not pay for it.
 @SuppressWarnings("restricted") // the one class that binds native functions for compression
 final class Libz {
     // z_stream, on any 64-bit Linux
@@ -36,8 +36,8 @@ final class Libz {
     private static final int Z_DEFAULT_STRATEGY = 0;
     private static final int Z_DEFLATED = 8;
 
-    /// zlib's default. QEMU's 9 costs a fifth more time for not a byte less: tables that small
-    /// windows cannot fill are cleared for every cluster.
+    /// zlib's default. QEMU's value of 9 takes 20 % longer without better compression, because larger
+    /// tables are cleared for every cluster.
     private static final int MEM_LEVEL = 8;
 
     /// int deflateInit2_(z_stream *, int level, int method, int windowBits, int memLevel, int
@@ -64,7 +64,7 @@ final class Libz {
         deflateEnd = bind(library, "deflateEnd", FunctionDescriptor.of(JAVA_INT, ADDRESS));
     }
 
-    /// A state of its own, of the JDK if the machine has no libz.
+    /// Returns a new deflater: libz's, or the JDK's if libz is not installed.
     static RawDeflater newDeflater() {
         return FOUND == null ? new ForgetfulDeflater() : FOUND.new Stream();
     }

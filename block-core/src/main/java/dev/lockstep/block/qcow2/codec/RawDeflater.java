@@ -2,14 +2,14 @@ package dev.lockstep.block.qcow2.codec;
 
 import java.nio.ByteBuffer;
 
-/// One thread's state of deflating.
+/// The state of a deflater. Not thread-safe.
 interface RawDeflater extends AutoCloseable {
-    /// Deflates everything that remains in `source`.
+    /// Compresses the remaining bytes of `source`.
     ///
-    /// @return how many bytes of `target` it took, or -1 if they were too few
+    /// @return the compressed size, or -1 if `target` is too small
     int deflate(ByteBuffer source, ByteBuffer target);
 
-    /// Frees it.
+    /// Frees the native state.
     @Override
     void close();
 }

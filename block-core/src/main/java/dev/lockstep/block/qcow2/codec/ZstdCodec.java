@@ -9,8 +9,8 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Pool;
 import java.nio.ByteBuffer;
 
-/// Frames of zstd, at its default level as QEMU writes them. A frame is decompressed in one call,
-/// so that the cluster itself is the window and a hostile frame cannot ask for memory.
+/// zstd frames at the default level, as QEMU writes them. A frame is decompressed in one call with the
+/// cluster as its window, so a malicious frame cannot demand memory.
 final class ZstdCodec implements ClusterCodec {
     static final ZstdCodec INSTANCE = new ZstdCodec();
 
@@ -59,7 +59,7 @@ final class ZstdCodec implements ClusterCodec {
         }
     }
 
-    /// Consumes one frame, which is never empty, so that this ends.
+    /// Consumes one frame. A frame is never empty, so the caller's loop terminates.
     private static void frame(ZstdDecompressCtx decompressor, ByteBuffer stored, ByteBuffer cluster)
             throws BlockException {
         try {

@@ -1,21 +1,18 @@
-/// Compressed clusters: a cluster to a few bytes and back, and a cache of clusters that were
-/// decompressed. Knows nothing of tables and refcounts.
+/// Compression of clusters, and a cache of decompressed clusters. Independent of tables and refcounts.
 ///
-/// A [ClusterCodec] does one cluster at a time, by deflate without a header ("zlib" in qcow2.txt)
-/// or zstd. The format says nothing of a window, but QEMU inflates with one of 4 KiB. It happens to
-/// read larger ones, because it inflates a cluster in one call; others need not. So what is written
-/// here never reaches back further than 4 KiB, which the JDK's `Deflater` cannot be told: libz does
-/// it, and where there is none the JDK's forgets everything every 4 KiB, which costs a tenth of the
-/// savings.
+/// A [ClusterCodec] processes one cluster at a time, with raw deflate ("zlib" in qcow2.txt) or zstd.
+/// The specification gives no window size, but QEMU declares 4 KiB. QEMU reads larger windows only
+/// because it inflates a cluster in one call, and other readers may not. Lockstep therefore writes with
+/// a 4 KiB window, using libz. Without libz it resets the JDK's `Deflater` every 4 KiB, which loses
+/// about 10 % of the savings.
 ///
-/// Decompressing trusts nothing: it stops when a cluster is full, however much there would be, uses
-/// a fixed amount of memory, and says CORRUPT when there is less. What follows the compressed bytes
-/// is ignored, since an entry knows its length only in sectors.
+/// Decompression stops when a cluster is full, uses a fixed amount of memory, and fails with `CORRUPT`
+/// if the data is too short. Bytes after the compressed data are ignored, because an entry records its
+/// size only in sectors.
 ///
-/// A codec's native states are pooled for the whole process, as many as there are cores at rest;
-/// threads would be the wrong owner, since virtual ones come and go. Compressing and decompressing
-/// occupies the carrier for as long as it takes: 2 ms to deflate 64 KiB. Nothing here is loaded
-/// before it is used; zstd's library is unpacked to the folder for temporary files then.
+/// Native codec states are pooled per process, with up to one idle state per core; thread-local states
+/// would not suit virtual threads. Compression occupies the carrier thread, about 2 ms for deflating 64
+/// KiB. Libraries are loaded on first use, and zstd's is then unpacked to the temporary directory.
 @NullMarked
 package dev.lockstep.block.qcow2.codec;
 

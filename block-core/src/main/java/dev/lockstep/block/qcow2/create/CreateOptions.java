@@ -9,21 +9,21 @@ import dev.lockstep.block.qcow2.layout.Header;
 import java.nio.charset.StandardCharsets;
 import org.jspecify.annotations.Nullable;
 
-/// What a new image is to be, in the words of `qemu-img create -o`.
+/// The parameters of a new qcow2 image, named as in `qemu-img create -o`.
 ///
-/// @param size the length of the guest's disk; it is rounded up to whole sectors of 512 bytes
+/// @param size the virtual disk size, rounded up to a multiple of 512 bytes
 /// @param version 2 (`compat=0.10`) or 3 (`compat=1.1`)
-/// @param clusterSize bytes, a power of two from 512 to 2 MiB
+/// @param clusterSize in bytes, a power of two from 512 to 2 MiB
 /// @param refcountBits a power of two from 1 to 64
 /// @param backingFile the name to record, or null
-/// @param backingFormat its format to record, or null
-/// @param lazyRefcounts whether refcounts may be written late
+/// @param backingFormat the format to record, or null
+/// @param lazyRefcounts whether refcount updates may be deferred
 /// @param extendedL2 whether clusters have subclusters
-/// @param compressionType how clusters are compressed
-/// @param dataFile the name to record of the file that holds the guest's clusters, or null
-/// @param dataFileRaw whether that file shall always be a raw image of the disk
-/// @param preallocation what takes its place at once
-/// @param lock what the guest's clusters are encrypted with, or null
+/// @param compressionType the algorithm for compressed clusters
+/// @param dataFile the name of the external data file to record, or null
+/// @param dataFileRaw whether that file must always be a valid raw image
+/// @param preallocation the preallocation mode
+/// @param lock the password and cipher for encryption, or null
 public record CreateOptions(
         long size,
         int version,
@@ -47,7 +47,7 @@ public record CreateOptions(
 
     private static final int SECTOR_BYTES = 512;
 
-    /// Rounds the size; whether the whole is possible is seen when an image is made.
+    /// Rounds the size. The options are validated when the image is created.
     public CreateOptions {
         size = size < 0 ? size : (size + SECTOR_BYTES - 1) & -SECTOR_BYTES;
     }
@@ -70,7 +70,7 @@ public record CreateOptions(
                 null);
     }
 
-    /// The same above another image.
+    /// Returns a copy with a backing file.
     public CreateOptions withBacking(String file, String format) {
         return new CreateOptions(
                 size,
@@ -88,7 +88,7 @@ public record CreateOptions(
                 lock);
     }
 
-    /// Says in one sentence what of these options is not possible, alone or together.
+    /// Fails if an option or a combination of options is invalid.
     void check() throws BlockException {
         require(size >= 0, "its size is negative or more than 2^63 bytes");
         require(version == 2 || version == 3, "compat must be 0.10 or 1.1");
@@ -134,7 +134,7 @@ public record CreateOptions(
                 Integer.numberOfTrailingZeros(clusterSize), extendedL2, Integer.numberOfTrailingZeros(refcountBits));
     }
 
-    /// A raw data file is mapped from end to end, since nobody shall need the tables to read it.
+    /// A raw data file is fully mapped, because it must be readable without the tables.
     boolean mapped() {
         return preallocation != Preallocation.OFF || dataFileRaw;
     }

@@ -6,8 +6,7 @@ import dev.lockstep.block.luks.LuksVolume;
 import dev.lockstep.block.qcow2.layout.Geometry;
 import dev.lockstep.block.qcow2.layout.Header;
 
-/// How many clusters each part of a new image has; they follow one another in this order, after the
-/// header's cluster.
+/// The size in clusters of each part of a new image. The parts follow the header cluster in this order.
 ///
 /// @param luks the LUKS header with its keys, if the image is encrypted
 /// @param refcountTable the refcount table
@@ -22,7 +21,7 @@ record ImagePlan(long luks, long refcountTable, long refcountBlocks, long l1, lo
         return of(options, options.mapped(), options.dataFile() == null);
     }
 
-    /// Of an image that has all of the guest's clusters, in this file.
+    /// Returns the plan of a fully allocated image without an external data file.
     static ImagePlan full(CreateOptions options) throws BlockException {
         return of(options, true, true);
     }

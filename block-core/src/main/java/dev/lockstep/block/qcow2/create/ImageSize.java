@@ -6,14 +6,14 @@ import dev.lockstep.block.qcow2.layout.BitmapEntry;
 import dev.lockstep.block.qcow2.layout.Geometry;
 import java.util.List;
 
-/// How much space an image takes that is yet to be made.
+/// The file size of an image that is yet to be created.
 ///
-/// @param metadata what describes all of the guest's clusters, in bytes
-/// @param data all of the guest's clusters, in bytes
+/// @param metadata the size of the metadata for a full image, in bytes
+/// @param data the size of all guest clusters, in bytes
 public record ImageSize(long metadata, long data) {
-    /// The size of an image with all of its clusters in one file.
+    /// Returns the size of a fully allocated image in one file.
     ///
-    /// @throws BlockException if there is no such image
+    /// @throws BlockException if the options are invalid
     public static ImageSize of(CreateOptions options) throws BlockException {
         options.check();
         ImagePlan plan = ImagePlan.full(options);
@@ -21,15 +21,14 @@ public record ImageSize(long metadata, long data) {
         return new ImageSize((plan.total() - plan.data()) * clusterBytes, plan.data() * clusterBytes);
     }
 
-    /// When everything was written to.
+    /// Returns the size when the whole disk is allocated.
     public long full() {
         return metadata + data;
     }
 
-    /// What copies of bitmaps take at most: their bits, the tables that say where those are, and
-    /// their entries of the directory.
+    /// Returns the maximum size of copies of these bitmaps: their data, tables and directory entries.
     ///
-    /// @param diskBytes the length of the disk that they are about
+    /// @param diskBytes the size of their disk
     public static long ofBitmaps(List<DirtyBitmap> bitmaps, long diskBytes, CreateOptions options) {
         Geometry geometry = options.geometry();
         long clusters = 0;

@@ -2,7 +2,7 @@ package dev.lockstep.block.qcow2.create;
 
 import java.util.Locale;
 
-/// What of a new image takes its place at once.
+/// The preallocation modes.
 public enum Preallocation {
     /// Nothing: clusters are allocated as they are written.
     OFF,
@@ -13,7 +13,7 @@ public enum Preallocation {
     /// As with `METADATA`, and zeroes are written.
     FULL;
 
-    /// The name by which QEMU's tools know it.
+    /// Returns QEMU's name for the mode.
     public String label() {
         return name().toLowerCase(Locale.ROOT);
     }

@@ -30,14 +30,13 @@ public final class Qcow2Creator {
         plan = ImagePlan.of(options);
     }
 
-    /// Makes an image. What the files held before is lost.
+    /// Creates an image, replacing the contents of the file.
     ///
-    /// @param file what is to hold the image; it gets the length that is needed, or, if its length
-    ///     is fixed, must have it
-    /// @param dataFile what is to hold the guest's clusters if the options name a data file; it
-    ///     becomes as long as the disk, and what it holds within that stays
-    /// @throws BlockException if the options are not possible, or a write failed; the file is then
-    ///     no image
+    /// @param file the image file; it is resized, or must be large enough if its size is fixed
+    /// @param dataFile the external data file, if the options name one; it is resized to the disk size
+    ///     and keeps its contents
+    /// @throws BlockException if the options are invalid or a write fails; the file is then not a valid
+    ///     image
     public static void create(Gate file, @Nullable Gate dataFile, CreateOptions options) throws BlockException {
         options.check();
         if ((dataFile == null) != (options.dataFile() == null)) {
@@ -124,8 +123,8 @@ public final class Qcow2Creator {
         return block;
     }
 
-    /// With subclusters a cluster has its place, but none of its subclusters is allocated: they go
-    /// on reading from the backing file.
+    /// With extended L2 entries, clusters are allocated but their subclusters are not, so they still
+    /// read from the backing file.
     private void mappings(TableWriter out) throws BlockException {
         long clusters = Math.ceilDiv(options.size(), (long) options.clusterSize());
         long start = options.dataFile() == null ? plan.dataStart() : 0;

@@ -42,10 +42,10 @@ public final class TableWriter {
         }
     }
 
-    /// Writes the L2 entries of clusters that lie one after the other, each in a place of its own.
+    /// Writes the L2 entries for consecutive, unshared clusters.
     ///
-    /// @param first where they lie, in clusters
-    /// @param allocated which of their subclusters are allocated, where entries tell of them
+    /// @param first the index of the first host cluster
+    /// @param allocated the subcluster allocation bits, for extended entries
     public void putMappings(Geometry geometry, long first, long count, long allocated) throws BlockException {
         for (long cluster = first; cluster < first + count; cluster++) {
             put((cluster << geometry.clusterBits()) | L2Entry.COPIED);
@@ -67,7 +67,7 @@ public final class TableWriter {
         }
     }
 
-    /// Writes what was put and is not written yet.
+    /// Writes the buffered bytes.
     public void flush() throws BlockException {
         int length = piece.flip().remaining();
         file.write(pieceOffset, piece, WriteFlag.NONE);

@@ -1,18 +1,16 @@
-/// Making qcow2 images.
+/// Creates qcow2 images.
 ///
-/// [dev.lockstep.block.qcow2.create.CreateOptions] has the names and the meaning of `qemu-img
-/// create -o`; [dev.lockstep.block.qcow2.create.Qcow2Creator] writes an image through the gate to
-/// the file or device that is to hold it. Nothing of the engine is needed: the whole image is laid
-/// out by arithmetic and written once, from the front to the back:
+/// [CreateOptions] follows `qemu-img create -o`. [Qcow2Creator] computes the layout and writes it once,
+/// in order, without using the engine:
 ///
-///     header | LUKS header | refcount table | refcount blocks | L1 table | L2 tables | the guest's
-/// clusters
+/// 1. the header cluster
+/// 2. the LUKS header, if the image is encrypted
+/// 3. the refcount table and blocks
+/// 4. the L1 table
+/// 5. the L2 tables and guest clusters, if they are preallocated
 ///
-/// The LUKS header is there only in encrypted images, L2 tables and clusters only where metadata is
-/// preallocated.
-///
-/// **The header is written last**, after a sync: until then the file begins with zeroes, and no
-/// program takes it for an image. What was in the file before is gone with the first step.
+/// **The header itself is written last**, after a sync. Until then the file starts with zeroes and is
+/// not recognized as an image. The first step destroys the file's previous contents.
 @NullMarked
 package dev.lockstep.block.qcow2.create;
 

@@ -8,17 +8,16 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
 
-/// A dirty tracking bitmap as the bitmap directory tells of it (section "Bitmap directory").
+/// An entry of the bitmap directory; see "Bitmap directory" in the specification.
 ///
-/// @param name its name, which no other bitmap of the image has
-/// @param tableOffset where its bitmap table begins
-/// @param tableEntries how many entries that has
-/// @param inUse whether somebody had it in memory and did not save it: its contents are not to be
-///     believed
-/// @param auto whether it records what is written to the disk
-/// @param extraDataCompatible whether the bitmap may be used in spite of extra data
-/// @param granularityBits a bit stands for `1 << granularityBits` bytes
-/// @param extraData bytes of which nothing is known here; read-only
+/// @param name unique within the image
+/// @param tableOffset the file offset of its bitmap table
+/// @param tableEntries the number of entries in that table
+/// @param inUse whether the last writer did not store it, so that it is inconsistent
+/// @param auto whether it records writes
+/// @param extraDataCompatible whether it may be used despite unknown extra data
+/// @param granularityBits log2 of the number of bytes per bit
+/// @param extraData unknown data; read-only
 public record BitmapEntry(
         String name,
         long tableOffset,
@@ -60,18 +59,18 @@ public record BitmapEntry(
         extraData = new UnknownExtension(0, extraData).data();
     }
 
-    /// Bytes of which nothing is known here, from position to limit.
+    /// Returns the unknown extra data, from position to limit.
     @Override
     public ByteBuffer extraData() {
         return extraData.duplicate();
     }
 
-    /// Reads a bitmap directory.
+    /// Parses a bitmap directory.
     ///
-    /// @param directory all of it
-    /// @param header tells how many entries there are
-    /// @param description what opens every error
-    /// @throws BlockException if an entry is not possible
+    /// @param directory the whole directory
+    /// @param header gives the number of entries
+    /// @param description prefixes every error message
+    /// @throws BlockException if an entry is invalid
     public static List<BitmapEntry> parseDirectory(ByteBuffer directory, Header header, String description)
             throws BlockException {
         BitmapsExtension extension = header.bitmaps();
@@ -105,12 +104,12 @@ public record BitmapEntry(
         return directory.flip();
     }
 
-    /// The same with another table.
+    /// Returns a copy with another table.
     public BitmapEntry withTable(long offset, int entries) {
         return new BitmapEntry(name, offset, entries, inUse, auto, extraDataCompatible, granularityBits, extraData);
     }
 
-    /// The same with other flags.
+    /// Returns a copy with other flags.
     public BitmapEntry withFlags(boolean changedInUse, boolean changedAuto) {
         return new BitmapEntry(
                 name,
@@ -132,7 +131,7 @@ public record BitmapEntry(
         out.put(extraData()).put(nameBytes);
     }
 
-    /// How many bytes of the directory a bitmap takes that has nothing but a name.
+    /// Returns the size of a directory entry without extra data.
     public static int bytes(String name) {
         return HeaderFormat.padded(FIXED_BYTES + RecordedNames.encode(name).length);
     }

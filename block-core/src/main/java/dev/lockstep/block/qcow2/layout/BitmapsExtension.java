@@ -1,10 +1,10 @@
 package dev.lockstep.block.qcow2.layout;
 
-/// Where the directory of an image's bitmaps is.
+/// The header extension that locates the bitmap directory.
 ///
-/// @param count how many bitmaps the directory tells of, 1 to 65535
-/// @param directoryBytes its length
-/// @param directoryOffset where it begins, a multiple of the cluster size
+/// @param count the number of bitmaps, 1 to 65535
+/// @param directoryBytes the directory's size
+/// @param directoryOffset its file offset, a multiple of the cluster size
 public record BitmapsExtension(int count, long directoryBytes, long directoryOffset) {
     /// QEMU supports no more in one image.
     public static final int COUNT_MAX = 65535;

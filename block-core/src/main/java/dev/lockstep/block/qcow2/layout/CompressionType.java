@@ -17,7 +17,7 @@ public enum CompressionType {
         this.label = label;
     }
 
-    /// The name by which QEMU's tools know it.
+    /// Returns QEMU's name for the type.
     public String label() {
         return label;
     }

@@ -1,9 +1,10 @@
 package dev.lockstep.block.qcow2.layout;
 
-/// Where an encrypted image has its LUKS header: section "Full disk encryption header pointer".
+/// Locates the LUKS header of an encrypted image; see "Full disk encryption header pointer" in the
+/// specification.
 ///
 /// @param offset a multiple of the cluster size
-/// @param bytes how long the header is with the keys after it
+/// @param bytes the size of the header and its key material
 public record EncryptionExtension(long offset, long bytes) {
     static final int BYTES = 16;
 }

@@ -4,28 +4,28 @@ package dev.lockstep.block.qcow2.layout;
 public enum Feature {
     /// The refcounts may be wrong and must be rebuilt before anything is allocated.
     DIRTY(Group.INCOMPATIBLE, 0, "dirty bit"),
-    /// Something in the image contradicts itself: it must not be written to except to repair it.
+    /// The image is corrupt, and may be written only to repair it.
     CORRUPT(Group.INCOMPATIBLE, 1, "corrupt bit"),
-    /// The guest's clusters lie in another file.
+    /// Guest data is in an external data file.
     EXTERNAL_DATA(Group.INCOMPATIBLE, 2, "external data file"),
     /// Compressed clusters are not deflate.
     COMPRESSION_TYPE(Group.INCOMPATIBLE, 3, "compression type"),
-    /// L2 entries have 128 bits and tell of 32 subclusters.
+    /// L2 entries have 128 bits and describe 32 subclusters.
     EXTENDED_L2(Group.INCOMPATIBLE, 4, "extended L2 entries"),
     /// Refcounts may be written late, under the dirty bit.
     LAZY_REFCOUNTS(Group.COMPATIBLE, 0, "lazy refcounts"),
-    /// The bitmaps extension tells the truth.
+    /// The bitmaps extension is consistent.
     BITMAPS(Group.AUTOCLEAR, 0, "bitmaps"),
     /// The external data file is a raw image of the guest's disk.
     RAW_EXTERNAL(Group.AUTOCLEAR, 1, "raw external data");
 
     /// Which field a bit is in.
     public enum Group {
-        /// Who does not know the bit must not open the image.
+        /// A program that does not support the bit must not open the image.
         INCOMPATIBLE(0),
-        /// Who does not know the bit ignores it.
+        /// A program that does not support the bit ignores it.
         COMPATIBLE(1),
-        /// Who does not know the bit clears it before the first write.
+        /// A program that does not support the bit clears it before the first write.
         AUTOCLEAR(2);
 
         private final int code;
@@ -34,7 +34,7 @@ public enum Feature {
             this.code = code;
         }
 
-        /// What the feature name table calls the field.
+        /// Returns the field's code in the feature name table.
         int code() {
             return code;
         }
@@ -60,7 +60,7 @@ public enum Feature {
         return bit;
     }
 
-    /// What the feature name table calls it.
+    /// Returns the bit's name in the feature name table.
     public String label() {
         return label;
     }

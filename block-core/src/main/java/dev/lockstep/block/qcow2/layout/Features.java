@@ -2,11 +2,11 @@ package dev.lockstep.block.qcow2.layout;
 
 import dev.lockstep.block.qcow2.layout.Feature.Group;
 
-/// The three fields of feature bits, known and unknown; all are zero in version 2.
+/// The three feature bit fields, including unknown bits. All are zero in version 2.
 ///
-/// @param incompatible who does not know one of these must not open the image
-/// @param compatible who does not know one of these ignores it
-/// @param autoclear who does not know one of these clears it before the first write
+/// @param incompatible bits that a program must support to open the image
+/// @param compatible bits that a program may ignore
+/// @param autoclear bits that a program must support or clear before the first write
 public record Features(long incompatible, long compatible, long autoclear) {
     /// No bit is set.
     public static final Features NONE = new Features(0, 0, 0);
@@ -16,17 +16,17 @@ public record Features(long incompatible, long compatible, long autoclear) {
         return (field(feature.group()) & feature.mask()) != 0;
     }
 
-    /// The same with the bit set.
+    /// Returns a copy with the bit set.
     public Features with(Feature feature) {
         return with(feature, true);
     }
 
-    /// The same with the bit clear.
+    /// Returns a copy with the bit cleared.
     public Features without(Feature feature) {
         return with(feature, false);
     }
 
-    /// The same with the bit as told.
+    /// Returns a copy with the bit set or cleared.
     public Features with(Feature feature, boolean set) {
         long mask = feature.mask();
         long field = set ? field(feature.group()) | mask : field(feature.group()) & ~mask;
@@ -37,13 +37,12 @@ public record Features(long incompatible, long compatible, long autoclear) {
         };
     }
 
-    /// The bits that forbid us to open the image.
+    /// Returns the incompatible bits that are not supported.
     public long unknownIncompatible() {
         return incompatible & ~known(Group.INCOMPATIBLE);
     }
 
-    /// The same without the bits that an implementation which does not know them must clear before
-    /// it writes to the image.
+    /// Returns a copy without the unsupported autoclear bits.
     public Features withoutUnknownAutoclear() {
         return new Features(incompatible, compatible, autoclear & known(Group.AUTOCLEAR));
     }

@@ -1,12 +1,11 @@
 package dev.lockstep.block.qcow2.layout;
 
-/// The arithmetic of an image: how large its tables are and what they cover. All of it follows from
-/// three numbers of the header. (qcow2.txt, "Host cluster management", "Cluster mapping" and
-/// "Extended L2 Entries".)
+/// The sizes and coverage of an image's tables, derived from three header fields. See "Host cluster
+/// management", "Cluster mapping" and "Extended L2 Entries" in qcow2.txt.
 ///
-/// @param clusterBits the cluster size is two to this power, 9 to 21
-/// @param extended whether L2 entries are of 16 bytes and tell of 32 subclusters
-/// @param refcountOrder a refcount has two to this power bits, 0 to 6
+/// @param clusterBits log2 of the cluster size, 9 to 21
+/// @param extended whether L2 entries have 16 bytes and describe 32 subclusters
+/// @param refcountOrder log2 of the refcount width in bits, 0 to 6
 public record Geometry(int clusterBits, boolean extended, int refcountOrder) {
     /// How many parts a cluster has where entries are extended.
     public static final int SUBCLUSTERS = 32;
@@ -32,7 +31,7 @@ public record Geometry(int clusterBits, boolean extended, int refcountOrder) {
         return 1 << clusterBits;
     }
 
-    /// The whole clusters that so many bytes take.
+    /// Returns the number of clusters needed for `bytes`.
     public long clusters(long bytes) {
         return (bytes + clusterBytes() - 1) >>> clusterBits;
     }
@@ -72,8 +71,8 @@ public record Geometry(int clusterBits, boolean extended, int refcountOrder) {
         return Math.ceilDiv(diskBytes, l2Coverage());
     }
 
-    /// The smallest part of a cluster that is mapped by itself, in bytes: the whole cluster unless
-    /// entries are extended.
+    /// Returns the smallest unit of mapping in bytes: a subcluster, or the cluster if entries are not
+    /// extended.
     public int subclusterBytes() {
         return extended ? clusterBytes() / SUBCLUSTERS : clusterBytes();
     }
@@ -83,7 +82,7 @@ public record Geometry(int clusterBits, boolean extended, int refcountOrder) {
         return 1 << (clusterBits + 3 - refcountOrder);
     }
 
-    /// The largest refcount; for 64 bits it is less than it could be, so that it is a number.
+    /// Returns the largest refcount. For a width of 64 bits this is `Long.MAX_VALUE`.
     public long refcountMax() {
         return refcountOrder == 6 ? Long.MAX_VALUE : (1L << (1 << refcountOrder)) - 1;
     }

@@ -5,32 +5,32 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// The header of an image with its extensions, in version 2 or 3.
+/// A qcow2 header of version 2 or 3, with its extensions.
 ///
-/// One that was [#parse]d keeps the limits that the package tells of, so that arithmetic on it does
-/// not overflow: `size` needs no more L1 entries than there are, tables begin at multiples of the
-/// cluster size (the L1 and refcount tables at none of which the header is a part), and the tables
-/// end within the file, whose last cluster may be cut short.
+/// A header from [#parse] is within the limits in the package description, so arithmetic on it cannot
+/// overflow. Its L1 table is large enough for `size`. Its tables are cluster-aligned, the L1 and
+/// refcount tables do not overlap the header, and all tables end within the file, whose last cluster
+/// may be incomplete.
 ///
 /// @param version 2 or 3
-/// @param clusterBits 9 to 21; with extended L2 entries at least 14
-/// @param size the length of the guest's disk in bytes
-/// @param l1Entries how many entries the active L1 table has; at most 32 MiB of them
-/// @param l1Offset where the active L1 table begins
-/// @param refcountTableOffset where the refcount table begins
-/// @param refcountTableClusters how long it is; at least 1, at most 8 MiB
-/// @param snapshotCount how many snapshots the snapshot table tells of
-/// @param snapshotsOffset where the snapshot table begins
+/// @param clusterBits 9 to 21; at least 14 with extended L2 entries
+/// @param size the virtual disk size in bytes
+/// @param l1Entries the number of entries in the active L1 table, which is at most 32 MiB
+/// @param l1Offset the file offset of the active L1 table
+/// @param refcountTableOffset the file offset of the refcount table
+/// @param refcountTableClusters its size in clusters; at least 1, at most 8 MiB
+/// @param snapshotCount the number of entries in the snapshot table
+/// @param snapshotsOffset the file offset of the snapshot table
 /// @param features the feature bits; none in version 2
-/// @param refcountOrder a refcount has `1 << refcountOrder` bits; 0 to 6, in version 2 always 4
-/// @param compression how compressed clusters are compressed
-/// @param backingFile the name of the backing file as it is recorded, or null
-/// @param backingFormat the recorded format of the backing file, or null
+/// @param refcountOrder log2 of the refcount width, 0 to 6; always 4 in version 2
+/// @param compression the algorithm for compressed clusters
+/// @param backingFile the recorded backing file name, or null
+/// @param backingFormat the recorded backing format, or null
 /// @param externalDataFile the recorded name of the external data file, or null
-/// @param encryption where the LUKS header is that the clusters are encrypted by, or null
-/// @param bitmaps where the bitmaps are, or null if there are none that can be trusted
-/// @param unknownExtensions the extensions that are not known here, in their order
-/// @param unknownFields what the header of version 3 has after the compression type; read-only
+/// @param encryption the position of the LUKS header, or null
+/// @param bitmaps the position of the bitmap directory, or null if it is absent or stale
+/// @param unknownExtensions the unsupported extensions, in order
+/// @param unknownFields the version 3 fields after the compression type; read-only
 public record Header(
         int version,
         int clusterBits,
@@ -55,7 +55,7 @@ public record Header(
     /// What an image begins with: `QFI\xfb`.
     public static final int MAGIC = 0x514649fb;
 
-    /// From these bytes [#clusterBytes] can tell how many [#parse] needs.
+    /// The number of bytes that [#clusterBytes] needs.
     public static final int PROBE_BYTES = 24;
 
     /// 32 subclusters of 512 bytes.
@@ -79,7 +79,7 @@ public record Header(
     /// The most internal snapshots.
     public static final int SNAPSHOTS_MAX = 65536;
 
-    /// Takes copies of what could change.
+    /// Copies the mutable arguments.
     public Header {
         unknownExtensions = List.copyOf(unknownExtensions);
         unknownFields = new UnknownExtension(0, unknownFields).data();
@@ -91,25 +91,23 @@ public record Header(
         return unknownFields.duplicate();
     }
 
-    /// How long an image's clusters are, the first of which [#parse] wants to see.
+    /// Returns an image's cluster size, which is the number of bytes that [#parse] needs.
     ///
-    /// @param probe the image's first [#PROBE_BYTES] bytes or more
-    /// @param description what opens every error
-    /// @throws BlockException if this is no qcow2 image, or of a version or cluster size that does
-    ///     not exist
+    /// @param probe at least the first [#PROBE_BYTES] bytes of the image
+    /// @param description prefixes every error message
+    /// @throws BlockException if this is not a qcow2 image, or its version or cluster size is invalid
     public static int clusterBytes(ByteBuffer probe, String description) throws BlockException {
         return new HeaderReader(probe, Long.MAX_VALUE, description).clusterBytes();
     }
 
-    /// Reads a header and checks all of it.
+    /// Parses and validates a header.
     ///
-    /// @param head the image's first cluster, or all of the file if that is shorter
-    /// @param fileBytes the file's length, which no table may reach beyond; who repairs images
-    ///     passes [Long#MAX_VALUE] and checks that by himself
-    /// @param description what opens every error
-    /// @throws BlockException one sentence that names the field and what is wrong with it; of kind
-    ///     `UNSUPPORTED` where another implementation could open the image, else `CORRUPT`, or
-    ///     `INVALID` if this is no qcow2 image
+    /// @param head the image's first cluster, or the whole file if that is shorter
+    /// @param fileBytes the file size, which no table may exceed; the checker passes [Long#MAX_VALUE]
+    ///     and verifies this itself
+    /// @param description prefixes every error message
+    /// @throws BlockException with a message that names the field: `INVALID` if this is not a qcow2
+    ///     image, `UNSUPPORTED` if another program could open it, otherwise `CORRUPT`
     public static Header parse(ByteBuffer head, long fileBytes, String description) throws BlockException {
         return new HeaderReader(head, fileBytes, description).read();
     }
@@ -122,7 +120,7 @@ public record Header(
         return new HeaderWriter(this).write();
     }
 
-    /// How it takes the place of the header of an image, which was found to be sound.
+    /// Plans how this header replaces an image's current, valid header.
     ///
     /// @param head the image's first cluster as it is in the file
     /// @throws BlockException if it does not fit into one cluster
@@ -135,7 +133,7 @@ public record Header(
         return new HeaderBuilder();
     }
 
-    /// What makes a header that differs from this one.
+    /// Returns a builder initialized from this header.
     public HeaderBuilder but() {
         return new HeaderBuilder(this);
     }
@@ -155,42 +153,42 @@ public record Header(
         return new Geometry(clusterBits, has(Feature.EXTENDED_L2), refcountOrder);
     }
 
-    /// The same with other features.
+    /// Returns a copy with other features.
     public Header with(Features changed) {
         return but().features(changed).build();
     }
 
-    /// The same with a feature bit set or clear.
+    /// Returns a copy with a feature bit set or cleared.
     public Header with(Feature feature, boolean set) {
         return with(features.with(feature, set));
     }
 
-    /// The same with another active L1 table.
+    /// Returns a copy with another active L1 table.
     public Header withL1(long offset, int entries) {
         return but().l1(offset, entries).build();
     }
 
-    /// The same with another refcount table.
+    /// Returns a copy with another refcount table.
     public Header withRefcountTable(long offset, int clusters) {
         return but().refcountTable(offset, clusters).build();
     }
 
-    /// The same with another snapshot table.
+    /// Returns a copy with another snapshot table.
     public Header withSnapshots(long offset, int count) {
         return but().snapshots(offset, count).build();
     }
 
-    /// The same with other bitmaps, or none; the feature bit says which.
+    /// Returns a copy with another bitmap directory or none, and the matching feature bit.
     public Header withBitmaps(@Nullable BitmapsExtension changed) {
         return but().bitmaps(changed).build();
     }
 
-    /// The same for a guest's disk of another length.
+    /// Returns a copy with another disk size.
     public Header withSize(long bytes) {
         return but().size(bytes).build();
     }
 
-    /// The same with another backing file, or none.
+    /// Returns a copy with another backing file, or none.
     public Header withBacking(@Nullable String file, @Nullable String format) {
         return but().backing(file, format).build();
     }

@@ -4,7 +4,7 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// Collects what a [Header] is made of. Nothing is checked: the values are the program's own.
+/// Builds a [Header]. The values come from the program and are not validated.
 public final class HeaderBuilder {
     private int version = 3;
     private int clusterBits = 16;
@@ -132,7 +132,7 @@ public final class HeaderBuilder {
         return this;
     }
 
-    /// Where the bitmaps are, and the feature bit that vouches for them.
+    /// Sets the bitmap directory and the matching feature bit.
     public HeaderBuilder bitmaps(@Nullable BitmapsExtension extension) {
         bitmaps = extension;
         return feature(Feature.BITMAPS, extension != null);

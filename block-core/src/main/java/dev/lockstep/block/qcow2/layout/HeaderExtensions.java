@@ -9,8 +9,8 @@ import java.util.stream.Collectors;
 import java.util.stream.LongStream;
 import org.jspecify.annotations.Nullable;
 
-/// The extensions that follow a header. Where a type appears twice the later one counts. Unknown
-/// fields of value 0 are as if they were not there.
+/// Parses header extensions. If a type appears twice, the later one applies. Unknown fields with the
+/// value 0 are treated as absent.
 final class HeaderExtensions {
     private final HeaderReader reader;
     private final ByteBuffer unknownFields;
@@ -77,8 +77,7 @@ final class HeaderExtensions {
         return new EncryptionExtension(encryption.getLong(0), bytes);
     }
 
-    /// The extension is believed only where the feature bit vouches for it; without the bit it is
-    /// dropped, as its contents are out of date.
+    /// Without its autoclear bit the extension is stale, and is dropped.
     private @Nullable BitmapsExtension bitmaps() throws BlockException {
         if (bitmaps == null) {
             return null;
@@ -124,7 +123,7 @@ final class HeaderExtensions {
         return "incompatible bit " + bit;
     }
 
-    /// It goes to a terminal, and anybody may have written it.
+    /// The text is untrusted and may be printed to a terminal.
     private static String printable(byte[] label) {
         String text = new String(label, StandardCharsets.UTF_8);
         int end = text.indexOf(0);

@@ -1,6 +1,6 @@
 package dev.lockstep.block.qcow2.layout;
 
-/// Numbers that the reader and the writer of headers share: section "Header" of the format.
+/// Constants shared by the header reader and writer; see "Header" in the specification.
 final class HeaderFormat {
     /// Where each field of the header begins.
     static final int BACKING_FILE_OFFSET = 8;

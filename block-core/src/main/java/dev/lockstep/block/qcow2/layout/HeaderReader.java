@@ -6,7 +6,7 @@ import java.nio.ByteBuffer;
 import java.nio.charset.CharacterCodingException;
 import java.nio.charset.StandardCharsets;
 
-/// Takes a header apart and believes nothing of it.
+/// Parses and validates an untrusted header.
 final class HeaderReader {
     private final ByteBuffer head;
     private final long fileBytes;
@@ -199,8 +199,8 @@ final class HeaderReader {
         return offset;
     }
 
-    /// Checks that a table begins at a cluster that is not the header's, and ends within the file.
-    /// The offset of an empty table is not looked at by anybody.
+    /// Checks that a table is cluster-aligned, does not start in the header's cluster, and ends within
+    /// the file. The offset of an empty table is ignored.
     void table(String field, long offset, long bytes) throws BlockException {
         if (bytes == 0) {
             return;

@@ -2,12 +2,11 @@ package dev.lockstep.block.qcow2.layout;
 
 import java.nio.ByteBuffer;
 
-/// What a header takes of its cluster beyond the first sector: from `start` to before `end`, or
-/// nothing if they are equal.
+/// The range `[start, end)` that a header occupies beyond the first sector.
 public record HeaderSpace(int start, int end) {
     private static final int SECTOR_BYTES = 512;
 
-    /// That of a header which was found to be sound.
+    /// Returns the range of a valid header.
     static HeaderSpace of(ByteBuffer head) {
         int extensions = extensionsEnd(head);
         int name = (int) head.getLong(HeaderFormat.BACKING_FILE_OFFSET);
@@ -30,22 +29,22 @@ public record HeaderSpace(int start, int end) {
         return Math.min(at + HeaderFormat.EXTENSION_BYTES, end);
     }
 
-    /// How many bytes that are.
+    /// Returns the size of the range.
     public int bytes() {
         return end - start;
     }
 
-    /// Whether some of it lies in another range.
+    /// Returns whether it overlaps another range.
     boolean overlaps(int otherStart, int otherEnd) {
         return otherEnd > start && otherStart < end;
     }
 
-    /// What of it lies beside another range.
+    /// Returns the part that is outside another range.
     HeaderSpace beyond(int otherStart, int otherEnd) {
         return overlaps(otherStart, otherEnd) ? new HeaderSpace(Math.min(otherEnd, end), end) : this;
     }
 
-    /// Where the sector ends that a part ends in.
+    /// Rounds up to a sector boundary.
     static int sectorEnd(int bytes) {
         return (bytes + SECTOR_BYTES - 1) & -SECTOR_BYTES;
     }

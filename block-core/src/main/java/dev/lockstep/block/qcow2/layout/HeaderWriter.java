@@ -7,11 +7,11 @@ import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import org.jspecify.annotations.Nullable;
 
-/// Puts a header together: the fields, the extensions, the backing file's name.
+/// Encodes a header: its fields, extensions and backing file name.
 final class HeaderWriter {
     private static final int SECTOR_BYTES = 512;
 
-    /// Of a cluster that has room for two long names beside everything else.
+    /// The smallest cluster that holds two long names and everything else.
     private static final int ROOMY_BYTES = 4096;
 
     private static final int FEATURE_NAME_TABLE_BYTES = Feature.values().length * HeaderFormat.FEATURE_NAME_BYTES;
@@ -46,14 +46,14 @@ final class HeaderWriter {
                         + " shorten the backing file's name or use larger clusters");
     }
 
-    /// One behind the other, as in a new image.
+    /// Encodes all parts consecutively, as in a new image.
     ByteBuffer write() {
         return write(fieldBytes, fieldBytes + extensions.remaining());
     }
 
-    /// What does not fit into the first sector goes where the header that is in use has nothing. A
-    /// name goes to the end of the cluster if the one before is at the beginning, and back again:
-    /// so there is room for both as long as they fit into the cluster at all.
+    /// Puts what does not fit into the first sector where the current header has nothing. The backing
+    /// file name alternates between the start and the end of the cluster, so both names fit whenever
+    /// the cluster is large enough.
     HeaderRewrite rewrite(HeaderSpace used) {
         int extensionsEnd = fieldBytes + extensions.remaining();
         int start = SECTOR_BYTES;
@@ -144,8 +144,8 @@ final class HeaderWriter {
         }
     }
 
-    /// It serves people who read another program's error, so it gives way to what is needed, and
-    /// never keeps anything else from fitting into the first sector, which is never torn.
+    /// The feature name table only improves other programs' error messages. It is omitted if it would
+    /// push anything else out of the first sector.
     private void featureNames() {
         int end = fieldBytes + extensions.position() + HeaderFormat.EXTENSION_BYTES;
         int table = HeaderFormat.EXTENSION_BYTES + FEATURE_NAME_TABLE_BYTES;

@@ -67,7 +67,7 @@ public final class L2Entry {
         return 1L << Math.min(56, compressedShift(clusterBits));
     }
 
-    /// Whether a standard L2 entry has reserved bits set, which only a damaged image has.
+    /// Returns whether a standard L2 entry has reserved bits set.
     public static boolean isDamaged(long word, Geometry geometry) {
         if (isCompressed(word)) {
             return isCopied(word);
@@ -76,15 +76,14 @@ public final class L2Entry {
         return (word & reserved) != 0 || (offset(word) & (geometry.clusterBytes() - 1)) != 0;
     }
 
-    /// Whether an L1 entry has reserved bits set or does not point to a cluster that can be a
-    /// table: the first one is the header's.
+    /// Returns whether an L1 entry has reserved bits set or an invalid table offset.
     public static boolean isDamagedL1(long word, Geometry geometry) {
         return (word & L1_RESERVED_MASK) != 0
                 || (word != 0 && offset(word) == 0)
                 || (offset(word) & (geometry.clusterBytes() - 1)) != 0;
     }
 
-    /// Whether a bitmap says of a subcluster that it is allocated and that it is zero.
+    /// Returns whether a subcluster is marked as both allocated and zero.
     public static boolean isDamagedBitmap(long bitmap) {
         return (bitmap & (bitmap >>> 32) & ALL_ALLOCATED) != 0;
     }

@@ -7,9 +7,8 @@ import java.nio.charset.CharsetDecoder;
 import java.nio.charset.CodingErrorAction;
 import java.nio.charset.StandardCharsets;
 
-/// Names that an image records, as text. Those that are no UTF-8 keep their bytes too: each that
-/// does not belong to a character is half a surrogate pair, U+DC00 and its value, which UTF-8 does
-/// not have.
+/// Converts recorded names to strings without loss. Each byte that is not valid UTF-8 becomes the lone
+/// surrogate U+DC00 plus its value.
 final class RecordedNames {
     private static final int ESCAPED_FIRST = 0xdc80;
     private static final int ESCAPED_LAST = 0xdcff;

@@ -8,11 +8,11 @@ import java.util.Arrays;
 public final class RefcountBlock {
     private RefcountBlock() {}
 
-    /// A refcount. One of 64 bits whose first is set comes out negative.
+    /// Returns a refcount. A 64-bit refcount with the top bit set is negative.
     ///
-    /// @param block the block's bytes from index 0 on
-    /// @param index which of them
-    /// @param order a refcount has `1 << order` bits
+    /// @param block the block's bytes, from index 0
+    /// @param index the refcount's index in the block
+    /// @param order log2 of the refcount width
     public static long get(ByteBuffer block, int index, int order) {
         return switch (order) {
             case 0, 1, 2 -> {
@@ -43,7 +43,7 @@ public final class RefcountBlock {
         return refcounts;
     }
 
-    /// Changes a refcount to a value that has room there.
+    /// Sets a refcount. The value must fit the width.
     public static void set(ByteBuffer block, int index, int order, long count) {
         switch (order) {
             case 0, 1, 2 -> {

@@ -8,21 +8,20 @@ import java.util.List;
 import java.util.OptionalLong;
 import org.jspecify.annotations.Nullable;
 
-/// An internal snapshot as the snapshot table tells of it (section "Snapshots").
+/// An entry of the snapshot table; see "Snapshots" in the specification.
 ///
-/// @param id what identifies it; QEMU uses decimal numbers
-/// @param name what people call it
-/// @param l1Offset where its L1 table begins
-/// @param l1Entries how many entries that has
-/// @param dateSeconds when it was taken, in seconds since the epoch
-/// @param dateNanos the nanoseconds of that second
-/// @param vmClockNanos how long the guest had been running
-/// @param vmStateBytes the length of the saved state of the guest, which is stored like guest data
-///     at positions beyond the disk's
-/// @param diskBytes the length of the guest's disk then; version 2 may not tell, and then it is the
-///     image's
-/// @param icount the guest's instruction count, if it was recorded
-/// @param unknownExtra what the extra data holds beyond that; read-only
+/// @param id its unique ID; QEMU uses decimal numbers
+/// @param name its name
+/// @param l1Offset the file offset of its L1 table
+/// @param l1Entries the number of entries in that table
+/// @param dateSeconds its creation time, in seconds since the epoch
+/// @param dateNanos the nanoseconds of the creation time
+/// @param vmClockNanos the guest's run time
+/// @param vmStateBytes the size of the VM state, which is stored like guest data past the end of the
+///     disk
+/// @param diskBytes the disk size at that time; if absent in version 2, the image's size applies
+/// @param icount the guest's instruction count, if recorded
+/// @param unknownExtra further extra data; read-only
 public record SnapshotEntry(
         String id,
         String name,
@@ -65,20 +64,19 @@ public record SnapshotEntry(
         unknownExtra = new UnknownExtension(0, unknownExtra).data();
     }
 
-    /// What the extra data holds that is not known here, from position to limit.
+    /// Returns the unknown part of the extra data, from position to limit.
     @Override
     public ByteBuffer unknownExtra() {
         return unknownExtra.duplicate();
     }
 
-    /// Reads a snapshot table.
+    /// Parses a snapshot table.
     ///
-    /// @param table bytes from the beginning of the table on
-    /// @param header tells how many entries there are
-    /// @param description what opens every error
-    /// @return the entries, or null if the table is longer than the bytes that were given
-    /// @throws BlockException if an entry is not possible; whether its L1 table lies within the
-    ///     file is not known here
+    /// @param table bytes from the start of the table
+    /// @param header gives the number of entries
+    /// @param description prefixes every error message
+    /// @return the entries, or null if more bytes are needed
+    /// @throws BlockException if an entry is invalid. Does not check that L1 tables are within the file
     public static @Nullable List<SnapshotEntry> parseTable(ByteBuffer table, Header header, String description)
             throws BlockException {
         ByteBuffer bytes = table.slice();

@@ -2,7 +2,7 @@ package dev.lockstep.block.qcow2.layout;
 
 import java.nio.ByteBuffer;
 
-/// A header extension of a type that is not known here, kept as it is.
+/// An unsupported header extension, which is preserved unchanged.
 ///
 /// @param type its number
 /// @param data its bytes; read-only

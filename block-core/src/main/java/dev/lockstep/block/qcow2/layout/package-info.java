@@ -1,18 +1,15 @@
-/// What the bytes of a qcow2 image mean: records on one side, big-endian bytes on the other.
+/// The on-disk format of qcow2: conversion between records and big-endian bytes.
 ///
-/// Nothing here does any I/O; a codec is handed bytes and returns values, or takes values and
-/// returns bytes. The engine, the creator and the checker share this package and nothing else, so
-/// that the checker can be believed when it says that the engine was right.
+/// This package does no I/O. It is the only one that the engine, the creator and the checker share, so
+/// that the checker is an independent test of the engine.
 ///
-/// **Every number that comes from an image is checked here**, before anybody calculates with it: a
-/// record that was parsed holds offsets that are aligned and within the format's 64-bit range,
-/// counts within the limits below, and names that are text. What fails is said with the name that
-/// the format's description gives the field, and what is wrong with it.
+/// **Every number from an image is validated here** before it is used. A parsed record has aligned
+/// offsets within the format's range, counts within the limits below, and names that are text. Errors
+/// use the specification's field names.
 ///
-/// **Limits** (QEMU's, so that no image opens with one and not with the other): clusters of 512
-/// bytes to 2 MiB; an L1 table of 32 MiB; a refcount table of 8 MiB; names of backing files of 1023
-/// bytes; 65536 snapshots in a table of 64 MiB; 65535 bitmaps. They bound what opening an image can
-/// cost.
+/// **Limits** are the same as QEMU's, and bound the cost of opening an image: clusters of 512 bytes to
+/// 2 MiB, an L1 table of 32 MiB, a refcount table of 8 MiB, backing file names of 1023 bytes, 65536
+/// snapshots in a table of 64 MiB, and 65535 bitmaps.
 @NullMarked
 package dev.lockstep.block.qcow2.layout;
 

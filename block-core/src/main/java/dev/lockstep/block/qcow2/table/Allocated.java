@@ -1,7 +1,7 @@
 package dev.lockstep.block.qcow2.table;
 
-/// Clusters that were allocated.
+/// Newly allocated clusters.
 ///
-/// @param range where; their refcounts are 1
+/// @param range their position; each has a refcount of 1
 /// @param zero whether they are known to read as zeroes
 public record Allocated(HostRange range, boolean zero) {}

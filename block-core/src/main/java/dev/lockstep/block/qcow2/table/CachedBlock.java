@@ -7,7 +7,7 @@ final class CachedBlock {
     final ByteBuffer bytes;
     boolean dirty;
 
-    /// A commit that may fail is about to write it.
+    /// Whether a running commit, which may fail, is about to write it.
     boolean committing;
 
     CachedBlock(ByteBuffer bytes) {

@@ -19,13 +19,12 @@ import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
-/// Brings the metadata to stable storage, and the guest's data with it, in the order that the
-/// package's description gives.
+/// Makes metadata and guest data durable, in the order given in the package description.
 ///
-/// A commit covers what was changed before it *began*. So at most one runs, and all who come
-/// meanwhile share the next.
+/// A commit covers the changes made before it began. At most one runs at a time, and all callers that
+/// arrive meanwhile share the next one.
 final class Commit {
-    /// Guards: `began`, `ended`, `failure`. Condition: `changed` wakes those who wait for an end.
+    /// Guards: `began`, `ended`, `failure`. The condition `changed` signals the end of a commit.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final Condition changed = lock.newCondition();
@@ -43,11 +42,11 @@ final class Commit {
     private @Nullable BlockException failure;
     private volatile boolean settled;
 
-    /// What was unmapped, and is not reachable any more after a crash either, but may be in use by
-    /// requests that began before. Only the running commit touches it.
+    /// Clusters that are durably unmapped but may still be used by older requests. Accessed only by the
+    /// running commit.
     private final Deque<Gone> gone = new ArrayDeque<>();
 
-    /// The entries of the L1 table that are newer in memory. Only the running commit touches it.
+    /// The L1 entries that have not been written yet. Accessed only by the running commit.
     private final BitSet unwrittenL1 = new BitSet();
 
     private record Gone(Deque<Unmapped> ranges, Epoch epoch) {
@@ -78,7 +77,7 @@ final class Commit {
         this.space = space;
     }
 
-    /// Returns when everything that was changed before is on stable storage.
+    /// Returns when all earlier changes are durable.
     void run() throws BlockException {
         lock.lock();
         try {
@@ -100,12 +99,12 @@ final class Commit {
         }
     }
 
-    /// Whether the last one found nothing to do, so that the next would not either.
+    /// Returns whether the last commit had nothing to do, so that another one is unnecessary.
     boolean isSettled() {
         return settled;
     }
 
-    /// Writes also what commits leave for later. No request is in flight.
+    /// Also writes what commits defer. No request may be in flight.
     void finish() throws BlockException {
         if (header.isLazy() && header.current().has(Feature.DIRTY)) {
             boolean _ = writeAllRefcounts();
@@ -117,7 +116,7 @@ final class Commit {
         }
     }
 
-    /// Runs one on behalf of all that wait. Called with the lock held, which is released meanwhile.
+    /// Runs one commit for all waiters. Called with the lock held, and releases it meanwhile.
     private void runNext() {
         began++;
         lock.unlock();
@@ -175,8 +174,8 @@ final class Commit {
         file.sync();
     }
 
-    /// Takes the references of what nobody can reach any more, nor uses any more. In order: who
-    /// began in an earlier epoch may use what was unmapped in a later one.
+    /// Frees the clusters that are neither reachable nor in use. Epochs are processed in order, because
+    /// a request from an earlier epoch may use a cluster unmapped in a later one.
     private void free() throws BlockException {
         while (!gone.isEmpty() && gone.getFirst().epoch().isQuiet()) {
             Deque<Unmapped> ranges = gone.getFirst().ranges();
@@ -187,8 +186,8 @@ final class Commit {
         }
     }
 
-    /// Frees what the refcount block of the first cluster counts. If that cannot be read, it stays
-    /// for the next commit.
+    /// Frees the clusters covered by the first one's refcount block. If that cannot be read, they are
+    /// left for the next commit.
     private void freeSome(Deque<Unmapped> ranges) throws BlockException {
         HostRange range = ranges.getFirst().range();
         long _ = refcounts.get(range.cluster());
@@ -210,7 +209,7 @@ final class Commit {
         }
     }
 
-    /// Frees the places of tables that could not be written.
+    /// Frees the clusters of tables that could not be written.
     private void giveBack(Map<Integer, Long> places) throws BlockException {
         for (var place : places.entrySet()) {
             if (L2Entry.offset(mappings.l1Word(place.getKey())) != place.getValue()) {
@@ -219,12 +218,12 @@ final class Commit {
         }
     }
 
-    /// @return whether some have changed, or may have and are left for later
+    /// @return whether refcounts changed, or may have changed and are deferred
     private boolean writeRefcounts() throws BlockException {
         return (header.isLazy() && !refcounts.isFull()) || writeAllRefcounts();
     }
 
-    /// @return whether some have changed
+    /// @return whether refcounts changed
     private boolean writeAllRefcounts() throws BlockException {
         RefcountChanges changes = refcounts.take();
         boolean done = false;
@@ -305,7 +304,7 @@ final class Commit {
         unwrittenL1.set(table.index());
     }
 
-    /// Entries that lie next to each other in one write each.
+    /// Writes each run of adjacent entries with one request.
     private void writeL1() throws BlockException {
         if (unwrittenL1.isEmpty()) {
             return;

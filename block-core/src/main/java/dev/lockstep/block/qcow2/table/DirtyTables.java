@@ -4,30 +4,30 @@ import dev.lockstep.block.qcow2.layout.L2Entry;
 import java.nio.ByteBuffer;
 import java.util.List;
 
-/// What a commit has to write of the mappings.
+/// The mapping changes that a commit must write.
 ///
-/// @param tables the L2 tables with changes
-/// @param unmapped what was referred to and is not any more
+/// @param tables the changed L2 tables
+/// @param unmapped the clusters that are no longer referenced
 record DirtyTables(List<Table> tables, List<Unmapped> unmapped) {
-    /// An L2 table with changes.
+    /// A changed L2 table.
     ///
-    /// @param index its entry in the L1 table
-    /// @param word what that entry is
-    /// @param parts those of its slices that have changed
+    /// @param index its index in the L1 table
+    /// @param word its L1 entry
+    /// @param parts its changed slices
     record Table(int index, long word, List<Part> parts) {
-        /// Whether it needs a place in the file, since it has none or shares it.
+        /// Returns whether it must be allocated, because it is new or shared with a snapshot.
         boolean needsPlace() {
             return !L2Entry.isCopied(word);
         }
 
-        /// Where it lies now, 0 if nowhere.
+        /// Returns its current file offset, or 0.
         long host() {
             return L2Entry.offset(word);
         }
     }
 
-    /// A slice as it was when the commit began.
+    /// A copy of a slice, taken when the commit began.
     ///
-    /// @param offset where in its table, in bytes
+    /// @param offset its offset in the table, in bytes
     record Part(Slice slice, int offset, ByteBuffer bytes) {}
 }

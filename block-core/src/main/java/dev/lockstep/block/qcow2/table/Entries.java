@@ -4,11 +4,11 @@ import dev.lockstep.block.qcow2.layout.Geometry;
 import dev.lockstep.block.qcow2.layout.L2Entry;
 import org.jspecify.annotations.Nullable;
 
-/// Reads and writes entries in slices, standard and extended ones alike.
+/// Reads and writes standard and extended L2 entries in slices.
 ///
-/// @param dataElsewhere guest data lies in an external data file, where nothing is counted
+/// @param dataElsewhere whether guest data is in an external data file, which has no refcounts
 record Entries(Geometry geometry, boolean dataElsewhere) {
-    /// What a subcluster is.
+    /// The state of a subcluster.
     enum State {
         UNALLOCATED,
         ZERO,
@@ -53,8 +53,8 @@ record Entries(Geometry geometry, boolean dataElsewhere) {
         }
     }
 
-    /// Whether the entry of the guest's cluster at `guest` makes no sense. In an external data file
-    /// each cluster lies where the guest sees it.
+    /// Returns whether the entry for the guest offset `guest` is invalid. In an external data file, the
+    /// host offset must equal the guest offset.
     boolean isDamaged(Entry entry, long guest) {
         boolean misplaced = isPlaced(entry) && entry.host() != guest;
         if (dataElsewhere && (misplaced || entry.isCompressed())) {
@@ -64,7 +64,7 @@ record Entries(Geometry geometry, boolean dataElsewhere) {
         return placeless || L2Entry.isDamaged(entry.word(), geometry) || L2Entry.isDamagedBitmap(entry.bitmap());
     }
 
-    /// What the subcluster is that a byte of the guest's disk is in.
+    /// Returns the state of the subcluster that contains a guest offset.
     State state(Entry entry, long offset) {
         int inCluster = (int) offset & (geometry.clusterBytes() - 1);
         int part = inCluster / geometry.subclusterBytes();
@@ -74,7 +74,7 @@ record Entries(Geometry geometry, boolean dataElsewhere) {
         return (entry.bitmap() >>> part & 1) != 0 ? State.DATA : State.UNALLOCATED;
     }
 
-    /// The clusters of the file that an entry referred to and its successor does not, or null.
+    /// Returns the host clusters that `before` references and `after` does not, or null.
     @Nullable
     HostRange unmapped(Entry before, Entry after) {
         if (before.isCompressed()) {

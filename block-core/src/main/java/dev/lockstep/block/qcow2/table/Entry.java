@@ -3,37 +3,37 @@ package dev.lockstep.block.qcow2.table;
 import dev.lockstep.block.qcow2.layout.Geometry;
 import dev.lockstep.block.qcow2.layout.L2Entry;
 
-/// An L2 entry, standard and extended ones alike.
+/// A standard or extended L2 entry.
 ///
-/// @param word where the cluster is, and the flags of [L2Entry] but for `ZERO`
-/// @param bitmap which subclusters are allocated and which read as zeroes, as in an extended entry;
-///     of a standard one all are alike
+/// @param word the host offset and the flags of [L2Entry], except `ZERO`
+/// @param bitmap the subcluster allocation and zero bits, as in an extended entry; uniform for a
+///     standard entry
 public record Entry(long word, long bitmap) {
-    /// Of a cluster that is not mapped.
+    /// An unallocated cluster.
     public static final Entry NONE = new Entry(0, 0);
 
-    /// Of a cluster that reads as zeroes and has no place.
+    /// A zero cluster without preallocation.
     public static final Entry ZERO = new Entry(0, L2Entry.ALL_ZERO);
 
-    /// Of a cluster that lies at `host` as a whole, and nowhere else.
+    /// Returns the entry of a fully allocated, unshared cluster at `host`.
     public static Entry data(long host) {
         return new Entry(host | L2Entry.COPIED, L2Entry.ALL_ALLOCATED);
     }
 
-    /// Of a compressed cluster.
+    /// Returns the entry of a compressed cluster.
     ///
-    /// @param host where its bytes begin
-    /// @param bytes how many there are
+    /// @param host the file offset of the compressed data
+    /// @param bytes its size
     public static Entry compressed(long host, int bytes, Geometry geometry) {
         return new Entry(L2Entry.compressed(host, bytes, geometry.clusterBits()), 0);
     }
 
-    /// Whether both say the same. The JVM would make an `equals` at run time.
+    /// Compares two entries. Avoids the start-up cost of a record's generated `equals`.
     boolean isSame(Entry other) {
         return word == other.word && bitmap == other.bitmap;
     }
 
-    /// Whether the cluster has a place of its own that may be written.
+    /// Returns whether the cluster is allocated and unshared, so that it can be written in place.
     public boolean isOwned() {
         return L2Entry.isCopied(word);
     }
@@ -43,7 +43,7 @@ public record Entry(long word, long bitmap) {
         return L2Entry.isCompressed(word);
     }
 
-    /// Where the cluster lies, 0 if nowhere or if it is compressed.
+    /// Returns the cluster's file offset, or 0 if it is unallocated or compressed.
     public long host() {
         return isCompressed() ? 0 : L2Entry.offset(word);
     }

@@ -1,9 +1,9 @@
 package dev.lockstep.block.qcow2.table;
 
-/// What becomes of the entries of a row of clusters.
+/// Computes the new entries for a run of clusters.
 public interface EntryChange {
-    /// The entry that takes the place of `before`.
+    /// Returns the entry that replaces `before`.
     ///
-    /// @param cluster where the guest's cluster begins
+    /// @param cluster the guest offset of the cluster
     Entry after(Entry before, long cluster);
 }

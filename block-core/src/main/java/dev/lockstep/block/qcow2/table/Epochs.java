@@ -2,12 +2,12 @@ package dev.lockstep.block.qcow2.table;
 
 import java.util.concurrent.atomic.AtomicLong;
 
-/// Tells when all requests that began before some moment have ended.
+/// Epoch-based reclamation: detects when all requests that began before some point have ended.
 ///
-/// A request that looked a mapping up uses its host cluster without a lock. Whoever unmaps the
-/// cluster begins a new epoch afterwards: as soon as all epochs before are quiet, nobody uses it.
+/// A request uses the host cluster that it looked up without a lock. After a cluster is unmapped, a new
+/// epoch begins. Once all earlier epochs have drained, the cluster is unused.
 public final class Epochs {
-    /// The sign bit of a count: the epoch is over, nobody enters it any more.
+    /// The sign bit of a count: the epoch has ended and cannot be entered.
     private static final long OVER = Long.MIN_VALUE;
 
     private volatile Epoch current = new Epoch();
@@ -16,18 +16,18 @@ public final class Epochs {
     public static final class Epoch {
         private final AtomicLong state = new AtomicLong();
 
-        /// Counts one request off.
+        /// Ends one request.
         public void leave() {
             state.decrementAndGet();
         }
 
-        /// Whether it is over and all its requests have ended.
+        /// Returns whether the epoch and all its requests have ended.
         boolean isQuiet() {
             return state.get() == OVER;
         }
     }
 
-    /// Counts a request in, which ends with [Epoch#leave].
+    /// Registers a request, which must call [Epoch#leave].
     public Epoch enter() {
         while (true) {
             Epoch epoch = current;
@@ -38,9 +38,9 @@ public final class Epochs {
         }
     }
 
-    /// Ends the current epoch and begins another. One thread at a time does.
+    /// Ends the current epoch and begins the next. Only one thread may call this at a time.
     ///
-    /// @return the one that has ended
+    /// @return the epoch that ended
     Epoch next() {
         Epoch before = current;
         current = new Epoch();

@@ -5,14 +5,14 @@ import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.qcow2.layout.Geometry;
 import java.util.Set;
 
-/// Takes references away, and discards what has none then.
+/// Decrements refcounts, and discards clusters that become free.
 final class FreeSpace {
     private final HostFile file;
     private final Geometry geometry;
     private final Refcounts refcounts;
     private final Set<Freed> discarded;
 
-    /// @param discarded why clusters become free that are discarded in the file
+    /// @param discarded the reasons for which freed clusters are discarded in the file
     FreeSpace(HostFile file, Geometry geometry, Refcounts refcounts, Set<Freed> discarded) {
         this.file = file;
         this.geometry = geometry;
@@ -20,8 +20,7 @@ final class FreeSpace {
         this.discarded = Set.copyOf(discarded);
     }
 
-    /// Takes a reference from each cluster. Nobody can reach them through that any more, nor after
-    /// a crash.
+    /// Removes one reference from each cluster. The references must already be durably gone.
     void free(HostRange range, Freed why) throws BlockException {
         if (discarded.contains(why)) {
             discard(range);

@@ -1,14 +1,14 @@
 package dev.lockstep.block.qcow2.table;
 
-/// Why clusters become free. QEMU's options `pass-discard-*` say for which of these their space is
-/// discarded in the file.
+/// The reason why clusters become free. The `pass-discard-*` options select the reasons for which they
+/// are discarded in the file.
 public enum Freed {
-    /// The guest does not need what was there.
+    /// The guest discarded or zeroed them.
     REQUEST,
-    /// A snapshot was deleted, or another one is what the disk goes on from.
+    /// A snapshot was deleted or applied.
     SNAPSHOT,
-    /// The disk became shorter; always discarded.
+    /// The disk was shrunk. Always discarded.
     CUT,
-    /// Something else took their place.
+    /// They were replaced, for example by copy-on-write.
     OTHER
 }

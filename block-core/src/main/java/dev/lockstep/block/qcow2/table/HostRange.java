@@ -1,9 +1,9 @@
 package dev.lockstep.block.qcow2.table;
 
-/// Some clusters of the image file, one after the other.
+/// A run of consecutive host clusters.
 ///
-/// @param cluster the number of the first
-/// @param count how many, at least 1
+/// @param cluster the index of the first
+/// @param count at least 1
 public record HostRange(long cluster, long count) {
     long end() {
         return cluster + count;

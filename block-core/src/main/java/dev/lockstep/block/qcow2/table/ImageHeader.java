@@ -14,8 +14,7 @@ import java.util.function.UnaryOperator;
 
 /// The header of an open image, in memory and in the file.
 public final class ImageHeader {
-    /// Up to here the header's fields have fixed places, all in the file's first sector: a change
-    /// of them is never torn.
+    /// The size of the fixed fields. They are in the first sector, so an update is atomic.
     private static final int FIXED_BYTES = 104;
 
     /// Guards: changes of `current`, until they are written.
@@ -32,12 +31,12 @@ public final class ImageHeader {
         current = header;
     }
 
-    /// What it is now.
+    /// Returns the current header.
     public Header current() {
         return current;
     }
 
-    /// Where the header lies, and the tables that it tells of.
+    /// Returns the clusters of the header and of the tables that it points to.
     List<HostRange> tables() {
         Header now = current;
         Geometry geometry = now.geometry();
@@ -53,7 +52,7 @@ public final class ImageHeader {
         return lazy;
     }
 
-    /// Changes it and writes it. A sync makes that durable.
+    /// Changes and writes the header. The change is durable after the next sync.
     public void update(UnaryOperator<Header> change) throws BlockException {
         lock.lock();
         try {
@@ -70,8 +69,8 @@ public final class ImageHeader {
         }
     }
 
-    /// Who wrote the image may have put the extensions elsewhere: where no more than the fixed
-    /// fields change, only those are written.
+    /// Writes only the fixed fields if nothing else changed, because another program may have arranged
+    /// the extensions differently.
     private void write(Header after, ByteBuffer old, ByteBuffer encoded, int first) throws BlockException {
         int end = FIXED_BYTES;
         boolean sameLength = old.remaining() == encoded.remaining();
@@ -103,7 +102,7 @@ public final class ImageHeader {
         }
     }
 
-    /// Marks the image as dirty, durably, where refcounts are lazy.
+    /// Durably sets the dirty bit if refcounts are lazy.
     void beforeChanges() throws BlockException {
         if (lazy) {
             mark(Feature.DIRTY, true);

@@ -13,22 +13,21 @@ import java.util.concurrent.atomic.AtomicLongArray;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
-/// What each guest cluster maps to: the active L1 table, and the L2 tables in slices.
+/// The guest-to-host mapping: the active L1 table, and a cache of L2 slices.
 ///
-/// Looking up takes no lock where the slice is in memory. Who changes the entries of a guest
-/// cluster is the only one who does so at that time (the device has range locks); the request that
-/// wrote the data has ended by then, so that whoever finds the entry finds the data.
+/// A lookup takes no lock if the slice is cached. The device's range lock ensures that only one request
+/// changes a cluster's entry at a time. The data write has completed by then, so a reader that finds
+/// the entry also finds the data.
 ///
-/// An L2 table that does not exist in the file yet, or is shared with a snapshot, gets its place
-/// when its changes are committed.
+/// An L2 table that is new or shared with a snapshot is allocated when its changes are committed.
 public final class Mappings {
-    /// A table that has no place in the file, and slices in memory: in the L1 table in memory only.
+    /// Marks an L2 table that has cached slices but is not allocated yet. Never written to the file.
     private static final long PENDING = 1L << 62;
 
     /// Some 16 MiB of memory; in clusters of 64 KiB they map 128 TiB.
     private static final int GUARDED_MAX = 1 << 18;
 
-    /// Guards: changes of slices, of which there are, and of l1, `dirtySlices`, `unmapped`.
+    /// Guards: changes to slices and to the set of slices, `l1`, `dirtySlices` and `unmapped`.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final HostFile file;
@@ -43,16 +42,16 @@ public final class Mappings {
     private List<Unmapped> unmapped = new ArrayList<>();
     private int dirtySlices;
 
-    /// Whether `dirtySlices` is too many; read without the lock.
+    /// Whether there are too many `dirtySlices`. Read without the lock.
     private volatile boolean full;
 
     private volatile AtomicLongArray l1;
 
-    /// @param places is told of L2 tables, and asked where the guest's data is
-    /// @param dataElsewhere guest data lies in an external data file, where nothing is counted
-    /// @param l1 the active table
-    /// @param cacheBytes how much of the L2 tables is kept in memory
-    /// @param sliceBytes how much is read at once, at most a cluster
+    /// @param places records L2 tables, and is checked for overlaps with guest data
+    /// @param dataElsewhere whether guest data is in an external data file, which has no refcounts
+    /// @param l1 the active L1 table
+    /// @param cacheBytes the size of the L2 cache
+    /// @param sliceBytes the size of a slice, at most one cluster
     Mappings(
             HostFile file,
             Geometry geometry,
@@ -74,9 +73,9 @@ public final class Mappings {
         this.l1 = new AtomicLongArray(l1);
     }
 
-    /// What the bytes from `offset` on map to, as far as they are alike and at most `length`.
+    /// Returns the uniform mapping that starts at `offset`, for at most `length` bytes.
     ///
-    /// @throws BlockException also if the entry is damaged
+    /// @throws BlockException also if the entry is invalid
     public Mapping lookup(long offset, long length) throws BlockException {
         long absent = absentBytes(offset, length);
         return absent > 0 ? new Mapping.Unallocated(absent) : map(slice(offset), offset, length);
@@ -101,8 +100,8 @@ public final class Mappings {
         return absentBytes(offset, 1) > 0 ? Entry.NONE : entryOf(slice(offset), offset);
     }
 
-    /// Where the first cluster begins that has a place of its own, of those from `offset` to `end`,
-    /// both of which are multiples of a cluster; `end` if none has.
+    /// Returns the guest offset of the first allocated, unshared cluster between `offset` and `end`, or
+    /// `end`. Both must be cluster-aligned.
     public long firstOwned(long offset, long end) throws BlockException {
         long at = offset;
         while (at < end) {
@@ -121,15 +120,15 @@ public final class Mappings {
         return end;
     }
 
-    /// Sets the entry of the cluster that a byte is in. What the entry referred to before, if it is
-    /// something else, is given back once that is safe.
+    /// Sets the entry of the cluster that contains `offset`. A host cluster that is no longer
+    /// referenced is freed once that is safe.
     ///
-    /// @param why it is given back
+    /// @param why the reason for freeing it
     public void set(long offset, Entry entry, Freed why) throws BlockException {
         change(geometry.clusterStart(offset), offset + 1, (_, _) -> entry, why);
     }
 
-    /// Like [#set] for all clusters that begin between `offset`, where one does, and `end`.
+    /// Applies [#set] to all clusters from the cluster-aligned `offset` to `end`.
     public void change(long offset, long end, EntryChange change, Freed why) throws BlockException {
         for (long at = offset; at < end; ) {
             Slice slice = slice(at);
@@ -146,10 +145,10 @@ public final class Mappings {
         }
     }
 
-    /// Unmaps clusters from `offset`, where one begins, on: as many as a slice maps. Where there is
-    /// no L2 table there is nothing to do.
+    /// Unmaps at most one slice of clusters, starting at the cluster-aligned `offset`. Missing L2
+    /// tables are skipped.
     ///
-    /// @return where to go on, `end` at last
+    /// @return the offset at which to continue, finally `end`
     public long unmap(long offset, long end, Freed why) throws BlockException {
         long absent = absentBytes(offset, end - offset);
         if (absent > 0) {
@@ -160,13 +159,12 @@ public final class Mappings {
         return next;
     }
 
-    /// Whether so much has changed that it should be committed before there is more.
+    /// Returns whether the caller should commit before making more changes.
     public boolean isFull() {
         return full;
     }
 
-    /// Takes what has changed since it was last taken. Whoever began after this returned finds the
-    /// changes.
+    /// Takes the changes made since the last call. Requests that begin after this returns see them.
     DirtyTables take() {
         lock.lock();
         try {
@@ -192,7 +190,7 @@ public final class Mappings {
         }
     }
 
-    /// Gives back what could not be written, so that the next commit takes it again.
+    /// Returns changes that could not be written, so that the next commit retries them.
     void putBack(DirtyTables changes) {
         lock.lock();
         try {
@@ -208,7 +206,7 @@ public final class Mappings {
         }
     }
 
-    /// Says that what was taken has been written.
+    /// Marks the taken changes as written.
     void written(DirtyTables changes) {
         lock.lock();
         try {
@@ -220,7 +218,7 @@ public final class Mappings {
         }
     }
 
-    /// Says where a table lies from now on. What it shared with a snapshot is given back in time.
+    /// Records a table's new file offset. The copy that it shared with a snapshot is released later.
     void place(DirtyTables.Table table, long host) {
         lock.lock();
         try {
@@ -240,7 +238,7 @@ public final class Mappings {
         return word == PENDING ? 0 : word;
     }
 
-    /// The active L1 table as it is in the file. Nothing is in flight and nothing is dirty.
+    /// Returns the active L1 table as stored. Nothing may be in flight or dirty.
     public long[] l1Table() {
         long[] table = new long[l1.length()];
         for (int index = 0; index < table.length; index++) {
@@ -249,8 +247,7 @@ public final class Mappings {
         return table;
     }
 
-    /// Puts another L1 table in place, and forgets what is in memory of the L2 tables. Nothing is
-    /// in flight and nothing is dirty.
+    /// Replaces the L1 table and empties the L2 cache. Nothing may be in flight or dirty.
     public void restart(long[] table) {
         lock.lock();
         try {
@@ -261,7 +258,8 @@ public final class Mappings {
         }
     }
 
-    /// Tells of the L2 tables, before they are met; of more than that, as they are.
+    /// Registers the L2 tables for overlap checks in advance, up to a limit. Further ones are
+    /// registered when they are read.
     void guardTables() {
         AtomicLongArray table = l1;
         int guarded = 0;
@@ -351,8 +349,8 @@ public final class Mappings {
         };
     }
 
-    /// A write beyond the end would make the file as long as a damaged entry says; one elsewhere
-    /// may overwrite a table.
+    /// Rejects a host range past the end of the file, where a write would grow it arbitrarily, or one
+    /// that overlaps a table.
     private void checkPlace(long offset, long host, long length) throws BlockException {
         if (dataElsewhere) {
             return;
@@ -447,7 +445,7 @@ public final class Mappings {
         return file.readTable("L2 table", offset + (long) sliceInTable * sliceWords * Long.BYTES, sliceWords);
     }
 
-    /// Drops what was not used since this, or a full cache, last went by.
+    /// Evicts the slices that were not used since the last scan.
     void dropUnused() {
         lock.lock();
         try {

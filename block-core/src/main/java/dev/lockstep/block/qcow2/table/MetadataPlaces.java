@@ -4,33 +4,31 @@ import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 
-/// Where the metadata of an image lies, as good as all L2 tables: the guest's data never lies
-/// there, and nothing new is put there, whatever a damaged image says of its refcounts and
-/// mappings.
-///
-/// Safe for use by several threads.
+/// The positions of an image's metadata, including nearly all L2 tables. Used for overlap checks:
+/// neither guest data nor new allocations may be placed there, whatever the refcounts and mappings of a
+/// corrupt image claim. Thread-safe.
 final class MetadataPlaces {
     /// All refcount blocks, and the L2 tables that were read or made, by cluster.
     private final Set<Long> clusters = ConcurrentHashMap.newKeySet();
 
     private volatile List<HostRange> fixed = List.of();
 
-    /// Says where the header is and the tables that it tells of.
+    /// Records the header and the tables that it points to.
     void fixed(List<HostRange> tables) {
         fixed = List.copyOf(tables);
     }
 
-    /// Says that an L2 table or a refcount block is in a cluster.
+    /// Records a cluster that holds an L2 table or a refcount block.
     void add(long cluster) {
         clusters.add(cluster);
     }
 
-    /// Says that nothing is in a cluster any more.
+    /// Records that a cluster no longer holds metadata.
     void remove(long cluster) {
         clusters.remove(cluster);
     }
 
-    /// Whether the header, or a table that it tells of, is in a cluster.
+    /// Returns whether a cluster holds the header or a table that it points to.
     boolean isFixed(long cluster) {
         return touchesFixed(cluster, 1);
     }
@@ -44,7 +42,7 @@ final class MetadataPlaces {
         return false;
     }
 
-    /// Whether metadata is in one of some clusters.
+    /// Returns whether any cluster of a run holds metadata.
     boolean touches(long first, long count) {
         if (touchesFixed(first, count)) {
             return true;

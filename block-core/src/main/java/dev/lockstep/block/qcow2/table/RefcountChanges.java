@@ -5,11 +5,11 @@ import java.util.List;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/// What a commit has to write of the refcounts.
+/// The refcount changes that a commit must write.
 ///
-/// @param blocks the bytes of the blocks that have changed, by where they lie
-/// @param table the whole table if it has moved, or null
-/// @param entries the table's entries that are new, if it has not moved
+/// @param blocks the contents of the changed blocks, by position
+/// @param table the whole table if it has moved, otherwise null
+/// @param entries the new table entries, if it has not moved
 record RefcountChanges(
         Map<Long, ByteBuffer> blocks,
         long tableOffset,

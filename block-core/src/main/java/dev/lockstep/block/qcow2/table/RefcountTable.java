@@ -17,10 +17,10 @@ import java.util.List;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/// The refcount table, all of it in memory, and its blocks as far as they are needed. It tells and
-/// sets counts; [Refcounts] decides which, and its lock guards all of this.
+/// The refcount table, which is fully in memory, and a cache of refcount blocks. [Refcounts] makes the
+/// allocation decisions, and its lock guards this class.
 final class RefcountTable {
-    /// So much may always wait to be written, however small clusters are.
+    /// This many bytes may always be dirty, even with small clusters.
     private static final int DIRTY_BYTES = 1 << 20;
 
     private final HostFile file;
@@ -40,7 +40,7 @@ final class RefcountTable {
     private final List<HostRange> oldTables = new ArrayList<>();
     private int dirtyBlocks;
 
-    /// Whether `dirtyBlocks` is too many; read without the lock.
+    /// Whether there are too many `dirtyBlocks`. Read without the lock.
     private volatile boolean full;
 
     /// Reads the table.
@@ -118,9 +118,9 @@ final class RefcountTable {
         markDirty(cached);
     }
 
-    /// Adds a block of zeroes.
+    /// Adds an empty refcount block.
     ///
-    /// @param place the cluster where it lies
+    /// @param place the index of its cluster
     void add(int number, long place) {
         CachedBlock made = new CachedBlock(ByteBuffer.allocate(geometry.clusterBytes()));
         table[number] = place << geometry.clusterBits();
@@ -130,12 +130,12 @@ final class RefcountTable {
         markDirty(made);
     }
 
-    /// Gives it room for more blocks.
+    /// Adds entries to the table.
     void extend(int entries) {
         table = Arrays.copyOf(table, entries);
     }
 
-    /// Takes that back, with the blocks that were added meanwhile.
+    /// Undoes [#extend], and drops the blocks added since.
     void shrink(int entries) {
         for (int number = entries; number < table.length; number++) {
             CachedBlock gone = blocks.remove(number);
@@ -150,7 +150,7 @@ final class RefcountTable {
         table = Arrays.copyOf(table, entries);
     }
 
-    /// Says where it lies from now on. Where it was is free once no header points there.
+    /// Records the table's new position. The old one is freed once the header no longer points to it.
     void moveTo(long cluster, HostRange before) {
         tableOffset = cluster << geometry.clusterBits();
         tableMoved = true;
@@ -166,7 +166,7 @@ final class RefcountTable {
         return (int) number;
     }
 
-    /// Takes what has changed since it was last taken.
+    /// Takes the changes made since the last call.
     RefcountChanges take() {
         Map<Long, ByteBuffer> changed = new LinkedHashMap<>();
         blocks.forEach((number, cached) -> {
@@ -188,12 +188,12 @@ final class RefcountTable {
         return changes;
     }
 
-    /// Says that what was taken has been written.
+    /// Marks the taken changes as written.
     void written() {
         blocks.values().forEach(cached -> cached.committing = false);
     }
 
-    /// Gives back what could not be written, so that the next commit takes it again.
+    /// Returns changes that could not be written, so that the next commit retries them.
     void putBack(RefcountChanges changes) {
         for (CachedBlock cached : blocks.values()) {
             if (cached.committing) {
@@ -206,7 +206,7 @@ final class RefcountTable {
         oldTables.addAll(changes.oldTables());
     }
 
-    /// Drops all blocks that need not be written. They are few, and read again when needed.
+    /// Evicts all clean blocks.
     void dropUnused() {
         blocks.values().removeIf(cached -> !cached.dirty && !cached.committing);
     }

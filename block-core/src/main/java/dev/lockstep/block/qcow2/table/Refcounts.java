@@ -9,17 +9,16 @@ import dev.lockstep.block.qcow2.layout.Header;
 import dev.lockstep.block.qcow2.layout.L2Entry;
 import java.util.concurrent.locks.ReentrantLock;
 
-/// How often each cluster of the file is referenced, and which are free. All changes happen in
-/// memory; [Commit] has them written.
+/// The cluster allocator and the refcounts. Changes are made in memory and written by [Commit].
 ///
-/// The table of refcount blocks is in memory as a whole, the blocks as far as they are needed.
+/// The refcount table is fully in memory, and refcount blocks are cached.
 public final class Refcounts {
     /// The first bit of an offset that no table entry can hold.
     private static final int OFFSET_BITS = 56;
 
     private static final HostRange NOTHING = new HostRange(-1, 0);
 
-    /// Guards: all fields below. Held while a block is read and while the file is made longer.
+    /// Guards: all fields below. Held while a block is read and while the file grows.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final HostFile file;
@@ -28,22 +27,22 @@ public final class Refcounts {
     private final RefcountTable table;
     private final MetadataPlaces places;
 
-    /// Where the next compressed cluster may begin, in a cluster that is in use; 0 if nowhere.
+    /// The file offset for the next compressed cluster, inside an allocated cluster, or 0.
     private long packedEnd;
 
-    /// Every cluster below it is in use, unless a block was never looked at.
+    /// No free cluster is known below this index.
     private long firstFree;
 
-    /// From here on nothing was ever written since the file was made longer: it reads as zeroes.
+    /// From here on the file has not been written since it grew, and reads as zeroes.
     private long neverUsed;
 
-    /// The end of what is in use, as far as it was looked at, in clusters.
+    /// The end of the clusters known to be in use, as a cluster index.
     private long usedEnd;
 
     /// Reads the refcount table.
     ///
-    /// @param places is told of blocks, and asked before anything is placed
-    /// @param cachedBlocks how many blocks are kept in memory at least
+    /// @param places records refcount blocks, and is checked before each allocation
+    /// @param cachedBlocks the minimum number of cached blocks
     Refcounts(
             HostFile file,
             Geometry geometry,
@@ -91,11 +90,11 @@ public final class Refcounts {
         }
     }
 
-    /// Finds room for the bytes of a compressed cluster: behind those of the one before, where they
-    /// fit or can go on in the next cluster. Each cluster that they touch counts them once.
+    /// Allocates space for a compressed cluster, directly after the previous one if it fits there or
+    /// can continue into the next cluster. Adds one reference to each cluster that it touches.
     ///
-    /// @return where they begin
-    /// @throws BlockException with `NO_SPACE` if there is no room
+    /// @return the file offset
+    /// @throws BlockException with `NO_SPACE` if there is no space
     public long allocateBytes(int bytes) throws BlockException {
         lock.lock();
         try {
@@ -123,7 +122,7 @@ public final class Refcounts {
         }
     }
 
-    /// Takes one reference away from each cluster. Nobody uses those any more that have none then.
+    /// Removes one reference from each cluster. Clusters that become free must no longer be in use.
     public void release(HostRange range) throws BlockException {
         file.before(Step.CLUSTER_FREE);
         add(range, -1);
@@ -182,7 +181,7 @@ public final class Refcounts {
         return left <= 0;
     }
 
-    /// The end of what is in use, in bytes of the file; what is beyond may be cut off.
+    /// Returns the file offset of the end of the clusters in use. The file may be truncated there.
     public long usedBytes() {
         lock.lock();
         try {
@@ -192,7 +191,7 @@ public final class Refcounts {
         }
     }
 
-    /// Looks for the end of what is in use, in bytes of the file.
+    /// Scans for the end of the clusters in use, and returns its file offset.
     long lookForEnd() throws BlockException {
         lock.lock();
         try {
@@ -205,7 +204,7 @@ public final class Refcounts {
         }
     }
 
-    /// Says that the file was cut off there: it reads as zeroes when it is longer again.
+    /// Records that the file was truncated to `bytes`, so that later growth reads as zeroes.
     void neverUsedFrom(long bytes) {
         lock.lock();
         try {
@@ -220,7 +219,7 @@ public final class Refcounts {
         return table.isFull();
     }
 
-    /// Takes what has changed since it was last taken.
+    /// Takes the changes made since the last call.
     RefcountChanges take() {
         lock.lock();
         try {
@@ -230,7 +229,7 @@ public final class Refcounts {
         }
     }
 
-    /// Says that what was taken has been written.
+    /// Marks the taken changes as written.
     void written() {
         lock.lock();
         try {
@@ -240,7 +239,7 @@ public final class Refcounts {
         }
     }
 
-    /// Gives back what could not be written, so that the next commit takes it again.
+    /// Returns changes that could not be written, so that the next commit retries them.
     void putBack(RefcountChanges changes) {
         lock.lock();
         try {
@@ -280,7 +279,7 @@ public final class Refcounts {
         packedEnd = cluster == geometry.cluster(packedEnd) ? 0 : packedEnd;
     }
 
-    /// Some free clusters whose block is there, at most `count`.
+    /// Returns up to `count` consecutive free clusters whose refcount block exists.
     private HostRange freeRun(long count) throws BlockException {
         while (true) {
             makeBlock(table.blockNumber(firstFree), NOTHING);
@@ -324,10 +323,9 @@ public final class Refcounts {
         usedEnd = Math.max(usedEnd, end);
     }
 
-    /// Finds room for a run of clusters that may reach into blocks which do not exist yet, makes
-    /// those, and occupies it.
+    /// Allocates a run of clusters, creating any refcount blocks that it needs.
     ///
-    /// @param reserved where those must not lie either: what is being reserved meanwhile, before it
+    /// @param reserved a range that an outer call is allocating, which must be avoided
     private HostRange reserve(long count, HostRange reserved) throws BlockException {
         long first = firstFree;
         for (long cluster = first; cluster < first + count; cluster++) {
@@ -347,10 +345,10 @@ public final class Refcounts {
         return found;
     }
 
-    /// Makes a block if it does not exist. It counts itself, unless all of what it counts is
-    /// reserved: then it lies behind that.
+    /// Creates a refcount block if it is missing. The block covers its own cluster, unless its whole
+    /// range is reserved; it is then placed after that range.
     ///
-    /// @param reserved where it must not lie
+    /// @param reserved the range to avoid
     private void makeBlock(int number, HostRange reserved) throws BlockException {
         long own = (long) number * perBlock;
         if (table.counts(own)) {
@@ -377,7 +375,7 @@ public final class Refcounts {
         occupy(taken);
     }
 
-    /// Moves the table to where there is room for more.
+    /// Moves the refcount table to a larger area.
     private void growTable(int number, HostRange reserved) throws BlockException {
         int perCluster = geometry.clusterBytes() / Long.BYTES;
         // Half as much again, and what the new table itself may need to be counted.
@@ -409,7 +407,7 @@ public final class Refcounts {
         }
     }
 
-    /// Drops from memory what need not be written.
+    /// Evicts clean blocks.
     void dropUnused() {
         lock.lock();
         try {

@@ -8,8 +8,8 @@ import java.nio.ByteBuffer;
 import java.util.concurrent.CountDownLatch;
 import org.jspecify.annotations.Nullable;
 
-/// A part of an L2 table in memory. Words are read without a lock and changed under that of
-/// [Mappings], one at a time.
+/// A cached part of an L2 table. Words are read without a lock, and changed one at a time under the
+/// lock of [Mappings].
 final class Slice {
     private static final VarHandle WORD = MethodHandles.arrayElementVarHandle(long[].class);
 
@@ -20,7 +20,7 @@ final class Slice {
     private volatile boolean loaded;
     private volatile @Nullable BlockException failure;
 
-    /// Somebody looked at it since the cache last went by. Lost updates do no harm.
+    /// Whether it was accessed since the last eviction scan. Races are harmless.
     private boolean used = true;
 
     /// It differs from what is in the file. Guarded by the lock of [Mappings].
@@ -34,22 +34,22 @@ final class Slice {
         this.words = new long[words];
     }
 
-    /// Which slice of the disk it is.
+    /// Returns the slice's index in the disk.
     long number() {
         return number;
     }
 
-    /// Its words as they are written. Called with the lock of [Mappings].
+    /// Returns the encoded slice. The caller holds the lock of [Mappings].
     ByteBuffer copy() {
         return HostFile.bytes(words);
     }
 
-    /// One word. Words of extended entries are read between two looks at [#changes].
+    /// Returns one word. To read an extended entry, compare [#changes] before and after.
     long word(int index) {
         return (long) WORD.getVolatile(words, index);
     }
 
-    /// How often words were changed: odd while two that belong together are being changed.
+    /// Returns the sequence counter, which is odd while an extended entry is being changed.
     int changes() {
         return changes;
     }
@@ -71,14 +71,14 @@ final class Slice {
         return loaded;
     }
 
-    /// Takes on what is in the file, once.
+    /// Sets the contents read from the file. Called once.
     void load(long[] content) {
         System.arraycopy(content, 0, words, 0, words.length);
         loaded = true;
         loading.countDown();
     }
 
-    /// Says that it could not be read, to whoever waits.
+    /// Reports a failed read to the waiting threads.
     void fail(BlockException cause) {
         failure = cause;
         loading.countDown();
@@ -108,7 +108,7 @@ final class Slice {
         }
     }
 
-    /// Whether it has been used since it was last asked this.
+    /// Returns and clears the accessed flag.
     boolean takeUsed() {
         boolean was = used;
         used = false;

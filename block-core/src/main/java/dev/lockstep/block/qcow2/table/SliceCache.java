@@ -4,18 +4,18 @@ import java.util.ArrayDeque;
 import java.util.concurrent.ConcurrentHashMap;
 import org.jspecify.annotations.Nullable;
 
-/// The slices that are in memory. Any thread may look one up, begin and remove one; for all else
-/// the lock of [Mappings] is held.
+/// The cache of L2 slices. Any thread may look up, begin and remove a slice. Other methods require the
+/// lock of [Mappings].
 final class SliceCache {
     private final ConcurrentHashMap<Long, Slice> slices = new ConcurrentHashMap<>();
 
-    /// Those that were loaded, the one that was looked at for longest first.
+    /// The loaded slices, in the order of the clock eviction algorithm.
     private final ArrayDeque<Slice> clock = new ArrayDeque<>();
 
     private final int max;
 
-    /// @param wanted how many there are at most; a request may need two at once, and each commit
-    ///     some room
+    /// @param wanted the capacity in slices; raised if necessary, because a request may need two slices
+    ///     and a commit needs some room
     SliceCache(long wanted) {
         max = Math.clamp(wanted, 8, 1 << 24);
     }
@@ -29,9 +29,9 @@ final class SliceCache {
         return slices.get(number);
     }
 
-    /// Puts one that is to be loaded where none is.
+    /// Inserts a slice that is yet to be loaded, unless one is cached.
     ///
-    /// @return the one that is there already, or null
+    /// @return the cached slice, or null
     @Nullable
     Slice begin(Slice slice) {
         return slices.putIfAbsent(slice.number(), slice);
@@ -41,7 +41,7 @@ final class SliceCache {
         return slices.remove(slice.number(), slice);
     }
 
-    /// Those that were loaded.
+    /// Returns the loaded slices.
     Iterable<Slice> all() {
         return clock;
     }
@@ -50,9 +50,8 @@ final class SliceCache {
         clock.addLast(loaded);
     }
 
-    /// Drops what was not used for longest, roughly, until there is room for one more. That one
-    /// comes afterwards: where all others have to stay, it would be dropped itself, again and
-    /// again.
+    /// Evicts the least recently used slices, approximately, until one more fits. Called before the
+    /// insertion, so that the new slice is not itself evicted when all others are pinned.
     void makeRoom() {
         for (int looked = 2 * clock.size(); clock.size() >= max && looked > 0; looked--) {
             Slice oldest = clock.removeFirst();
@@ -64,7 +63,7 @@ final class SliceCache {
         }
     }
 
-    /// Drops what was not used since this, or a full cache, last went by.
+    /// Evicts the slices that were not used since the last scan.
     void dropUnused() {
         clock.removeIf(slice -> !slice.takeUsed() && slice.canGo() && remove(slice));
     }

@@ -22,16 +22,16 @@ public final class Tables {
     private final FreeSpace space;
     private final Commit commit;
 
-    /// Changes while no request is in flight.
+    /// Changes only while no request is in flight.
     private long bytesKept;
 
-    /// How an image's metadata is treated.
+    /// The cache and refcount settings of an open image.
     ///
-    /// @param l2CacheBytes how much of the L2 tables is kept in memory
-    /// @param l2SliceBytes how much of one is read at once
-    /// @param refcountCacheBytes how much of the refcount blocks is kept in memory
-    /// @param lazyRefcounts refcounts are written when the image is closed, under the dirty bit
-    /// @param discarded why clusters become free that are discarded in the file
+    /// @param l2CacheBytes the size of the L2 cache
+    /// @param l2SliceBytes the size of an L2 slice
+    /// @param refcountCacheBytes the size of the refcount cache
+    /// @param lazyRefcounts whether refcounts are written only at close, under the dirty bit
+    /// @param discarded the reasons for which freed clusters are discarded in the file
     public record Settings(
             long l2CacheBytes,
             int l2SliceBytes,
@@ -39,7 +39,7 @@ public final class Tables {
             boolean lazyRefcounts,
             Set<Freed> discarded) {}
 
-    /// Reads the tables of the image, whose header is known and found right.
+    /// Loads the tables of an image whose header has been validated.
     ///
     /// @param l1 the L1 table: the active one, or that of a snapshot
     /// @param dataFile the external data file, or null
@@ -96,16 +96,16 @@ public final class Tables {
         return refcounts;
     }
 
-    /// Counts a request in, until it leaves what is answered.
+    /// Registers a request, which must leave the returned epoch.
     public Epochs.Epoch enter() {
         return epochs.enter();
     }
 
-    /// Lets a request change something: has changes written if there are more than should wait.
-    /// Called by requests that have not entered yet.
+    /// Prepares for a request that changes the image, and commits if too much is dirty. Called before
+    /// [#enter].
     ///
-    /// @throws BlockException if the image was found to be damaged, which it is marked with: it is
-    ///     not written to any more
+    /// @throws BlockException if corruption was detected; the image is then marked corrupt and no
+    ///     longer written
     public void beforeChange() throws BlockException {
         String damage = file.damage();
         if (damage != null) {
@@ -119,42 +119,42 @@ public final class Tables {
         }
     }
 
-    /// Drops from memory what was not used since this was last called.
+    /// Evicts cache entries that were not used since the last call.
     public void dropUnused() {
         mappings.dropUnused();
         refcounts.dropUnused();
     }
 
-    /// Returns when everything that was changed, and all data that was written before, is on stable
-    /// storage. Those who wait at the same time share the work.
+    /// Returns when all earlier changes and data writes are durable. Concurrent callers share one
+    /// commit.
     public void commit() throws BlockException {
         commit.run();
     }
 
-    /// Allocates clusters, one after the other, for something that no mapping refers to. Until the
-    /// next commit they are free again after a crash.
+    /// Allocates consecutive clusters that no mapping references. A crash before the next commit frees
+    /// them again.
     ///
-    /// @return where they begin in the file
+    /// @return their file offset
     public long allocate(long clusters) throws BlockException {
         header.beforeChanges();
         return refcounts.allocateTable(clusters).cluster() << geometry.clusterBits();
     }
 
-    /// Takes a reference from each cluster. Nobody can reach them through that any more, nor after
-    /// a crash; and no request is in flight that began when somebody could.
+    /// Removes one reference from each cluster. The references must be durably gone, and no request
+    /// that could have used them may be in flight.
     public void free(HostRange range, Freed why) throws BlockException {
         space.free(range, why);
     }
 
-    /// Writes everything, also what lazy refcounts leave for later, and takes the dirty mark away.
-    /// No request is in flight.
+    /// Writes all metadata, including lazy refcounts, and clears the dirty bit. No request may be in
+    /// flight.
     public void settle() throws BlockException {
         commitAll();
         header.mark(Feature.DIRTY, false);
     }
 
-    /// One commit moves a table and thereby unmaps its old place, the next one takes the reference
-    /// to that away, and the last one writes so.
+    /// Up to three commits are needed: one moves a table, the next frees its old position, and the last
+    /// writes that refcount.
     private void commitAll() throws BlockException {
         commit();
         if (!commit.isSettled()) {
@@ -164,13 +164,13 @@ public final class Tables {
         commit.finish();
     }
 
-    /// Says where the tables are; after the header has told of other places.
+    /// Updates the overlap checks after the header's tables have moved.
     public void guard() {
         places.fixed(header.tables());
         mappings.guardTables();
     }
 
-    /// Cuts off what nobody uses at the end of the file, if its length can change. No request is in
+    /// Truncates unused space at the end of the file, if its size can change. No request may be in
     /// flight.
     public void cut() throws BlockException {
         commitAll();
@@ -181,7 +181,7 @@ public final class Tables {
         }
     }
 
-    /// Writes everything, and leaves the file no longer than it has to be. No request is in flight.
+    /// Writes all metadata and truncates unused space. No request may be in flight.
     public void close() throws BlockException {
         commitAll();
         long end = Math.max(bytesKept, refcounts.usedBytes());

@@ -2,11 +2,11 @@ package dev.lockstep.block.qcow2.table;
 
 import java.util.List;
 
-/// Clusters that something referred to and does not any more.
+/// Clusters that have lost a reference.
 ///
-/// @param why it does not
+/// @param why the reason
 record Unmapped(HostRange range, Freed why) {
-    /// Puts some at the end of a list, together with the last ones where they go on.
+    /// Appends a range to a list, merging it with the last element if they are adjacent.
     static void add(List<Unmapped> list, HostRange range, Freed why) {
         Unmapped last = list.isEmpty() ? null : list.getLast();
         if (last != null && last.why() == why && last.range().end() == range.cluster()) {

@@ -1,27 +1,22 @@
-/// The metadata of an open qcow2 image: what each guest cluster maps to, how often each host
-/// cluster is referenced, and bringing changes of both to stable storage in an order that a crash
-/// cannot turn into damage. Nothing here reads or writes guest data.
+/// The metadata of an open qcow2 image: mappings, refcounts, and writing both in a crash-safe order.
+/// This package does not access guest data.
 ///
-/// [Tables] puts the parts together:
+/// [Tables] combines the parts:
 ///
-/// - [Mappings] is the L1 table, all of it in memory, and the L2 tables in slices, as many as fit
-///   the cache. A lookup takes no lock where the slice is there. Changes are made in memory.
-/// - [Refcounts] finds free host clusters and counts references, in memory as well.
-/// - [Commit] writes what both have changed, with a sync between what depends on each other, for
-/// all
-///   who wait for it at once.
-/// - [Epochs] tells when everybody who may still use a host cluster that was unmapped has ended.
+/// - [Mappings] holds the whole L1 table and a cache of L2 slices. A lookup takes no lock if the slice
+///   is cached. Changes are made in memory.
+/// - [Refcounts] allocates host clusters and counts references, also in memory.
+/// - [Commit] writes the changes of both, with syncs between dependent writes, for all waiters at once.
+/// - [Epochs] detects when no request can still be using an unmapped host cluster.
 ///
-/// **Order on the medium.** Refcount blocks; sync; the refcount table, if a block is new; sync
-/// (this covers the guest's data too, which is written before its mapping is changed in memory); L2
-/// slices; sync; L1 entries, if a table is new; sync; and only then are references taken away in
-/// memory from what was unmapped, to be written by the next commit. So after a crash at any point
-/// each cluster that is reachable is counted, and holds what it held when it became reachable; at
-/// worst clusters are counted that nobody reaches.
+/// **Write order.** Refcount blocks; sync; the refcount table, if a block is new; sync; L2 slices;
+/// sync; L1 entries, if a table is new; sync. The sync before the L2 slices also covers guest data,
+/// which is written before its mapping changes in memory. Only then are the refcounts of unmapped
+/// clusters decremented in memory, to be written by the next commit. After a crash, every reachable
+/// cluster therefore has a refcount and valid contents, and at worst some clusters are leaked.
 ///
-/// **Locks.** The lock of the mappings and the lock of the refcounts are never held together. The
-/// first is never held across I/O; the second only while a refcount block is read or the file is
-/// made longer.
+/// **Locks.** The locks of the mappings and of the refcounts are never held together. The first is
+/// never held during I/O, and the second only while a refcount block is read or the file grows.
 @NullMarked
 package dev.lockstep.block.qcow2.table;
 
