@@ -8,6 +8,32 @@ import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.QuorumOpener;
 import dev.lockstep.block.open.Registry;
+import dev.lockstep.control.bitmap.BitmapActions;
+import dev.lockstep.control.blockjob.BlockdevAmend;
+import dev.lockstep.control.blockjob.BlockdevCreate;
+import dev.lockstep.control.blockjob.ChainCommands;
+import dev.lockstep.control.blockjob.CopyCommands;
+import dev.lockstep.control.command.Command;
+import dev.lockstep.control.command.Drain;
+import dev.lockstep.control.command.TransactionCommands;
+import dev.lockstep.control.device.DeviceCommands;
+import dev.lockstep.control.device.MediumCommands;
+import dev.lockstep.control.export.ExportCommands;
+import dev.lockstep.control.job.JobCommands;
+import dev.lockstep.control.lookup.Devices;
+import dev.lockstep.control.lookup.ExportServer;
+import dev.lockstep.control.lookup.Names;
+import dev.lockstep.control.node.CorruptionEvents;
+import dev.lockstep.control.node.GraphCommands;
+import dev.lockstep.control.node.HumanCommands;
+import dev.lockstep.control.node.NodeCommands;
+import dev.lockstep.control.node.ReplicationCommands;
+import dev.lockstep.control.object.FdCommands;
+import dev.lockstep.control.object.ObjectCommands;
+import dev.lockstep.control.object.QomCommands;
+import dev.lockstep.control.snapshot.SnapshotCommands;
+import dev.lockstep.control.statistics.StatisticsCommands;
+import dev.lockstep.control.statistics.ThrottleCommands;
 import dev.lockstep.image.DiskAgent;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.UserObjects;
@@ -18,7 +44,6 @@ import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
 import java.io.Closeable;
 import java.io.IOException;
-import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -37,9 +62,6 @@ import java.util.stream.Stream;
 /// }
 /// ```
 public final class Daemon implements Closeable {
-    /// How long a command waits for requests in flight before it fails without changing anything.
-    static final Duration PATIENCE = Duration.ofSeconds(10);
-
     /// The event that `quit` emits.
     private static final String SHUTDOWN = "SHUTDOWN";
 
@@ -107,6 +129,11 @@ public final class Daemon implements Closeable {
                                 new BlockdevAmend(names, nodes, jobs, objects).command()),
                         new MediumCommands(names, guests, exports, jobs, monitor::event).commands(),
                         exports.commands(),
+                        List.of(Command.action(
+                                "nbd-server-start",
+                                "Starts the NBD server.",
+                                ServerDescription.Legacy.class,
+                                legacy -> legacy.description().start(server, objects))),
                         bitmaps.commands(),
                         jobs.commands(),
                         copies.commands(),
@@ -145,7 +172,7 @@ public final class Daemon implements Closeable {
     private void quit(QmpServer monitor) throws InterruptedException {
         monitor.event(SHUTDOWN, Json.object().put("guest", false).put("reason", "host-qmp-quit"));
         quit();
-        boolean _ = closed.await(PATIENCE.toNanos(), TimeUnit.NANOSECONDS);
+        boolean _ = closed.await(Drain.TIMEOUT.toNanos(), TimeUnit.NANOSECONDS);
     }
 
     /// Returns the graph, to which the caller may add its own nodes.
@@ -191,7 +218,9 @@ public final class Daemon implements Closeable {
     ///
     /// @throws IllegalArgumentException if an option is invalid
     public void serve(Options description) throws IOException, InterruptedException {
-        run(Command.action("nbd-server", "", ServerDescription.class, exports::start), description);
+        run(
+                Command.action("nbd-server", "", ServerDescription.class, asked -> asked.start(server, objects)),
+                description);
     }
 
     private static void run(Command<?> command, Options arguments) throws IOException, InterruptedException {

@@ -4,6 +4,8 @@ import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.control.command.Command;
+import dev.lockstep.control.job.JobCommands;
 import dev.lockstep.image.UserObjects;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.tls.ServerTls;

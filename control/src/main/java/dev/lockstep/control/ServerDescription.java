@@ -1,7 +1,18 @@
 package dev.lockstep.control;
 
+import dev.lockstep.control.command.Argument;
+import dev.lockstep.control.lookup.ExportServer;
+import dev.lockstep.image.UserObjects;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.server.ServerOptions;
+import dev.lockstep.nbd.tls.ServerTls;
+import dev.lockstep.nbd.tls.TlsCredentials;
+import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
+import java.time.Duration;
+import java.util.Objects;
 import java.util.function.ToIntFunction;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The options of `--nbd-server`. `nbd-server-start` takes the same ones, with the address members
@@ -22,6 +33,39 @@ public record ServerDescription(
 
         @Argument(value = "The time limit for a client's handshake; 0 for no limit.", otherwise = "10")
         long handshakeMaxSeconds) {
+    /// Starts a daemon's NBD server with these options.
+    void start(ExportServer exports, UserObjects objects) throws IOException {
+        ServerTls tls = tls(objects);
+        long limit = maxConnections();
+        long seconds = handshakeMaxSeconds();
+        ServerOptions options = ServerOptions.DEFAULT
+                .withHandshakeDeadline(
+                        Duration.ofSeconds(seconds == 0 ? Integer.MAX_VALUE : Math.min(seconds, Integer.MAX_VALUE)))
+                .withSpin(ServerOptions.SPIN_ALONE)
+                .withMaxConnections(limit == 0 ? ServerOptions.CONNECTIONS_DEFAULT : Math.toIntExact(limit))
+                .withTls(tls);
+        exports.start(
+                options, Stream.of(tlsCreds, tlsAuthz).filter(Objects::nonNull).toList(), (server, named) -> {
+                    int descriptor = addr.descriptor(named);
+                    Address _ = descriptor >= 0
+                            ? server.adopt(descriptor)
+                            : addr.places().listen(server::listen);
+                });
+    }
+
+    private @Nullable ServerTls tls(UserObjects objects) throws IOException {
+        if (tlsCreds == null) {
+            if (tlsAuthz != null) {
+                throw new QmpException("TLS authorization needs TLS credentials: add tls-creds");
+            }
+            return null;
+        }
+        TlsCredentials credentials = objects.credentials(tlsCreds);
+        ServerTls tls = ServerTls.required(credentials);
+        credentials.check();
+        return tlsAuthz == null ? tls : tls.withAuthorization(objects.authorization(tlsAuthz));
+    }
+
     /// The address types.
     enum Kind {
         INET,

@@ -1,12 +1,24 @@
-/// The storage daemon: one block graph, driven over QMP by QEMU's commands.
+/// The storage daemon: a block graph that is controlled through QEMU's QMP commands.
 ///
-/// A command is a [Command]: its name, a record of typed arguments, and what it does. From these
-/// come the check of a request, `query-qmp-schema`, the completion of `lockstep ctl` and
-/// `docs/qmp.md`; so a command is described in one place. [Daemon] has the state, which the classes
-/// named `...Commands` change, a subject each.
+/// [Daemon] owns the state and registers the commands. [Monitors] and [ServerDescription] implement
+/// its options for monitors and the NBD server. The subpackages are internal. Each depends only on
+/// those in earlier rows:
 ///
-/// Commands of different clients run at the same time. What they do to the graph is in order by
-/// [dev.lockstep.block.graph.Change]; the daemon's own maps are guarded where they are.
+/// | package | contents |
+/// |---|---|
+/// | `command` | the declaration of commands, and transactions |
+/// | `lookup` | devices, exports, and the resolution of names |
+/// | `bitmap`, `job` | dirty bitmaps; the job table |
+/// | `node`, `export` | opening, reopening and querying nodes; NBD exports |
+/// | `blockjob`, `snapshot` | the commands that start jobs; snapshots |
+/// | `device`, `statistics`, `object` | devices and media; statistics and I/O limits; objects |
+///
+/// A command is declared once, as a [dev.lockstep.control.command.Command] with a record of typed
+/// arguments. Request validation, `query-qmp-schema`, the completion of `lockstep ctl` and
+/// `docs/qmp.md` are derived from it.
+///
+/// Commands of different clients run concurrently. [dev.lockstep.block.graph.Change] orders their
+/// changes to the graph, and each of the daemon's own tables is thread-safe.
 @NullMarked
 package dev.lockstep.control;
 

@@ -1,7 +1,9 @@
 package dev.lockstep.it;
 
+import static com.tngtech.archunit.core.domain.JavaClass.Predicates.resideInAPackage;
 import static com.tngtech.archunit.lang.syntax.ArchRuleDefinition.noClasses;
 import static com.tngtech.archunit.lang.syntax.ArchRuleDefinition.noMethods;
+import static com.tngtech.archunit.library.dependencies.SlicesRuleDefinition.slices;
 
 import com.tngtech.archunit.core.domain.JavaClasses;
 import com.tngtech.archunit.core.domain.JavaModifier;
@@ -61,6 +63,14 @@ class HouseRulesTest {
                 .dependOnClassesThat()
                 .resideInAPackage("dev.lockstep.control..")
                 .check(PRODUCT);
+    }
+
+    @Test
+    void the_packages_of_the_daemon_have_no_cycles() {
+        slices().matching("dev.lockstep.(**)")
+                .should()
+                .beFreeOfCycles()
+                .check(PRODUCT.that(resideInAPackage("dev.lockstep.control..")));
     }
 
     @Test

@@ -12,7 +12,7 @@ import dev.lockstep.cli.server.ServerProcess;
 import dev.lockstep.colo.Closing;
 import dev.lockstep.colo.Disks.Disk;
 import dev.lockstep.colo.PairTls;
-import dev.lockstep.control.ExportQueries;
+import dev.lockstep.control.statistics.ExportQueries;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.OpenImage;

@@ -2,8 +2,8 @@ package dev.lockstep.repagent.hub;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
-import dev.lockstep.control.Argument;
-import dev.lockstep.control.Command;
+import dev.lockstep.control.command.Argument;
+import dev.lockstep.control.command.Command;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.qmp.Json;

@@ -1,0 +1,182 @@
+package dev.lockstep.control.blockjob;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Capabilities;
+import dev.lockstep.block.Capabilities.Support;
+import dev.lockstep.block.bitmap.ClusterBitmap;
+import dev.lockstep.block.bitmap.DirtyBitmap;
+import dev.lockstep.block.bitmap.DirtyBitmaps;
+import dev.lockstep.block.graph.Change;
+import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.job.BackupWork;
+import dev.lockstep.block.job.JobGroup;
+import dev.lockstep.block.job.LiveOptions;
+import dev.lockstep.block.job.LiveOptions.Requests;
+import dev.lockstep.control.blockjob.CopyCommands.AskedSync;
+import dev.lockstep.control.blockjob.CopyCommands.BitmapMode;
+import dev.lockstep.control.blockjob.CopyCommands.Performance;
+import dev.lockstep.control.command.TransactionAction;
+import dev.lockstep.control.job.JobCommands;
+import dev.lockstep.control.lookup.Names;
+import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
+import java.util.List;
+import java.util.Objects;
+import org.jspecify.annotations.Nullable;
+
+/// The transaction action that fixes a backup's point in time and starts its job.
+final class BackupAction implements TransactionAction {
+    private final Names names;
+    private final JobCommands jobs;
+    private final CopyCommands.Backup asked;
+    private final TargetImages.Maker maker;
+    private @Nullable JobGroup group;
+    private String id = "";
+    private List<Node> copies = List.of();
+    private @Nullable BackupWork work;
+
+    BackupAction(Names names, JobCommands jobs, CopyCommands.Backup asked, TargetImages.Maker maker) {
+        this.names = names;
+        this.jobs = jobs;
+        this.asked = asked;
+        this.maker = maker;
+    }
+
+    @Override
+    public void join(JobGroup others) {
+        others.expect();
+        group = others;
+    }
+
+    @Override
+    public List<Node> prepare() throws IOException {
+        Node source = names.device(asked.device());
+        id = jobs.id(asked.job(), asked.device(), names);
+        jobs.promise(id);
+        try {
+            BackupWork made = work(source);
+            work = made;
+            return made.touched();
+        } catch (IOException e) {
+            jobs.release(id);
+            throw e;
+        }
+    }
+
+    private BackupWork work(Node source) throws IOException {
+        Sync sync = sync();
+        Capabilities can = source.device().capabilities();
+        if (asked.discardSource() && (can.readOnly() || can.discard() != Support.NATIVE)) {
+            throw new QmpException(
+                    ("Cannot use 'discard-source': node '%s' does not accept discards. Open it writable with"
+                                    + " discard=unmap, or omit the option")
+                            .formatted(source.name()));
+        }
+        LiveOptions options =
+                CopyCommands.options(names.graph(), id, sync.layers(), requests(asked.xPerf()), asked.filterNodeName());
+        Node target = maker.of(source, sync).node();
+        if (target.equals(source)) {
+            throw new QmpException("Source and target cannot be the same");
+        }
+        copies = List.of(target);
+        Long least = asked.xPerf() == null ? null : asked.xPerf().minClusterSize();
+        return new BackupWork(
+                options, source, target, asked.compress(), asked.discardSource(), least == null ? 0 : least);
+    }
+
+    @Override
+    public void apply(Change change) throws IOException {
+        BackupWork begun = Objects.requireNonNull(work);
+        if (asked.bitmap() != null) {
+            select(change, begun, asked.bitmap());
+        }
+        begun.begin(change);
+    }
+
+    private static Requests requests(@Nullable Performance wanted) throws QmpException {
+        Requests some = Requests.DEFAULT;
+        if (wanted == null) {
+            return some;
+        }
+        long bytes = Objects.requireNonNullElse(wanted.maxChunk(), 0L);
+        long most = Objects.requireNonNullElse(wanted.maxWorkers(), (long) some.most());
+        if (bytes < 0 || most < 1) {
+            throw new QmpException(
+                    "Parameter 'x-perf' allows no request: give 'max-workers' from 1 and 'max-chunk' from 0");
+        }
+        return Requests.near(bytes == 0 ? some.bytes() : bytes, most);
+    }
+
+    private Sync sync() throws QmpException {
+        boolean byBitmap = asked.sync() == AskedSync.INCREMENTAL || asked.sync() == AskedSync.BITMAP;
+        if (byBitmap && asked.bitmap() == null) {
+            throw new QmpException(
+                    "must provide a valid bitmap name for '%s' sync mode".formatted(JobCommands.name(asked.sync())));
+        }
+        if (asked.sync() == AskedSync.INCREMENTAL && mode() != BitmapMode.ON_SUCCESS) {
+            throw new QmpException("Bitmap sync mode must be 'on-success' when using sync mode 'incremental'");
+        }
+        if (asked.bitmap() == null && asked.bitmapMode() != null) {
+            throw new QmpException("Cannot specify bitmap sync mode without a bitmap");
+        }
+        return switch (asked.sync()) {
+            case FULL, INCREMENTAL, BITMAP -> Sync.FULL;
+            case TOP -> Sync.TOP;
+            case NONE -> Sync.NONE;
+        };
+    }
+
+    private BitmapMode mode() {
+        return Objects.requireNonNullElse(asked.bitmapMode(), BitmapMode.ON_SUCCESS);
+    }
+
+    /// Freezes the backup's bitmap and, for an incremental backup, limits the copy to it. What a failed job did not
+    /// copy stays dirty.
+    private void select(Change change, BackupWork begun, String name) throws IOException {
+        DirtyBitmaps bitmaps = names.device(asked.device()).bitmaps();
+        DirtyBitmap bitmap = bitmaps.find(name);
+        if (bitmap == null) {
+            throw new QmpException("Bitmap '%s' could not be found".formatted(name));
+        }
+        checkMode();
+        ClusterBitmap marked = bitmap.freeze();
+        change.orElse(() -> bitmaps.thaw(bitmap, null));
+        long granularity = bitmap.granularity();
+        if (asked.sync() == AskedSync.INCREMENTAL || asked.sync() == AskedSync.BITMAP) {
+            begun.copyOnly(marked, granularity);
+        }
+        BitmapMode mode = mode();
+        begun.tell(whole -> {
+            boolean synced = mode == BitmapMode.ALWAYS || (whole && mode == BitmapMode.ON_SUCCESS);
+            bitmaps.thaw(bitmap, synced ? begun.left(granularity) : null);
+        });
+    }
+
+    private void checkMode() throws QmpException {
+        AskedSync sync = asked.sync();
+        if (asked.bitmapMode() == null && sync != AskedSync.INCREMENTAL) {
+            throw new QmpException("Bitmap sync mode must be given when providing a bitmap");
+        }
+        if (sync == AskedSync.NONE) {
+            throw new QmpException("sync mode 'none' does not produce meaningful bitmap outputs");
+        }
+        if (mode() == BitmapMode.NEVER && sync != AskedSync.BITMAP) {
+            throw new QmpException("Bitmap sync mode 'never' has no meaningful effect when combined with sync mode '%s'"
+                    .formatted(JobCommands.name(sync)));
+        }
+    }
+
+    @Override
+    public void succeeded() {
+        jobs.startPromised(
+                id, "backup", asked.job().terms(asked.failures(), group), Objects.requireNonNull(work), copies);
+    }
+
+    @Override
+    public void abandon() throws BlockException {
+        jobs.release(id);
+        if (work != null) {
+            work.discard();
+        }
+    }
+}

@@ -1,0 +1,330 @@
+package dev.lockstep.control.blockjob;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.graph.EdgeReport;
+import dev.lockstep.block.graph.Graph;
+import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.job.LiveOptions;
+import dev.lockstep.block.job.LiveOptions.Requests;
+import dev.lockstep.block.job.MirrorOptions;
+import dev.lockstep.block.job.MirrorWork;
+import dev.lockstep.control.blockjob.TargetImages.Target;
+import dev.lockstep.control.command.ActionKind;
+import dev.lockstep.control.command.Argument;
+import dev.lockstep.control.command.Base;
+import dev.lockstep.control.command.Command;
+import dev.lockstep.control.command.Drain;
+import dev.lockstep.control.job.CopyMode;
+import dev.lockstep.control.job.JobArguments;
+import dev.lockstep.control.job.JobArguments.Failures;
+import dev.lockstep.control.job.JobCommands;
+import dev.lockstep.control.lookup.Names;
+import dev.lockstep.control.lookup.NodeNames;
+import dev.lockstep.control.node.NodeCommands;
+import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
+import java.util.List;
+import org.jspecify.annotations.Nullable;
+
+/// The mirror and backup commands.
+///
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
+public final class CopyCommands {
+    private final Names names;
+    private final JobCommands jobs;
+    private final NodeCommands nodes;
+    private final TargetImages images;
+
+    /// The `sync` argument.
+    enum AskedSync {
+        TOP,
+        FULL,
+        NONE,
+        INCREMENTAL,
+        BITMAP
+    }
+
+    /// When a backup clears its bitmap.
+    enum BitmapMode {
+        ON_SUCCESS,
+        NEVER,
+        ALWAYS
+    }
+
+    /// The arguments that both mirror commands share.
+    record Mirror(
+            @Base JobArguments job,
+
+            @Argument("The disk to copy: an export, or a node.")
+            String device,
+
+            @Argument("The node that the target replaces on completion; by default the disk.") @Nullable
+            String replaces,
+
+            @Argument("What to copy: the whole chain (`full`), the top image (`top`), or only new writes"
+                    + " (`none`). The other values are for backups.")
+            AskedSync sync,
+
+            @Argument(value = "The granularity of dirty tracking in bytes, a power of two.", otherwise = "65536")
+            long granularity,
+
+            @Argument("The maximum number of bytes in flight.") @Nullable
+            Long bufSize,
+
+            @Base Failures failures,
+
+            @Argument(value = "Whether guest writes also wait for the target.", otherwise = "\"background\"")
+            CopyMode copyMode) {}
+
+    /// Arguments of `blockdev-mirror`.
+    record NodeMirror(
+            @Base Mirror mirror,
+            @Argument("The target node.") String target,
+
+            @Argument("The node name of the job's filter.") @Nullable
+            String filterNodeName) {}
+
+    /// Arguments of `drive-mirror`.
+    record FileMirror(
+            @Base Mirror mirror,
+            @Base TargetImages.Place place,
+
+            @Argument("The node name of the target.") @Nullable
+            String nodeName,
+
+            @Argument(value = "Whether zeroing may deallocate space on the target.", otherwise = "true")
+            boolean unmap) {}
+
+    /// The performance options of a backup.
+    record Performance(
+            @Argument("Advisory: permits copy offloading. Lockstep always reads and writes the data.") @Nullable
+            Boolean useCopyRange,
+
+            @Argument("The maximum number of requests in flight.") @Nullable
+            Long maxWorkers,
+
+            @Argument("The maximum request size in bytes.") @Nullable
+            Long maxChunk,
+
+            @Argument("The minimum unit of copying: a power of two, clamped to 64 to 256 KiB.") @Nullable
+            Long minClusterSize) {}
+
+    /// The arguments that both backup commands share.
+    record Backup(
+            @Base JobArguments job,
+
+            @Argument("The disk to copy: an export, or a node.")
+            String device,
+
+            @Argument("What to copy: the whole chain (`full`), the top image (`top`), the dirty ranges of a"
+                    + " bitmap (`incremental`, `bitmap`), or only data that is about to be overwritten (`none`).")
+            AskedSync sync,
+
+            @Argument("A dirty bitmap. With `incremental` and `bitmap` it selects what is copied.") @Nullable
+            String bitmap,
+
+            @Argument("When the copied ranges are cleared in the bitmap. Required with a bitmap, except for"
+                    + " `incremental`, which implies `on-success`.")
+            @Nullable
+            BitmapMode bitmapMode,
+
+            @Argument(value = "Whether to compress the data. The target must be a qcow2 image.", otherwise = "false")
+            boolean compress,
+
+            @Base Failures failures,
+
+            @Argument("The node name of the job's filter.") @Nullable
+            String filterNodeName,
+
+            @Argument(
+                    value = "Whether to discard copied ranges on the source, which frees the space of a"
+                            + " `snapshot-access` node. The source needs `discard=unmap`.",
+                    otherwise = "false")
+            boolean discardSource,
+
+            @Argument("Performance options.") @Nullable Performance xPerf) {}
+
+    /// Arguments of `blockdev-backup`.
+    record NodeBackup(
+            @Base Backup backup,
+            @Argument("The target node.") String target) {}
+
+    /// Arguments of `drive-backup`.
+    record FileBackup(@Base Backup backup, @Base TargetImages.Place place) {}
+
+    public CopyCommands(Names names, NodeCommands nodes, JobCommands jobs) {
+        this.names = names;
+        this.jobs = jobs;
+        this.nodes = nodes;
+        this.images = new TargetImages(names, nodes);
+    }
+
+    public List<ActionKind<?>> actions() {
+        return List.of(
+                new ActionKind<>(
+                        ActionKind.Type.BLOCKDEV_BACKUP,
+                        "Starts a point-in-time backup of a disk in use to a node.",
+                        NodeBackup.class,
+                        asked -> new BackupAction(names, jobs, asked.backup(), named(asked.target()))),
+                new ActionKind<>(
+                        ActionKind.Type.DRIVE_BACKUP,
+                        "Starts a point-in-time backup of a disk in use to an image file.",
+                        FileBackup.class,
+                        asked -> new BackupAction(
+                                names,
+                                jobs,
+                                asked.backup(),
+                                (disk, sync) -> images.open(disk, sync, asked.place(), false, null))));
+    }
+
+    public List<Command<?>> commands() {
+        return List.of(
+                Command.action(
+                        "blockdev-mirror",
+                        "Starts a mirror of a disk in use to a node, which replaces the disk on completion.",
+                        NodeMirror.class,
+                        asked -> start(asked.mirror(), named(asked.target()), asked.filterNodeName(), true)),
+                Command.action(
+                        "drive-mirror",
+                        "Starts a mirror of a disk in use to an image file, which replaces the disk on"
+                                + " completion.",
+                        FileMirror.class,
+                        this::mirror));
+    }
+
+    private TargetImages.Maker named(String target) {
+        return (disk, _) -> {
+            Node found = names.device(target);
+            if (!found.equals(disk)) {
+                checkTarget(found);
+                if (found.device().size() < disk.device().size()) {
+                    nodes.adoptExtension(found);
+                }
+            }
+            return new Target(found, (_, node) -> node);
+        };
+    }
+
+    private void checkTarget(Node target) throws QmpException {
+        jobs.requireFree(target.name(), target.name());
+        if (target.device().capabilities().readOnly()) {
+            throw new QmpException(
+                    "Node '%s' is read-only: reopen it for writing, or copy to another".formatted(target.name()));
+        }
+        for (EdgeReport edge : names.graph().edges()) {
+            Node above = edge.parent();
+            if (edge.target().equals(target) && above != null && above.driver().equals("copy-before-write")) {
+                throw new QmpException(
+                        "Node '%s' is part of a backup: wait for its end, or copy to another".formatted(target.name()));
+            }
+        }
+    }
+
+    private void mirror(FileMirror asked) throws IOException {
+        String name = asked.nodeName();
+        if (asked.mirror().replaces() != null && name == null) {
+            throw new QmpException("a node-name must be provided when replacing a named node of the graph");
+        } else if (name != null) {
+            NodeCommands.checkName(name);
+        }
+        start(asked.mirror(), (disk, sync) -> images.open(disk, sync, asked.place(), true, name), null, asked.unmap());
+    }
+
+    private void start(Mirror mirror, TargetImages.Maker maker, @Nullable String filterName, boolean unmap)
+            throws IOException {
+        Node source = names.belowTrackers(names.device(mirror.device()));
+        String id = jobs.id(mirror.job(), mirror.device(), names);
+        jobs.requireFree(source.name(), mirror.device());
+        Node replaced = mirror.replaces() == null ? null : names.node(mirror.replaces());
+        if (replaced != null && !shows(source, replaced)) {
+            throw new QmpException(("Cannot replace '%s' by a node mirrored from '%s', because it cannot be guaranteed"
+                            + " that doing so would not lead to an abrupt change of visible data")
+                    .formatted(replaced.name(), source.name()));
+        }
+        int granularity = granularity(mirror.granularity());
+        Sync sync = sync(mirror.sync(), source);
+        LiveOptions options = options(names.graph(), id, sync.layers(), requests(mirror.bufSize()), filterName);
+        Target target = maker.of(source, sync);
+        if (target.node().equals(source)) {
+            throw new QmpException("Can't mirror node into itself");
+        }
+        MirrorOptions how = new MirrorOptions(
+                replaced,
+                mirror.copyMode() == CopyMode.WRITE_BLOCKING,
+                sync != Sync.FULL,
+                granularity,
+                unmap,
+                (change, node) -> {
+                    if (replaced != null && !shows(source, replaced)) {
+                        throw new BlockException(
+                                Kind.DENIED,
+                                ("Can no longer replace '%s' by '%s', because it can no longer"
+                                                + " be guaranteed that doing so would not lead to an"
+                                                + " abrupt change of visible data")
+                                        .formatted(replaced.name(), node.name()));
+                    }
+                    return target.completion().of(change, node);
+                });
+        jobs.start(
+                id,
+                JobCommands.MIRROR,
+                mirror.job().terms(mirror.failures(), null),
+                new MirrorWork(options, source, target.node(), how),
+                List.of(source, target.node()));
+    }
+
+    /// Whether `part` has the same content as `disk`, so that a copy of the disk may replace it.
+    private boolean shows(Node disk, Node part) {
+        Graph graph = names.graph();
+        if (disk.equals(part)) {
+            return true;
+        } else if (!disk.driver().equals("quorum")) {
+            Node below = NodeNames.isFilter(disk) ? NodeNames.below(graph, disk) : null;
+            return below != null && shows(below, part);
+        }
+        // A damaged quorum child may be replaced only if nothing else reads it.
+        return graph.users(part).size() == 1
+                && disk.children().values().stream()
+                        .map(graph::target)
+                        .anyMatch(child -> child != null && shows(child, part));
+    }
+
+    private Sync sync(AskedSync asked, Node source) throws QmpException {
+        return switch (asked) {
+            case FULL -> Sync.FULL;
+            case TOP -> images.below(source) == null ? Sync.FULL : Sync.TOP;
+            case NONE -> Sync.NONE;
+            case INCREMENTAL, BITMAP ->
+                throw new QmpException("Sync mode '%s' not supported".formatted(JobCommands.name(asked)));
+        };
+    }
+
+    /// @param asked 0 for the default, as in QEMU
+    private static int granularity(long asked) throws QmpException {
+        if (asked != 0 && (asked < 512 || asked > 64 << 20)) {
+            throw new QmpException("Parameter 'granularity' expects a value in range [512B, 64MB]");
+        } else if (Long.bitCount(asked) > 1) {
+            throw new QmpException("Parameter 'granularity' expects a power of 2");
+        }
+        return asked == 0 ? MirrorOptions.GRANULARITY_DEFAULT : (int) asked;
+    }
+
+    private static Requests requests(@Nullable Long buffer) throws QmpException {
+        if (buffer != null && buffer < 0) {
+            throw new QmpException("Parameter 'buf-size' is negative: give a number of bytes, or 0 for the default");
+        }
+        return buffer == null || buffer == 0
+                ? Requests.DEFAULT
+                : Requests.near(buffer, buffer / Requests.DEFAULT.bytes());
+    }
+
+    static LiveOptions options(Graph graph, String id, int layers, Requests requests, @Nullable String filterName)
+            throws QmpException {
+        if (filterName != null) {
+            NodeCommands.checkName(filterName);
+        }
+        return new LiveOptions(graph, id, layers, requests, filterName == null ? "" : filterName, Drain.TIMEOUT);
+    }
+}

@@ -1,0 +1,112 @@
+package dev.lockstep.control.blockjob;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.format.Layer;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.job.MirrorOptions;
+import dev.lockstep.block.open.Option;
+import dev.lockstep.block.open.Options;
+import dev.lockstep.control.command.Argument;
+import dev.lockstep.control.lookup.Names;
+import dev.lockstep.control.node.NodeCommands;
+import dev.lockstep.control.snapshot.SnapshotCommands.NewImageMode;
+import dev.lockstep.image.ImageText;
+import dev.lockstep.image.NewOverlayImage;
+import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
+import java.util.Set;
+import org.jspecify.annotations.Nullable;
+
+/// Creates and opens the targets of `drive-mirror` and `drive-backup`. They close with their last user.
+record TargetImages(Names names, NodeCommands nodes) {
+    /// Protocols that QEMU also accepts as a format, meaning raw.
+    private static final Set<String> PROTOCOLS = Set.of("file", "host_device", "nbd", "gluster", "rbd");
+
+    /// The arguments that locate a target.
+    record Place(
+            @Argument("The target's file name.") String target,
+
+            @Argument("The target's format. By default that of the disk for a new image; an existing image is"
+                    + " probed.")
+            @Nullable
+            String format,
+
+            @Argument(
+                    value = "`existing` uses the existing image. Otherwise a new image is created, and an existing"
+                            + " file is overwritten.",
+                    otherwise = "\"absolute-paths\"")
+            NewImageMode mode) {}
+
+    /// The target of a job.
+    ///
+    /// @param completion attaches its backing image at the end
+    record Target(Node node, MirrorOptions.Completion completion) {}
+
+    /// Finds the target for a disk, or opens it.
+    interface Maker {
+        Target of(Node disk, Sync sync) throws IOException;
+    }
+
+    /// The backing image of a node's image, or null.
+    @Nullable
+    Node below(Node source) {
+        Gate backing = source.children().get("backing");
+        Gate file = source.children().get("file");
+        Gate edge = backing != null || source.bare() instanceof Layer ? backing : file;
+        Node found = edge == null ? null : names.graph().target(edge);
+        return found == null || edge == backing ? found : below(found);
+    }
+
+    /// Opens a target, creating it first if the mode asks for that.
+    ///
+    /// @param source the disk to copy
+    /// @param alone whether to attach the backing image only on completion
+    /// @param name the node name; null to generate one
+    Target open(Node source, Sync sync, Place place, boolean alone, @Nullable String name) throws IOException {
+        if (name != null && names.graph().node(name) != null) {
+            throw new QmpException("Duplicate nodes with node-name='%s'".formatted(name));
+        }
+        Node below = switch (sync) {
+            case FULL -> null;
+            case TOP -> below(source);
+            case NONE -> source;
+        };
+        boolean made = place.mode() == NewImageMode.ABSOLUTE_PATHS;
+        Options file = ImageText.parse(place.target());
+        String format = place.format() != null && PROTOCOLS.contains(place.format()) ? "raw" : place.format();
+        if (made) {
+            format = format == null ? NewOverlayImage.formatOf(names.graph(), source) : format;
+            NewOverlayImage.make(
+                    file,
+                    format,
+                    source.device().size(),
+                    below == null ? null : nodes.nodeNames().asBacking(below));
+        } else if (format == null) {
+            format = NewOverlayImage.formatOf(file);
+        }
+        Options options = file;
+        for (var policy : nodes.policies(source).values().entrySet()) {
+            options = options.with(policy.getKey(), policy.getValue());
+        }
+        options = options.with("node-name", name == null ? names.graph().freshName() : name);
+        if (format.equals("raw")) {
+            // A target whose format was probed stays guarded against writes that would change the result.
+            options = place.format() == null && !made ? options : options.with("driver", format);
+            return new Target(open(options), (_, node) -> node);
+        }
+        options = options.with("driver", format);
+        Options without = options.with("backing", new Option.Nothing());
+        Options whole = !made ? options : below == null ? without : options.with("backing", below.name());
+        // For a full copy, an existing image keeps its backing image, so that zeroes are written over it.
+        return alone && (made || sync != Sync.FULL)
+                ? new Target(open(without), (change, node) -> nodes.reopen(change, node, without, whole))
+                : new Target(open(whole), (_, node) -> node);
+    }
+
+    private Node open(Options options) throws BlockException {
+        Node opened = nodes.open(options);
+        names.graph().leaveToUsers(opened);
+        return opened;
+    }
+}

@@ -1,0 +1,194 @@
+package dev.lockstep.control.command;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.open.Options;
+import dev.lockstep.image.JsonOptions;
+import dev.lockstep.qmp.ArgumentType;
+import dev.lockstep.qmp.ArgumentType.Choice;
+import dev.lockstep.qmp.ArgumentType.ListOf;
+import dev.lockstep.qmp.ArgumentType.Structure;
+import dev.lockstep.qmp.ArgumentType.TextOr;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.Parameter;
+import java.io.IOException;
+import java.lang.reflect.ParameterizedType;
+import java.lang.reflect.RecordComponent;
+import java.lang.reflect.Type;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Locale;
+import java.util.Objects;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// Maps a command's JSON arguments to a record: the component `nodeName` is the argument
+/// `node-name`. Components may be strings, numbers, booleans, enums, records, lists of these,
+/// [Options] for any object, and [JsonNode] for any value. A `@Nullable` component is optional.
+///
+/// The components of a nested record that is marked [Base] are arguments of the command itself.
+///
+/// A component named `all` receives the whole object. A record can thus declare some members and
+/// leave the others to a driver.
+///
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
+public final class ArgumentRecord<A extends Record> {
+    private static final String WHOLE = "all";
+
+    private final Class<A> type;
+    private final RecordComponent[] components;
+
+    public ArgumentRecord(Class<A> type) {
+        this.type = type;
+        this.components = type.getRecordComponents();
+    }
+
+    /// Returns the schema type of the record.
+    public Structure structure(String name) {
+        List<Parameter> members = new ArrayList<>();
+        for (RecordComponent component : components) {
+            if (isBase(component)) {
+                members.addAll(base(component).structure("").members());
+            } else if (!isWhole(component)) {
+                Argument annotation = component.getAnnotation(Argument.class);
+                boolean optional = component.getAnnotatedType().isAnnotationPresent(Nullable.class)
+                        || (annotation != null && !annotation.otherwise().isEmpty());
+                members.add(new Parameter(
+                        label(component),
+                        typeOf(component.getGenericType()),
+                        optional,
+                        annotation == null ? "" : meaning(annotation)));
+            }
+        }
+        return new Structure(name, members, Arrays.stream(components).anyMatch(this::isWhole));
+    }
+
+    /// Creates the record from an object that matches [#structure].
+    A read(JsonNode json) {
+        @Nullable Object[] values = new @Nullable Object[components.length];
+        Class<?>[] types = new Class<?>[components.length];
+        for (int index = 0; index < values.length; index++) {
+            RecordComponent component = components[index];
+            types[index] = component.getType();
+            if (isBase(component)) {
+                values[index] = base(component).read(json);
+                continue;
+            }
+            JsonNode given = isWhole(component) ? json : json.get(label(component));
+            JsonNode value = given == null ? otherwise(component) : given;
+            values[index] = value == null ? null : value(component.getGenericType(), value);
+        }
+        try {
+            var constructor = type.getDeclaredConstructor(types);
+            constructor.setAccessible(true);
+            return constructor.newInstance(values);
+        } catch (ReflectiveOperationException e) {
+            throw new IllegalStateException("the record " + type.getName(), e);
+        }
+    }
+
+    private static boolean isBase(RecordComponent component) {
+        return component.isAnnotationPresent(Base.class);
+    }
+
+    private static ArgumentRecord<?> base(RecordComponent component) {
+        return new ArgumentRecord<>(component.getType().asSubclass(Record.class));
+    }
+
+    private static String label(RecordComponent component) {
+        Argument annotation = component.getAnnotation(Argument.class);
+        return annotation == null || annotation.name().isEmpty() ? label(component.getName()) : annotation.name();
+    }
+
+    /// Returns a component's QMP name.
+    private static String label(String name) {
+        return name.replaceAll("([a-z])([A-Z])", "$1-$2").toLowerCase(Locale.ROOT);
+    }
+
+    /// Returns an enum constant's QMP name.
+    private static String label(Enum<?> constant) {
+        return label(constant.name()).replace('_', '-');
+    }
+
+    private static String meaning(Argument annotation) {
+        return annotation.otherwise().isEmpty()
+                ? annotation.value()
+                : "%s Default: %s."
+                        .formatted(annotation.value(), annotation.otherwise().replace("\"", "`"));
+    }
+
+    private boolean isWhole(RecordComponent component) {
+        return component.getName().equals(WHOLE);
+    }
+
+    private static @Nullable JsonNode otherwise(RecordComponent component) {
+        Argument annotation = component.getAnnotation(Argument.class);
+        if (annotation == null || annotation.otherwise().isEmpty()) {
+            return null;
+        }
+        try {
+            return Json.parse(annotation.otherwise());
+        } catch (IOException e) {
+            throw new IllegalStateException("the default of " + component, e);
+        }
+    }
+
+    private static ArgumentType typeOf(Type type) {
+        if (type instanceof ParameterizedType list) {
+            return new ListOf(typeOf(list.getActualTypeArguments()[0]));
+        }
+        Class<?> plain = (Class<?>) type;
+        if (plain.isEnum()) {
+            return new Choice(
+                    plain.getSimpleName(),
+                    Stream.of(plain.getEnumConstants())
+                            .map(constant -> label((Enum<?>) constant))
+                            .toList());
+        }
+        if (plain.isRecord() && plain != Options.class) {
+            Structure object = new ArgumentRecord<>(plain.asSubclass(Record.class)).structure(plain.getSimpleName());
+            return plain.isAnnotationPresent(TextFor.class) ? new TextOr(object) : object;
+        }
+        return switch (plain.getSimpleName()) {
+            case "String" -> Parameter.Type.STRING;
+            case "long", "Long" -> Parameter.Type.INTEGER;
+            case "boolean", "Boolean" -> Parameter.Type.BOOLEAN;
+            case "Options" -> Parameter.Type.OBJECT;
+            case "JsonNode" -> Parameter.Type.ANY;
+            default -> throw new IllegalArgumentException("no argument can be a " + plain);
+        };
+    }
+
+    private static Object value(Type type, JsonNode json) {
+        if (type instanceof ParameterizedType list) {
+            Type element = list.getActualTypeArguments()[0];
+            List<Object> values = new ArrayList<>();
+            json.forEach(item -> values.add(value(element, item)));
+            return List.copyOf(values);
+        }
+        Class<?> plain = (Class<?>) type;
+        if (plain.isEnum()) {
+            return Stream.of(plain.getEnumConstants())
+                    .filter(each -> label((Enum<?>) each).equals(json.textValue()))
+                    .findFirst()
+                    .orElseThrow();
+        }
+        if (plain == Options.class) {
+            return JsonOptions.of(json);
+        }
+        if (plain == JsonNode.class) {
+            return json;
+        }
+        if (plain.isRecord()) {
+            TextFor member = plain.getAnnotation(TextFor.class);
+            return new ArgumentRecord<>(plain.asSubclass(Record.class))
+                    .read(member != null && json.isTextual() ? Json.object().set(member.value(), json) : json);
+        }
+        return switch (plain.getSimpleName()) {
+            case "String" -> Objects.requireNonNull(json.textValue());
+            case "long", "Long" -> json.longValue();
+            default -> json.booleanValue();
+        };
+    }
+}

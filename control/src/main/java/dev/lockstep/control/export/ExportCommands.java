@@ -1,0 +1,268 @@
+package dev.lockstep.control.export;
+
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import dev.lockstep.block.bitmap.DirtyBitmap;
+import dev.lockstep.block.filter.writethrough.WriteThroughDevice;
+import dev.lockstep.block.graph.Access;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Graph;
+import dev.lockstep.block.graph.Node;
+import dev.lockstep.control.bitmap.BitmapName;
+import dev.lockstep.control.command.Argument;
+import dev.lockstep.control.command.Command;
+import dev.lockstep.control.lookup.ExportServer;
+import dev.lockstep.control.lookup.Names;
+import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.UserObjects;
+import dev.lockstep.nbd.Export;
+import dev.lockstep.nbd.MarkedBytes;
+import dev.lockstep.nbd.MetaContext;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.ConcurrentHashMap;
+import org.jspecify.annotations.Nullable;
+
+/// The commands for NBD exports and their server.
+///
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
+public final class ExportCommands {
+    /// The event for a removed export.
+    public static final String DELETED = "BLOCK_EXPORT_DELETED";
+
+    private final Names names;
+    private final Graph graph;
+    private final UserObjects objects;
+    private final ExportServer server;
+
+    /// The `device` argument of each export that `nbd-server-add` created, by export ID.
+    private final Map<String, String> devices = new ConcurrentHashMap<>();
+
+    /// The export types.
+    enum ExportType {
+        NBD
+    }
+
+    /// How removing an export treats its clients.
+    enum RemoveMode {
+        SAFE,
+        HARD
+    }
+
+    /// Arguments of `block-export-add`.
+    record Addition(
+            @Argument("The export type.") ExportType type,
+
+            @Argument("The export ID, which other commands use.")
+            String id,
+
+            @Argument("The node to export.") String nodeName,
+
+            @Argument(value = "Whether clients may write.", otherwise = "false")
+            boolean writable,
+
+            @Argument(value = "Whether every write is flushed before it is acknowledged.", otherwise = "false")
+            boolean writethrough,
+
+            @Argument("The NBD export name. Default: the node name.") @Nullable
+            String name,
+
+            @Argument("A description for clients that list the exports.") @Nullable
+            String description,
+
+            @Argument("Dirty bitmaps to offer as metadata contexts. Each is looked up in the node and its "
+                    + "backing chain, or in the node given with it.")
+            @Nullable
+            List<BitmapName> bitmaps,
+
+            @Argument(value = "Whether to offer the `qemu:allocation-depth` metadata context.", otherwise = "false")
+            boolean allocationDepth,
+
+            @Argument("An iothread object. It does not affect which threads do the work.") @Nullable
+            String iothread,
+
+            @Argument(value = "Whether users that require a different iothread are rejected.", otherwise = "false")
+            boolean fixedIothread) {}
+
+    /// Arguments of `block-export-del`.
+    record Removal(
+            @Argument("The export ID.") String id,
+
+            @Argument(
+                    value = "`safe` fails while clients are connected; `hard` disconnects them.",
+                    otherwise = "\"safe\"")
+            RemoveMode mode) {}
+
+    /// Arguments of `nbd-server-add`.
+    record NbdAddition(
+            @Argument("The device or node to export.") String device,
+
+            @Argument("The NBD export name. Default: the value of `device`.") @Nullable
+            String name,
+
+            @Argument("A description for clients that list the exports.") @Nullable
+            String description,
+
+            @Argument(value = "Whether clients may write.", otherwise = "false")
+            boolean writable,
+
+            @Argument("A dirty bitmap to offer as a metadata context.") @Nullable
+            String bitmap) {}
+
+    /// Arguments of `nbd-server-remove`.
+    record NbdRemoval(
+            @Argument("The NBD export name.") String name,
+
+            @Argument(
+                    value = "`safe` fails while clients are connected; `hard` disconnects them.",
+                    otherwise = "\"safe\"")
+            RemoveMode mode) {}
+
+    public ExportCommands(Names names, UserObjects objects) {
+        this.names = names;
+        this.graph = names.graph();
+        this.server = names.exports();
+        this.objects = objects;
+    }
+
+    public List<Command<?>> commands() {
+        return List.of(
+                Command.action(
+                        "nbd-server-stop",
+                        "Removes all exports, disconnects their clients and stops the NBD server.",
+                        Command.Nothing.class,
+                        _ -> server.stop()),
+                Command.action(
+                        "nbd-server-add",
+                        "Exports a node like block-export-add, with the export name as its ID.",
+                        NbdAddition.class,
+                        this::add),
+                Command.action(
+                        "nbd-server-remove",
+                        "Removes an export that nbd-server-add created.",
+                        NbdRemoval.class,
+                        asked -> server.remove(asked.name(), asked.mode() == RemoveMode.HARD)),
+                Command.action(
+                        "block-export-add",
+                        "Exports a node over NBD. The NBD server must be running.",
+                        Addition.class,
+                        this::add),
+                Command.action(
+                        "block-export-del",
+                        "Removes an export. BLOCK_EXPORT_DELETED is emitted when it is gone.",
+                        Removal.class,
+                        asked -> server.remove(asked.id(), asked.mode() == RemoveMode.HARD)),
+                Command.query("query-block-exports", "Lists all exports.", _ -> exports()));
+    }
+
+    /// Returns whether the NBD server uses an object.
+    public boolean usesObject(String object) {
+        return server.mentions(object);
+    }
+
+    /// Removes the exports that were created by a device's name, because its medium is being
+    /// removed.
+    public void end(String device) throws IOException, InterruptedException {
+        for (Map.Entry<String, String> export : devices.entrySet()) {
+            if (export.getValue().equals(device) && server.find(export.getKey()) != null) {
+                server.remove(export.getKey(), true);
+            }
+        }
+    }
+
+    private void add(NbdAddition asked) throws IOException {
+        String name = asked.name() == null ? asked.device() : asked.name();
+        add(new Addition(
+                ExportType.NBD,
+                name,
+                names.device(asked.device()).name(),
+                asked.writable(),
+                false,
+                name,
+                asked.description(),
+                asked.bitmap() == null ? List.of() : List.of(new BitmapName(null, asked.bitmap())),
+                false,
+                null,
+                false));
+        devices.put(name, asked.device());
+    }
+
+    private void add(Addition asked) throws IOException {
+        Node node = names.node(null, names.nodeNameOf(asked.nodeName()));
+        if (asked.writable() && node.device().capabilities().readOnly()) {
+            throw new QmpException("Block node is read-only");
+        }
+        if (asked.iothread() != null && !objects.has(asked.iothread())) {
+            throw new QmpException("iothread \"%s\" not found".formatted(asked.iothread()));
+        }
+        server.checkFree(asked.id(), name(asked));
+        Gate edge = graph.connect(
+                node,
+                "export '%s'".formatted(asked.id()),
+                Access.shared(!asked.writable()).servedBy(asked.fixedIothread() ? asked.iothread() : null));
+        List<DirtyBitmap> used = new ArrayList<>();
+        boolean added = false;
+        try {
+            Export export = export(asked, edge);
+            for (BitmapName name : asked.bitmaps() == null ? List.<BitmapName>of() : asked.bitmaps()) {
+                DirtyBitmap bitmap = bitmap(node, name);
+                if (!asked.writable()
+                        && bitmap.isEnabled()
+                        && bitmap.equals(node.bitmaps().find(name.name()))
+                        && !node.device().capabilities().readOnly()) {
+                    throw new QmpException(
+                            "Enabled bitmap '%s' incompatible with readonly export".formatted(name.name()));
+                }
+                bitmap.use();
+                used.add(bitmap);
+                export = export.withContext(MetaContext.dirtyBitmap(name.name(), MarkedBytes.of(bitmap)));
+            }
+            server.add(asked.id(), edge, export, used);
+            devices.remove(asked.id());
+            added = true;
+        } finally {
+            if (!added) {
+                used.forEach(DirtyBitmap::release);
+                graph.disconnect(edge);
+            }
+        }
+    }
+
+    private static String name(Addition asked) {
+        return asked.name() == null ? asked.nodeName() : asked.name();
+    }
+
+    private DirtyBitmap bitmap(Node exported, BitmapName name) throws IOException {
+        if (name.node() != null) {
+            return BitmapName.of(name.owner(names, exported).bitmaps(), name.name());
+        }
+        DirtyBitmap found = OpenImage.bitmap(graph, exported, name.name());
+        if (found == null) {
+            throw new QmpException("Bitmap '%s' is not found".formatted(name.name()));
+        }
+        return found;
+    }
+
+    private static Export export(Addition asked, Gate edge) {
+        String description = asked.description() == null ? "" : asked.description();
+        Gate root = asked.writethrough() ? new Gate(new WriteThroughDevice(edge)) : edge;
+        Export export = new Export(name(asked), description, root);
+        return asked.allocationDepth() ? export.withContext(MetaContext.allocationDepth(root)) : export;
+    }
+
+    private ArrayNode exports() {
+        ArrayNode all = Json.array();
+        for (ExportServer.Entry entry : server.entries()) {
+            all.addObject()
+                    .put("id", entry.id())
+                    .put("type", "nbd")
+                    .put("node-name", String.valueOf(graph.target(entry.edge())))
+                    .put("shutting-down", entry.isEnding());
+        }
+        return all;
+    }
+}

@@ -1,0 +1,37 @@
+package dev.lockstep.control.job;
+
+import dev.lockstep.block.job.JobGroup;
+import dev.lockstep.block.job.JobTerms;
+import dev.lockstep.block.job.OnError;
+import dev.lockstep.control.command.Argument;
+import org.jspecify.annotations.Nullable;
+
+/// The arguments that all block jobs share.
+///
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
+public record JobArguments(
+        @Argument("The job ID; by default the device's name.") @Nullable
+        String jobId,
+
+        @Argument(value = "The rate limit in bytes per second; 0 for none.", otherwise = "0")
+        long speed,
+
+        @Argument(value = "Whether the job finalizes without `job-finalize`.", otherwise = "true")
+        boolean autoFinalize,
+
+        @Argument(value = "Whether the job is removed without `job-dismiss`.", otherwise = "true")
+        boolean autoDismiss) {
+    /// The error policies of a job with a source and a target.
+    public record Failures(
+            @Argument(value = "The reaction to a read error.", otherwise = "\"report\"")
+            OnError onSourceError,
+
+            @Argument(value = "The reaction to a write error.", otherwise = "\"report\"")
+            OnError onTargetError) {}
+
+    public JobTerms terms(Failures failures, @Nullable JobGroup group) {
+        return new JobTerms(
+                autoFinalize, autoDismiss, speed, failures.onSourceError(), failures.onTargetError(), group);
+    }
+}

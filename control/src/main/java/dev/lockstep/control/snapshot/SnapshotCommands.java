@@ -1,0 +1,168 @@
+package dev.lockstep.control.snapshot;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.format.Layer;
+import dev.lockstep.block.graph.Change;
+import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.open.Options;
+import dev.lockstep.block.qcow2.layout.SnapshotEntry;
+import dev.lockstep.control.command.ActionKind;
+import dev.lockstep.control.command.Argument;
+import dev.lockstep.control.command.Command;
+import dev.lockstep.control.command.Drain;
+import dev.lockstep.control.lookup.Names;
+import dev.lockstep.control.node.ImageChain;
+import dev.lockstep.control.node.NodeCommands;
+import dev.lockstep.image.NewOverlayImage;
+import dev.lockstep.image.QcowFacts;
+import dev.lockstep.qmp.QmpException;
+import java.util.List;
+import org.jspecify.annotations.Nullable;
+
+/// The commands for external snapshots (overlays) and internal qcow2 snapshots.
+///
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
+public final class SnapshotCommands {
+    private final Names names;
+    private final NodeCommands nodes;
+
+    /// Arguments of `blockdev-snapshot`.
+    record Overlaying(
+            @Argument("The node or device to snapshot.") String node,
+
+            @Argument("The overlay node, which must not have a backing image yet.")
+            String overlay) {}
+
+    /// Whether the command creates its image or uses an existing one.
+    public enum NewImageMode {
+        EXISTING,
+        ABSOLUTE_PATHS
+    }
+
+    /// Arguments of `blockdev-snapshot-sync`.
+    record NewOverlay(
+            @Argument("The export or device, or a node.") @Nullable
+            String device,
+
+            @Argument("The node. Either this or `device` is required.") @Nullable
+            String nodeName,
+
+            @Argument("The overlay's file name.") String snapshotFile,
+
+            @Argument("The overlay's node name. Required with `node-name`.") @Nullable
+            String snapshotNodeName,
+
+            @Argument(value = "The overlay's format.", otherwise = "\"qcow2\"")
+            String format,
+
+            @Argument(
+                    value = "`existing` uses the existing image. Otherwise a new image is created, and an existing"
+                            + " file is overwritten.",
+                    otherwise = "\"absolute-paths\"")
+            NewImageMode mode) {}
+
+    /// Arguments of `blockdev-snapshot-internal-sync`.
+    record NewInternal(
+            @Argument("The export, device or node. It must be a qcow2 image.")
+            String device,
+
+            @Argument("The snapshot's name.") String name) {}
+
+    /// Arguments of `blockdev-snapshot-delete-internal-sync`.
+    record InternalDeletion(
+            @Argument("The export, device or node.") String device,
+            @Argument("The snapshot's id.") @Nullable String id,
+
+            @Argument("The snapshot's name. Either this or `id` is required.") @Nullable
+            String name) {}
+
+    /// Arguments of `change-backing-file`.
+    record BackingChange(
+            @Argument("The export, device or node at the top.")
+            String device,
+
+            @Argument("The node in its chain whose header is changed.")
+            String imageNodeName,
+
+            @Argument("The backing file name to record. It is not checked.")
+            String backingFile) {}
+
+    public SnapshotCommands(Names names, NodeCommands nodes) {
+        this.names = names;
+        this.nodes = nodes;
+    }
+
+    public List<ActionKind<?>> actions() {
+        return List.of(
+                new ActionKind<>(
+                        ActionKind.Type.BLOCKDEV_SNAPSHOT,
+                        "Takes an external snapshot with an existing overlay node, which receives all later"
+                                + " writes.",
+                        Overlaying.class,
+                        asked -> new OverlayAction(names, nodes, asked)),
+                new ActionKind<>(
+                        ActionKind.Type.BLOCKDEV_SNAPSHOT_SYNC,
+                        "Takes an external snapshot with a new overlay file, which receives all later writes.",
+                        NewOverlay.class,
+                        asked -> new NewOverlayAction(names, nodes, asked)),
+                new ActionKind<>(
+                        ActionKind.Type.BLOCKDEV_SNAPSHOT_INTERNAL_SYNC,
+                        "Takes an internal snapshot.",
+                        NewInternal.class,
+                        asked -> new InternalSnapshotAction(names, asked)));
+    }
+
+    public List<Command<?>> commands() {
+        return List.of(
+                new Command<>(
+                        "blockdev-snapshot-delete-internal-sync",
+                        "Deletes an internal snapshot and returns its description.",
+                        InternalDeletion.class,
+                        this::delete),
+                Command.action(
+                        "change-backing-file",
+                        "Changes the backing file name in an image's header.",
+                        BackingChange.class,
+                        this::changeBacking));
+    }
+
+    private JsonNode delete(InternalDeletion asked) throws QmpException, BlockException {
+        if (asked.id() == null && asked.name() == null) {
+            throw new QmpException("Name or id must be provided");
+        }
+        Node node = names.node(asked.device(), asked.device());
+        try (Change change = names.graph().change(Drain.TIMEOUT, node)) {
+            SnapshotEntry deleted = new InternalSnapshots(asked.device(), node).delete(asked.id(), asked.name());
+            change.commit();
+            return QcowFacts.snapshotFacts(List.of(deleted)).get(0);
+        }
+    }
+
+    private void changeBacking(BackingChange asked) throws QmpException, BlockException {
+        Node top = names.node(asked.device(), asked.device());
+        Node image = names.node(asked.imageNodeName());
+        if (!ImageChain.of(names.graph(), top).nodes().contains(image)) {
+            throw new QmpException("'%s' and image file are not in the same chain".formatted(asked.device()));
+        }
+        Node backing = ImageChain.below(names.graph(), image);
+        if (backing == null || !(image.bare() instanceof Layer)) {
+            throw new QmpException("not allowing backing file change on an image without a backing file");
+        }
+        nodes.requireFree(image);
+        String format = NewOverlayImage.formatOf(names.graph(), backing);
+        try (Change change = names.graph().change(Drain.TIMEOUT, image)) {
+            boolean frozen = image.device().capabilities().readOnly();
+            // The open backing image stays the same, whatever the header now names.
+            Options options = frozen ? nodes.presentAlone(image) : Options.EMPTY;
+            Options writable = options.without("read-only").without("auto-read-only");
+            Node open = frozen ? nodes.reopen(change, image, options, writable) : image;
+            ((Layer) open.bare()).changeBacking(asked.backingFile(), format);
+            if (frozen) {
+                Node _ = nodes.reopen(change, open, writable, options);
+            }
+            change.commit();
+        }
+    }
+}

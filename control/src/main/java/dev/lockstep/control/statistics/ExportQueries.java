@@ -1,0 +1,31 @@
+package dev.lockstep.control.statistics;
+
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import dev.lockstep.metrics.DiskHealth;
+import dev.lockstep.nbd.Export;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpServer;
+import java.util.List;
+
+/// Statistics and health queries for a server that has fixed exports and no [Daemon].
+///
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
+public final class ExportQueries {
+    private ExportQueries() {}
+
+    /// Adds `query-blockstats` and `query-disk-health` to a monitor.
+    public static void register(QmpServer monitor, List<Export> exports) {
+        DiskHealth health = new DiskHealth();
+        List<DiskHealth.Exported> disks = exports.stream()
+                .map(export -> new DiskHealth.Exported(export.name(), export.root(), export.statistics()))
+                .toList();
+        monitor.register(DiskHealth.COMMAND, List.of(), (_, _) -> health.check(disks));
+        monitor.register("query-blockstats", List.of(), (_, _) -> {
+            ArrayNode all = Json.array();
+            disks.forEach(disk -> StatisticsReport.sums(
+                    all.addObject().put("device", disk.id()).putObject("stats"), disk.statistics()));
+            return all;
+        });
+    }
+}

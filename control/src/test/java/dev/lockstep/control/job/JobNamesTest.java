@@ -1,0 +1,84 @@
+package dev.lockstep.control.job;
+
+import static java.util.Objects.requireNonNull;
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.job.JobTerms;
+import dev.lockstep.block.job.LiveJob;
+import dev.lockstep.block.job.LiveWork;
+import dev.lockstep.qmp.QmpException;
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.FutureTask;
+import java.util.concurrent.atomic.AtomicReference;
+import org.junit.jupiter.api.Test;
+
+/// One job at a time has a name.
+class JobNamesTest {
+    /// Goes on until it is told to end.
+    private static final class Work implements LiveWork {
+        private final CountDownLatch end = new CountDownLatch(1);
+        private int aborts;
+
+        @Override
+        public void run(LiveJob job) throws BlockException {
+            try {
+                end.await();
+            } catch (InterruptedException e) {
+                throw new AssertionError(e);
+            }
+        }
+
+        @Override
+        public void commit() {}
+
+        @Override
+        public void abort() {
+            aborts++;
+        }
+    }
+
+    @Test
+    void who_hears_of_a_jobs_end_can_use_its_name() throws Exception {
+        AtomicReference<Thread> client = new AtomicReference<>();
+        JobCommands jobs = new JobCommands((event, _) -> {
+            if (event.equals("BLOCK_JOB_COMPLETED")) {
+                Thread hearing = requireNonNull(client.get());
+                hearing.start();
+                await().until(() -> hearing.getState() == Thread.State.WAITING || !hearing.isAlive());
+            }
+        });
+        FutureTask<Boolean> reuse = new FutureTask<>(() -> {
+            jobs.requireUnused("j");
+            jobs.promise("j");
+            return true;
+        });
+        client.set(new Thread(reuse));
+        Work work = new Work();
+        work.end.countDown();
+        jobs.start("j", "mirror", JobTerms.ALONE, work, List.of());
+        assertTrue(reuse.get());
+    }
+
+    /// Two clients begin jobs of one name at the same moment: both have found it free.
+    @Test
+    void the_second_job_is_given_up() throws Exception {
+        JobCommands jobs = new JobCommands((_, _) -> {});
+        Work first = new Work();
+        Work second = new Work();
+        jobs.start("j", "mirror", JobTerms.ALONE, first, List.of());
+        QmpException refusal =
+                assertThrows(QmpException.class, () -> jobs.start("j", "mirror", JobTerms.ALONE, second, List.of()));
+        assertEquals("Job ID 'j' already in use", refusal.description());
+        assertEquals(1, second.aborts);
+        first.end.countDown();
+        await().atMost(Duration.ofMinutes(1)).untilAsserted(() -> assertDoesNotThrow(() -> jobs.requireUnused("j")));
+        assertEquals(0, first.aborts);
+    }
+}
