@@ -1,6 +1,7 @@
 package dev.lockstep.control;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.image.Drivers;
@@ -102,5 +103,18 @@ class RecordedNamesTest extends DaemonFixture {
         addImage("top", "qcow2", SIZE, "'backing': 'disk'");
         assertRejected(
                 "no file name can open", "block-stream", "{'job-id': 'j', 'device': 'top', 'base-node': 'disk'}");
+    }
+
+    @Test
+    void a_changed_backing_name_is_trusted_only_if_the_backing_file_was_moved() throws Exception {
+        addFile("base", SIZE);
+        addFile("other", SIZE);
+        run("blockdev-snapshot-sync", "{'node-name': 'base', 'snapshot-file': '@a', 'snapshot-node-name': 'a'}");
+        String change = "{'device': 'a', 'image-node-name': 'a', 'backing-file': '%s'}";
+        run("change-backing-file", change.formatted("other"));
+        assertTrue(node("a").get("file").asText().startsWith("json:"));
+        Files.move(directory.resolve("base"), directory.resolve("moved"));
+        run("change-backing-file", change.formatted("moved"));
+        assertEquals(directory + "/a", node("a").get("file").asText());
     }
 }

@@ -14,6 +14,7 @@ import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageText;
 import dev.lockstep.image.JsonOptions;
 import dev.lockstep.image.NewOverlayImage.Below;
+import java.io.File;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.InvalidPathException;
@@ -233,7 +234,7 @@ public final class NodeNames {
         }
         String plain = plain(child);
         if (!ImageName.hasProtocol(recorded.name())) {
-            return plain.isEmpty() || !isSameFile(recorded.name(), plain);
+            return plain.isEmpty() || !(isSameFile(recorded.name(), plain) || wasMoved(child, recorded.name()));
         }
         try {
             Options tree = ImageText.parse(recorded.name());
@@ -243,6 +244,12 @@ public final class NodeNames {
         } catch (IllegalArgumentException _) {
             return true;
         }
+    }
+
+    /// Whether a node's file was renamed, presumably to the name that its overlay now records.
+    private boolean wasMoved(Node node, String recorded) {
+        Node file = storage(node);
+        return isLocal(file) && !new File(file.filename()).exists() && new File(recorded).exists();
     }
 
     /// Describes a node without its filters, with a format at the top as a backing file needs it.

@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.format.Layer;
 import dev.lockstep.block.graph.Change;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.qcow2.layout.SnapshotEntry;
 import dev.lockstep.control.command.ActionKind;
@@ -159,6 +160,8 @@ public final class SnapshotCommands {
             Options writable = options.without("read-only").without("auto-read-only");
             Node open = frozen ? nodes.reopen(change, image, options, writable) : image;
             ((Layer) open.bare()).changeBacking(asked.backingFile(), format);
+            open.setReference(
+                    "backing", new Node.Reference(ImageName.relativeTo(open.filename(), asked.backingFile()), format));
             if (frozen) {
                 Node _ = nodes.reopen(change, open, writable, options);
             }
