@@ -88,7 +88,7 @@ class BackupBitmapTest {
     }
 
     @Test
-    void a_backup_goes_on_where_the_last_one_was_given_up() throws Exception {
+    void a_backup_resumes_where_the_last_one_was_cancelled() throws Exception {
         backUp("copy", "full", 8 * UNIT);
         await().atMost(SOON).until(() -> done() > 2 * UNIT);
         write(0);

@@ -135,8 +135,8 @@ class ChainCommandsTest {
     @ParameterizedTest
     @CsvSource({"mid, , top", "top, low, mid"})
     @NeedsPeers
-    void a_stream_ends_well_though_an_image_lets_go_of_one_below(String streamed, @Nullable String base, String letsGo)
-            throws Exception {
+    void a_stream_completes_although_an_overlay_drops_its_backing_image(
+            String streamed, @Nullable String base, String letsGo) throws Exception {
         String disk = "null";
         String shorter = "null";
         for (String name : List.of("low", "mid", "top")) {
@@ -163,7 +163,7 @@ class ChainCommandsTest {
     }
 
     @Test
-    void an_image_inside_a_chain_is_filled_and_merged_though_only_the_one_above_names_its_file() throws Exception {
+    void stream_and_commit_work_on_an_implicitly_opened_backing_image() throws Exception {
         Path base = Files.write(folder.resolve("base"), new byte[1 << 20]);
         try (Monitored daemon = new Monitored(folder)) {
             chain(daemon, base, "low", "mid", "high", "top");
@@ -231,7 +231,7 @@ class ChainCommandsTest {
     }
 
     @Test
-    void an_image_is_not_filled_whose_file_is_to_be_read_alone() throws Exception {
+    void a_stream_into_a_read_only_file_is_rejected() throws Exception {
         Path base = Files.write(folder.resolve("base"), new byte[1 << 20]);
         try (Monitored daemon = new Monitored(folder)) {
             chain(daemon, base, "top");

@@ -56,7 +56,7 @@ class DiscardSourceTest {
     }
 
     @Test
-    void a_backup_of_a_snapshot_frees_the_old_bytes_and_no_more_are_kept() throws Exception {
+    void a_backup_of_a_snapshot_frees_the_old_data_and_stops_preserving_it() throws Exception {
         snapshot("old", "'sync': 'none'");
         write(0, 3 * UNIT);
         assertArrayEquals(Arrays.copyOf(before, 3 * UNIT), Arrays.copyOf(file("old"), 3 * UNIT));
@@ -145,7 +145,7 @@ class DiscardSourceTest {
     }
 
     @Test
-    void a_backup_copies_as_much_before_a_write_as_it_was_told() throws Exception {
+    void a_backup_copies_min_cluster_size_before_a_write() throws Exception {
         snapshot("old", "'sync': 'none', 'x-perf': {'min-cluster-size': %d}".formatted(4 * UNIT));
         write(UNIT, 512);
         assertArrayEquals(Arrays.copyOf(Arrays.copyOf(before, 4 * UNIT), SIZE), file("old"));

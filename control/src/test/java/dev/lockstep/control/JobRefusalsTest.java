@@ -51,7 +51,7 @@ class JobRefusalsTest extends WrittenDisk {
     }
 
     @Test
-    void a_mirror_of_an_image_that_another_job_opens_anew() throws Exception {
+    void a_mirror_of_an_image_that_another_job_reopens() throws Exception {
         run("block-stream", "{'job-id': 'j', 'device': 'disk', 'auto-finalize': false}");
         refused("blockdev-mirror", COPY, "is busy");
         refused("change-backing-file", "'device': 'disk', 'image-node-name': 'mid', 'backing-file': 'x'", "is busy");

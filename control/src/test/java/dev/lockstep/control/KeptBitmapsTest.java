@@ -116,7 +116,7 @@ class KeptBitmapsTest {
 
     @ParameterizedTest
     @ValueSource(strings = {"raw", "qcow2"})
-    void they_go_on_when_the_disk_is_opened_again(String kind) throws Exception {
+    void bitmaps_survive_reopening_the_disk(String kind) throws Exception {
         make(kind);
         write("disk", 0);
         close("disk");
@@ -149,7 +149,7 @@ class KeptBitmapsTest {
     }
 
     @Test
-    void one_that_missed_a_write_is_not_believed() throws Exception {
+    void a_bitmap_that_missed_a_write_is_inconsistent() throws Exception {
         make("raw");
         close("disk");
         Files.write(disk("disk"), new byte[SIZE]);
@@ -159,7 +159,7 @@ class KeptBitmapsTest {
 
     /// Closing it writes to its header.
     @Test
-    void one_of_an_image_that_was_written_to_before_is_believed() throws Exception {
+    void a_bitmap_added_after_earlier_writes_is_consistent() throws Exception {
         format = "qed";
         Host.run("qemu-img", "create", "-f", format, disk("disk").toString(), "" + SIZE);
         open("disk");
@@ -182,7 +182,7 @@ class KeptBitmapsTest {
     }
 
     @Test
-    void an_edit_that_cannot_be_stored_is_told_and_leaves_nothing_to_believe() throws Exception {
+    void an_edit_that_cannot_be_stored_is_reported_and_leaves_no_stale_bitmap() throws Exception {
         make("raw");
         // The file cannot be written anew.
         Path inTheWay = Files.createDirectory(disk("disk.bitmaps.new"));
@@ -212,7 +212,7 @@ class KeptBitmapsTest {
     }
 
     @Test
-    void a_damaged_file_keeps_nobody_from_the_disk() throws Exception {
+    void a_damaged_side_file_does_not_prevent_opening_the_disk() throws Exception {
         make("raw");
         close("disk");
         byte[] bytes = Files.readAllBytes(kept);

@@ -176,7 +176,7 @@ class LiveJobsTest extends WrittenDisk {
 
     /// A guest counts on one disk and then on the other, so that the first is never behind.
     @Test
-    void several_disks_are_backed_up_at_one_moment() throws Exception {
+    void several_disks_are_backed_up_at_one_point_in_time() throws Exception {
         for (String name : List.of("second", "copy")) {
             Files.write(folder.resolve(name), new byte[SIZE]);
             run("blockdev-add", "{'driver': 'file', 'node-name': '%s', 'filename': '%s'}".formatted(name, file(name)));
@@ -245,7 +245,7 @@ class LiveJobsTest extends WrittenDisk {
     }
 
     @Test
-    void a_job_rests_when_it_is_paused_and_leaves_nothing_when_it_is_cancelled() throws Exception {
+    void a_job_is_idle_when_paused_and_leaves_nothing_when_cancelled() throws Exception {
         String named = "{'device': 'disk', 'target': 'target', 'sync': 'full', 'filter-node-name': '1234'}";
         assertTrue(daemon.refusal("blockdev-backup", named).startsWith("Invalid node-name: '1234'"));
         run("blockdev-backup", "{'device': 'disk', 'target': 'target', 'sync': 'full', 'speed': 65536}");
@@ -271,7 +271,7 @@ class LiveJobsTest extends WrittenDisk {
     }
 
     @Test
-    void a_job_waits_to_be_finished_and_dismissed_if_it_is_told_so() throws Exception {
+    void a_job_can_wait_for_manual_finalize_and_dismiss() throws Exception {
         run("blockdev-backup", """
             {'job-id': 'b', 'device': 'disk', 'target': 'target', 'sync': 'full',
              'auto-finalize': false, 'auto-dismiss': false}\

@@ -68,7 +68,7 @@ class MirrorTest extends WrittenDisk {
     }
 
     @Test
-    void a_mirror_whose_target_cannot_be_flushed_rests_if_that_is_wanted() throws Exception {
+    void a_mirror_whose_target_cannot_be_flushed_pauses_on_request() throws Exception {
         run("blockdev-add", """
             {'driver': 'blkdebug', 'node-name': 'full', 'image': 'target',
              'inject-error': [{'event': 'none', 'iotype': 'flush', 'errno': 28, 'once': true}]}\
@@ -117,7 +117,7 @@ class MirrorTest extends WrittenDisk {
     /// The copy has clusters of 64 KiB, of which each write fills a part.
     @ParameterizedTest
     @ValueSource(strings = {"top", "none"})
-    void a_shallow_mirror_shows_what_lies_below(String sync) throws Exception {
+    void a_shallow_mirror_shows_its_backing_image(String sync) throws Exception {
         run("blockdev-snapshot-sync", "{'device': 'disk', 'snapshot-file': '%s'}".formatted(file("top.qcow2")));
         run(
                 "drive-mirror",
@@ -135,7 +135,7 @@ class MirrorTest extends WrittenDisk {
     @ParameterizedTest
     @CsvSource({"qed, cluster_size=65536", "qcow2, compat=0.10"})
     @NeedsPeers
-    void a_shallow_mirror_hides_what_lies_below_with_zeroes(String format, String options) throws Exception {
+    void a_shallow_mirror_hides_its_backing_image_with_zeroes(String format, String options) throws Exception {
         run("blockdev-snapshot-sync", "{'device': 'disk', 'snapshot-file': '%s'}".formatted(file("top.qcow2")));
         String copy = file("copy");
         Host.run("qemu-img create -u -f %s -o %s,backing_file=%s,backing_fmt=raw %s %d"
@@ -188,7 +188,7 @@ class MirrorTest extends WrittenDisk {
     }
 
     @Test
-    void who_comes_to_the_disk_during_a_mirror_is_led_to_the_copy_too() throws Exception {
+    void a_user_that_connects_during_a_mirror_also_switches_to_the_target() throws Exception {
         run("blockdev-mirror", "{'job-id': 'm', 'device': 'source', 'target': 'target', 'sync': 'full'}");
         awaitEvent("BLOCK_JOB_READY");
         run("block-export-add", "{'type': 'nbd', 'id': 'late', 'node-name': 'source', 'name': 'late'}");
@@ -220,7 +220,7 @@ class MirrorTest extends WrittenDisk {
     @ParameterizedTest
     @CsvSource({"mirror, ready", "backup, running"})
     @NeedsPeers
-    void nobody_writes_past_a_job_on_a_disk_that_was_only_read(String job, String status) throws Exception {
+    void no_writer_bypasses_a_job_on_a_disk_that_had_only_readers(String job, String status) throws Exception {
         run("block-export-add", "{'type': 'nbd', 'id': 'reader', 'node-name': 'target'}");
         run(
                 "drive-" + job,
@@ -243,7 +243,7 @@ class MirrorTest extends WrittenDisk {
     }
 
     @Test
-    void a_mirror_that_is_completed_while_it_rests_ends_when_it_goes_on() throws Exception {
+    void a_mirror_that_is_completed_while_paused_ends_when_it_resumes() throws Exception {
         run("blockdev-mirror", "{'device': 'disk', 'target': 'target', 'sync': 'full'}");
         awaitJobs("ready");
         run("job-pause", "{'id': 'disk'}");

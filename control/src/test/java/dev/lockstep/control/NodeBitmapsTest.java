@@ -77,7 +77,7 @@ class NodeBitmapsTest {
     }
 
     @Test
-    void any_node_has_bitmaps_each_of_which_records_since_its_own_moment() throws Exception {
+    void any_node_has_bitmaps_that_each_record_since_their_creation() throws Exception {
         run("block-dirty-bitmap-add", "{'node': 'disk', 'name': 'first', 'granularity': 4096}");
         write(0, 4096);
         run("block-dirty-bitmap-add", "{'node': 'disk', 'name': 'second'}");
@@ -150,7 +150,7 @@ class NodeBitmapsTest {
     }
 
     @Test
-    void bitmaps_go_with_a_disk_that_gets_longer_or_is_opened_anew() throws Exception {
+    void bitmaps_survive_a_resize_and_a_reopen() throws Exception {
         run("block-dirty-bitmap-add", "{'node': 'disk', 'name': 'a'}");
         write(0, 1);
         run("block_resize", "{'node-name': 'disk', 'size': %d}".formatted(2 * SIZE));

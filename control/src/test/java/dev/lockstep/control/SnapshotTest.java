@@ -71,7 +71,7 @@ class SnapshotTest {
     }
 
     @Test
-    void a_transaction_does_all_at_one_moment_or_nothing() throws Exception {
+    void a_transaction_is_atomic() throws Exception {
         String both = "{'type': 'blockdev-snapshot-sync', 'data': %s}, {'type': 'blockdev-snapshot-sync', 'data': %s}"
                 .formatted(overlay("ea", "one"), overlay("eb", "two"));
         int nodes = daemon.run("query-named-block-nodes", "{}").size();
@@ -123,7 +123,7 @@ class SnapshotTest {
     }
 
     @Test
-    void an_image_is_told_another_name_of_what_is_below() throws Exception {
+    void the_backing_file_name_of_an_image_can_be_changed() throws Exception {
         JsonNode _ = daemon.run(
                 "blockdev-snapshot-sync",
                 "{'node-name': 'a', 'snapshot-node-name': 'o', 'snapshot-file': '%s'}"
@@ -138,7 +138,7 @@ class SnapshotTest {
     }
 
     @Test
-    void limits_come_and_go_under_a_user() throws Exception {
+    void io_limits_can_be_set_and_removed_while_the_disk_is_in_use() throws Exception {
         String limits = "{'id': 'ea', 'bps': %d, 'bps_rd': 0, 'bps_wr': 0, 'iops': 0, 'iops_rd': 0, 'iops_wr': 0}";
         int nodes = daemon.run("query-named-block-nodes", "{}").size();
         JsonNode _ = daemon.run("block_set_io_throttle", limits.formatted(1 << 30));

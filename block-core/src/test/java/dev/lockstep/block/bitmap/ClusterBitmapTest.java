@@ -50,7 +50,7 @@ class ClusterBitmapTest {
     }
 
     @Test
-    void each_change_of_a_bit_is_counted_once_whoever_makes_it() throws Exception {
+    void each_change_of_a_bit_is_counted_once_under_concurrency() throws Exception {
         long seed = Seeds.next("ClusterBitmapTest");
         int size = 200_000;
         ClusterBitmap bitmap = new ClusterBitmap(size);

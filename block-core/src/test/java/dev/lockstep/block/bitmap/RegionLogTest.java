@@ -148,7 +148,7 @@ class RegionLogTest {
     }
 
     @Test
-    void a_region_rests_once_nobody_has_written_to_it_for_a_while() throws IOException {
+    void a_region_is_idle_if_it_was_not_written_since_the_last_check() throws IOException {
         Gate disk = new Gate(new MemoryDevice(RegionLog.fileBytes(DISK_BYTES)));
         RegionLog log = RegionLog.open(disk, DISK_BYTES);
         log.mark(0, 512);

@@ -44,7 +44,7 @@ class BegunCopyTest {
     }
 
     @Test
-    void nobody_waits_for_the_turn_of_a_piece_that_could_not_be_begun() throws Exception {
+    void no_worker_waits_for_a_chunk_that_failed_to_start() throws Exception {
         write(0);
         CountDownLatch nextIsThere = new CountDownLatch(1);
         Gate source = new Gate(new Remote(disk) {

@@ -82,7 +82,7 @@ class CopyTest {
     }
 
     @Test
-    void a_cancelled_copy_says_why() {
+    void a_cancelled_copy_throws_the_cause() {
         DeviceCopy copy = new DeviceCopy(source, target, SIZE, CopyOptions.DEFAULT);
         copy.cancel(new BlockException(Kind.GONE, "enough"));
         assertEquals("enough", assertThrows(BlockException.class, copy::run).getMessage());

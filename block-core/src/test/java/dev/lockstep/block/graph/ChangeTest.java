@@ -116,7 +116,7 @@ class ChangeTest {
     }
 
     @Test
-    void nodes_that_nobody_named_close_with_their_last_user() throws Exception {
+    void implicit_nodes_close_with_their_last_user() throws Exception {
         String path = file("disk");
         Node raw = open("driver=raw", "node-name=r", "file.driver=file", "file.filename=" + path);
         assertEquals(2, graph.nodes().size());
@@ -126,7 +126,7 @@ class ChangeTest {
     }
 
     @Test
-    void a_change_that_cannot_come_to_rest_names_the_node_and_leaves_all_as_it_was() throws Exception {
+    void a_change_that_cannot_drain_names_the_node_and_changes_nothing() throws Exception {
         Node disk = open("driver=memory", "node-name=disk", "size=1M");
         Gate below = graph.connect(disk, false);
         FaultDevice faults = new FaultDevice(below);
@@ -228,7 +228,7 @@ class ChangeTest {
     }
 
     @Test
-    void each_step_is_undone_whatever_becomes_of_the_others() throws Exception {
+    void each_step_is_rolled_back_even_if_another_rollback_fails() throws Exception {
         Node disk = open("driver=memory", "node-name=disk", "size=1M");
         Gate root = graph.connect(disk, false);
         Node filter = open("driver=raw", "node-name=filter", "file=disk");
@@ -347,7 +347,7 @@ class ChangeTest {
     }
 
     @Test
-    void children_come_and_go_and_never_in_a_circle() throws Exception {
+    void children_can_be_added_and_removed_but_cannot_form_a_cycle() throws Exception {
         Node disk = open("driver=memory", "node-name=disk", "size=1M");
         Node raw = open("driver=raw", "node-name=raw", "file=disk");
         Gate up = graph.connect(raw, true);

@@ -47,7 +47,7 @@ class GateTest {
     }
 
     @Test
-    void it_opens_when_everybody_who_shut_it_has_opened_it() throws Exception {
+    void a_gate_opens_when_every_shut_has_its_matching_open() throws Exception {
         gate.drain();
         gate.drain();
         gate.open();

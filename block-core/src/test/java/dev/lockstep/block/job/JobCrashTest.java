@@ -172,7 +172,7 @@ class JobCrashTest {
 
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
-    void a_job_that_was_cancelled_says_so_and_changes_nothing_at_the_top(boolean qed) throws Exception {
+    void a_cancelled_job_throws_and_leaves_the_top_image_unchanged(boolean qed) throws Exception {
         Random random = new Random(Seeds.next("JobCrashTest"));
         Disk disk = disk(qed, random);
         byte[] guest = disk.guest();

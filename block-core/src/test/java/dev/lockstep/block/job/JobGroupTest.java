@@ -59,7 +59,7 @@ class JobGroupTest {
     }
 
     @Test
-    void who_comes_when_another_has_failed_is_cancelled_without_a_fault_of_its_own() throws Exception {
+    void a_job_that_joins_a_failed_group_is_cancelled_without_an_error() throws Exception {
         LiveJob one = job("one", true);
         one.cancel(true);
         LiveJob other = job("other", true);

@@ -255,7 +255,7 @@ class LiveJobTest {
 
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
-    void a_job_that_is_given_up_does_not_wait_for_its_target(boolean atOnce) throws Exception {
+    void a_cancelled_job_does_not_wait_for_its_target(boolean atOnce) throws Exception {
         disk = node("disk", source, Map.of());
         FaultDevice.Rule held = target.add(Fault.hold().on(Operation.WRITE));
         copy = node("copy", new Lost(target, held), Map.of());
@@ -321,7 +321,7 @@ class LiveJobTest {
     }
 
     @Test
-    void a_mirror_is_not_given_up_while_the_guest_goes_to_the_target() throws Exception {
+    void a_mirror_cannot_be_cancelled_during_its_switch() throws Exception {
         LiveJob job = job(Kinds.MIRROR, waiting());
         bring(job, Status.PENDING, source.add(Fault.hold().on(Operation.READ)));
         expected[0]++;
@@ -392,7 +392,7 @@ class LiveJobTest {
     }
 
     @Test
-    void a_backup_whose_target_does_not_close_well_has_failed_and_says_so_once() throws Exception {
+    void a_backup_whose_target_fails_to_close_reports_one_failure() throws Exception {
         disk = node("disk", source, Map.of());
         copy = node("copy", new ClosesBadly(target), Map.of());
         graph.leaveToUsers(copy);
@@ -443,7 +443,7 @@ class LiveJobTest {
     }
 
     @Test
-    void a_commit_into_a_base_that_somebody_keeps_for_himself_changes_nothing() throws Exception {
+    void a_commit_into_a_base_with_an_exclusive_user_changes_nothing() throws Exception {
         copy = node("copy", target, Map.of());
         Gate below = graph.connect(copy, "overlay", Access.shared(true));
         Node top = node("top", overlay(below, source), Map.of("backing", below));

@@ -45,7 +45,7 @@ class JobNamesTest {
     }
 
     @Test
-    void who_hears_of_a_jobs_end_can_use_its_name() throws Exception {
+    void a_job_id_can_be_reused_right_after_the_completion_event() throws Exception {
         AtomicReference<Thread> client = new AtomicReference<>();
         JobCommands jobs = new JobCommands((event, _) -> {
             if (event.equals("BLOCK_JOB_COMPLETED")) {
@@ -68,7 +68,7 @@ class JobNamesTest {
 
     /// Two clients begin jobs of one name at the same moment: both have found it free.
     @Test
-    void the_second_job_is_given_up() throws Exception {
+    void the_second_job_is_cancelled() throws Exception {
         JobCommands jobs = new JobCommands((_, _) -> {});
         Work first = new Work();
         Work second = new Work();
