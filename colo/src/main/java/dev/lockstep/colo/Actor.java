@@ -3,21 +3,23 @@ package dev.lockstep.colo;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.Claim;
-import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Event;
-import dev.lockstep.colo.machine.Event.Culprit;
+import dev.lockstep.colo.machine.Event.FailureSource;
 import dev.lockstep.colo.machine.Machine;
 import dev.lockstep.colo.machine.Message;
-import dev.lockstep.colo.machine.Moment;
-import dev.lockstep.colo.machine.Node;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Order;
-import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.machine.Refusal;
+import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Step;
+import dev.lockstep.colo.machine.StepInput;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.security.SecureRandom;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.BlockingQueue;
@@ -26,83 +28,97 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.LongFunction;
+import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
-import org.slf4j.event.Level;
 
-/// Runs the machine of one side: takes one event at a time, steps, and has the actions carried out
-/// in their order, all on one platform thread of its own, so that a busy guest never delays a
-/// decision.
+/// Runs a node's state machine on one platform thread, so that a busy guest never delays a decision.
 ///
-/// What is common to both sides is done here: stores (one after the other, off the thread), the
-/// clock, the log of states, the answers to operators and to the peer. The rest is handed to the
-/// side's [Executor].
+/// It takes one event at a time, installs the next state, and carries out the actions in order. It
+/// handles stores, claims, the clock and the answers to callers itself, and passes every other action to
+/// an [Executor].
 public final class Actor implements AutoCloseable {
-    /// What a side does about its machine's actions.
+    /// Carries out the actions that need the node's disks or its peer. All methods run on the actor's
+    /// thread and must not block.
     public interface Executor {
-        /// Hears of the node that a step installed, before the step's actions are carried out. On
-        /// the actor's thread; it must not block.
-        void installed(Node node);
+        /// Receives the state of a step, before its actions.
+        void installed(ReplicaState node);
 
-        /// Carries out an action that is not one of the actor's own. On the actor's thread: a long
-        /// one is begun with [Actor#begin], or ends in an event posted later.
+        /// Carries out an action. A long one is started with [Actor#begin], or ends in a posted event.
         void carryOut(Action action);
+
+        /// Receives the state of a step, after its actions.
+        default void applied(ReplicaState node) {}
+
+        /// Whether the node has clients. It is asked before each step.
+        default boolean hasClients() {
+            return false;
+        }
     }
 
-    /// Makes a record durable, or throws.
+    /// Makes the records of a node durable.
     @FunctionalInterface
     public interface RecordStore {
-        /// Returns when the record is on stable storage, and before it [Node#wholeIn].
-        void store(DurableRecord record, Optional<Nonce> wholeIn) throws IOException;
+        /// Returns when the record is on stable storage.
+        void store(Action.Store store) throws IOException;
 
-        /// Does after it what nobody waits for.
-        default void tidy() throws IOException {}
+        /// Does the work after a store that nothing waits for.
+        default void compact() throws IOException {}
     }
 
     /// The work of a long action.
     @FunctionalInterface
     public interface Work {
-        /// Does it, or throws why not.
         void run() throws IOException, InterruptedException;
     }
 
+    /// A request of the peer that the state machine rejected.
+    public static final class Rejected extends IOException {
+        private static final long serialVersionUID = 1;
+
+        private final Refusal.Code code;
+
+        Rejected(Refusal refusal) {
+            super(refusal.reason());
+            code = refusal.code();
+        }
+
+        public Refusal.Code code() {
+            return code;
+        }
+    }
+
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
+    private static final String STOPPED = "this node has stopped";
+    private static final SecureRandom RANDOM = new SecureRandom();
 
-    private static final String STOPPED = "this side has stopped";
-
-    /// Random numbers of which none may ever come twice, on any host.
-    private final SecureRandom random = new SecureRandom();
+    /// How long [#close] waits for a store in progress.
+    private static final Duration CLOSE_TIMEOUT = Duration.ofSeconds(5);
 
     private final Executor executor;
-    private final BlockingQueue<Event> events = new LinkedBlockingQueue<>();
-    private final PendingCalls<Optional<String>> answers = new PendingCalls<>();
-    private final PendingCalls<CallOutcome> calls = new PendingCalls<>();
-    private final AtomicLong nextRequest = new AtomicLong(1);
     private final RecordStore store;
+    private final @Nullable Arbitration arbitration;
+    private final BlockingQueue<Runnable> tasks = new LinkedBlockingQueue<>();
+    private final PendingCalls<Optional<String>> answers = new PendingCalls<>();
+    private final PendingCalls<Action> replies = new PendingCalls<>();
+    private final AtomicLong nextRequest = new AtomicLong(1);
     private final ExecutorService storer = Executors.newSingleThreadExecutor(
             Thread.ofVirtual().name("colo-store").factory());
     private final CountDownLatch ended = new CountDownLatch(1);
+    private final Signal steps = new Signal();
     private final Thread thread;
-    private volatile Node node;
+    private volatile ReplicaState node;
     private volatile @Nullable String failure;
     private volatile boolean closed;
-    private final @Nullable Arbitration arbitration;
 
-    /// What came of a peer's request.
-    private sealed interface CallOutcome {
-        record Replied(Message.Reply reply) implements CallOutcome {}
-
-        record Refused(String reason) implements CallOutcome {}
-    }
-
-    /// An actor that begins with `first`: its node is visible at once, its actions are carried out
-    /// after [#start].
+    /// Creates an actor. The state of `first` is visible at once, and its actions run after [#start].
     ///
-    /// @param arbiter who answers the machine's claims; null if it is to make none
-    /// @throws IOException if the certificates for the arbiter cannot be read
+    /// @param arbiter null if the machine makes no claims
+    /// @throws IOException if the arbiter's certificates cannot be read
     public Actor(String name, Step first, RecordStore store, @Nullable ArbiterOptions arbiter, Executor executor)
             throws IOException {
         this.arbitration = arbiter == null ? null : new Arbitration(arbiter, this);
@@ -112,7 +128,11 @@ public final class Actor implements AutoCloseable {
         this.thread = Thread.ofPlatform().name("colo-" + name).unstarted(() -> run(first));
     }
 
-    /// Begins.
+    /// Returns a random number that no host will draw again.
+    public static Nonce nonce() {
+        return new Nonce(RANDOM.nextLong(), RANDOM.nextLong());
+    }
+
     public void start() {
         thread.start();
         if (arbitration != null) {
@@ -120,31 +140,53 @@ public final class Actor implements AutoCloseable {
         }
     }
 
-    /// What is wrong with this side; null if nothing is.
+    /// Returns what is wrong with the node or its arbiter, or null.
     public @Nullable String trouble() {
         return node.error().orElseGet(() -> arbitration == null ? null : arbitration.trouble());
     }
 
-    /// What this side believes now.
-    public Node node() {
+    /// Returns why the arbiter cannot be used; null if it can, or if there is none.
+    public @Nullable String arbiterFault() {
+        return arbitration == null ? null : arbitration.fault();
+    }
+
+    /// Returns the current state.
+    public ReplicaState node() {
         return node;
     }
 
-    /// Has an event handled after those posted before it. Never blocks.
+    /// Queues an event. It never blocks.
     public void post(Event event) {
-        events.add(event);
+        tasks.add(() -> handle(event));
     }
 
-    /// Asks as an operator, and waits for the answer.
+    /// Returns when the events that were posted before this call have been handled, or the node has ended.
+    public void awaitHandled() {
+        AtomicBoolean reached = new AtomicBoolean();
+        tasks.add(() -> {
+            reached.set(true);
+            steps.signal();
+        });
+        boolean _ = steps.await(() -> reached.get() || isEnded(), Long.MAX_VALUE);
+    }
+
+    /// Waits until the state fulfils a condition, the node has ended, or the time-out has expired.
     ///
-    /// @return why it was refused, or empty if it was done
+    /// @return whether the condition holds
+    public boolean await(Predicate<ReplicaState> condition, long timeoutNanos) {
+        return steps.await(() -> condition.test(node) || isEnded(), timeoutNanos) && condition.test(node);
+    }
+
+    /// Submits a command and waits for its outcome.
+    ///
+    /// @return why it was rejected; empty if it was carried out
     public Optional<String> ask(Order order) throws InterruptedException {
-        return exchange(answers, request -> new Event.Asks(request, order), Optional.of(STOPPED));
+        return exchange(answers, request -> new Event.OperatorCommand(request, order), Optional.of(STOPPED));
     }
 
-    /// Asks as an operator, and waits until it is done.
+    /// Submits a command and waits until it has been carried out.
     ///
-    /// @throws QmpException if it was refused, with the reason
+    /// @throws QmpException if it was rejected
     public void order(Order order) throws QmpException, InterruptedException {
         Optional<String> refusal = ask(order);
         if (refusal.isPresent()) {
@@ -152,56 +194,77 @@ public final class Actor implements AutoCloseable {
         }
     }
 
-    /// Asks as the primary, and waits for the reply.
-    ///
-    /// @throws IOException if it was refused, with the reason
-    public Message.Reply call(Message.Request request) throws IOException, InterruptedException {
-        CallOutcome outcome = exchange(calls, call -> new Event.Asked(call, request), new CallOutcome.Refused(STOPPED));
-        return switch (outcome) {
-            case CallOutcome.Replied(Message.Reply reply) -> reply;
-            case CallOutcome.Refused(String reason) -> throw new IOException(reason);
-        };
+    /// Submits a request of the peer and waits for the reply.
+    public Message.Reply call(Message.Request request) throws Rejected, InterruptedException {
+        Action outcome = exchange(replies, call -> new Event.PeerRequest(call, request), stopped());
+        if (outcome instanceof Action.Reply reply) {
+            return reply.reply();
+        }
+        throw new Rejected(((Action.Refuse) outcome).refusal());
     }
 
-    /// Runs a long action on a virtual thread of its own, and posts its end.
-    public void begin(long ticket, Culprit culprit, Work work) {
-        Thread.ofVirtual().name("colo-action-" + ticket).start(() -> {
-            try {
-                work.run();
-                post(new Event.Done(ticket));
-            } catch (IOException e) {
-                post(new Event.Failed(ticket, culprit, reason(e)));
-            } catch (InterruptedException e) {
-                Thread.currentThread().interrupt();
-            } catch (RuntimeException | Error e) {
-                LOG.error("action {} went wrong", ticket, e);
-                post(new Event.Failed(ticket, culprit, e.toString()));
+    private static Action stopped() {
+        return new Action.Refuse(0, Refusal.of(STOPPED));
+    }
+
+    /// Runs a long action on a virtual thread, and posts its outcome.
+    public void begin(long ticket, Work work) {
+        Thread.ofVirtual()
+                .name("colo-action-" + ticket)
+                .start(() -> run(ticket, FailureSource.LOCAL, work, new Event.Done(ticket)));
+    }
+
+    /// Runs a long action after the stores that have been started, and before later ones.
+    public void beginBetweenStores(long ticket, Work work) {
+        storer.execute(() -> run(ticket, FailureSource.LOCAL, work, new Event.Done(ticket)));
+    }
+
+    private void run(long ticket, FailureSource source, Work work, @Nullable Event success) {
+        try {
+            work.run();
+            if (success != null) {
+                post(success);
             }
-        });
+        } catch (IOException e) {
+            post(new Event.Failed(ticket, source, Objects.requireNonNullElse(e.getMessage(), e.toString())));
+        } catch (InterruptedException _) {
+            Thread.currentThread().interrupt();
+        } catch (RuntimeException | Error e) {
+            LOG.error("internal error in action {}", ticket, e);
+            post(new Event.Failed(ticket, source, e.toString()));
+        }
     }
 
-    /// Waits for the end of this side.
+    /// Waits for the end of the node.
     ///
-    /// @return why it failed, or empty after a clean stop
+    /// @return why it failed; empty after a clean stop
     public Optional<String> awaitEnd() throws InterruptedException {
         ended.await();
         return Optional.ofNullable(failure);
     }
 
-    /// Whether this side has ended.
     public boolean isEnded() {
         return ended.getCount() == 0;
     }
 
-    /// Stops at once, whatever the machine thinks of it: to be followed by a restart's recovery.
+    /// Stops the machine in whatever state it is, as a crash would, and waits for a store in progress.
     @Override
     public void close() {
         closed = true;
         if (arbitration != null) {
             arbitration.close();
         }
-        events.add(new Event.Clock());
-        storer.shutdown();
+        tasks.add(() -> {});
+        try {
+            if (thread.isAlive() && !Thread.currentThread().equals(thread)) {
+                boolean _ = thread.join(CLOSE_TIMEOUT);
+            }
+            storer.shutdown();
+            boolean _ = storer.awaitTermination(CLOSE_TIMEOUT.toNanos(), TimeUnit.NANOSECONDS);
+        } catch (InterruptedException _) {
+            Thread.currentThread().interrupt();
+        }
+        end(Optional.of("closed"));
     }
 
     private void run(Step first) {
@@ -214,119 +277,92 @@ public final class Actor implements AutoCloseable {
                     nextTick = now + Timing.TICK_NANOS;
                     handle(new Event.Clock());
                 }
-                Event event = events.poll(nextTick - now, TimeUnit.NANOSECONDS);
-                if (event != null) {
-                    handle(event);
+                Runnable task = tasks.poll(nextTick - now, TimeUnit.NANOSECONDS);
+                if (task != null && !closed) {
+                    task.run();
                 }
             }
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
-        } catch (RuntimeException e) {
-            LOG.error("the state machine went wrong", e);
-            // Nobody would decide anything any more, and a guest would wait for that for ever.
+        } catch (RuntimeException | Error e) {
+            LOG.error("internal error in the state machine", e);
+            // Without decisions, a guest would wait indefinitely.
             carryOut(new Action.Exit(Optional.of("internal error: " + e)));
         } finally {
             end(Optional.of("closed"));
             answers.close(Optional.of(STOPPED));
-            calls.close(new CallOutcome.Refused(STOPPED));
+            replies.close(stopped());
         }
     }
 
     private void handle(Event event) {
-        Nonce fresh = new Nonce(random.nextLong(), random.nextLong());
-        apply(Machine.step(node, event, new Moment(System.nanoTime(), fresh)));
+        boolean present = executor.hasClients();
+        if (present != node.hasClients()) {
+            step(new Event.Clients(present));
+        }
+        step(event);
+    }
+
+    private void step(Event event) {
+        apply(Machine.step(node, event, new StepInput(System.nanoTime(), nonce())));
     }
 
     private void apply(Step step) {
         node = step.node();
         executor.installed(step.node());
+        List<Action> outcomes = new ArrayList<>();
         for (Action action : step.actions()) {
-            carryOut(action);
+            // A caller that gets its answer finds the whole step in effect.
+            if (action instanceof Action.Answer || action instanceof Action.Reply) {
+                outcomes.add(action);
+            } else {
+                carryOut(action);
+            }
         }
+        executor.applied(step.node());
+        outcomes.forEach(this::carryOut);
+        steps.signal();
     }
 
     private void carryOut(Action action) {
         switch (action) {
-            case Action.Store store -> store(store);
+            case Action.Store next ->
+                storer.execute(() -> run(next.ticket(), FailureSource.STATE_FILE, () -> store(next), null));
             case Action.AskArbiter(long ticket, Claim claim) ->
                 Objects.requireNonNull(arbitration).ask(ticket, claim);
             case Action.Answer(long request, Optional<String> refusal) -> answers.put(request, refusal);
-            case Action.Reply(long call, Message.Reply reply) -> calls.put(call, new CallOutcome.Replied(reply));
-            case Action.Refuse(long call, String reason) -> calls.put(call, new CallOutcome.Refused(reason));
-            case Action.Changed changed -> {
-                LOG.atLevel(level(changed))
-                        .log(
-                                "{} -> {} ({}, epoch {})",
-                                changed.from().label(),
-                                changed.to().label(),
-                                changed.reason(),
-                                changed.epoch());
-                executor.carryOut(changed);
-            }
+            case Action.Reply reply -> replies.put(reply.call(), reply);
+            case Action.Refuse refuse -> replies.put(refuse.call(), refuse);
             case Action.Warn(String what) -> LOG.warn("{}", what);
             case Action.Exit(Optional<String> reason) -> {
-                // Whom the executor wakes finds this side ended, and who still waits for an answer is told so.
+                // A thread that the executor wakes finds the node ended.
                 end(reason);
                 closed = true;
                 executor.carryOut(action);
             }
-            case Action.Flush _,
-                    Action.Drain _,
-                    Action.Fence _,
-                    Action.Attach _,
-                    Action.Commit _,
-                    Action.ShutGuest _,
-                    Action.OpenGuest _,
-                    Action.FailRemote _,
-                    Action.Send _,
-                    Action.OpenTarget _,
-                    Action.SwapBuffers _,
-                    Action.ForgetState _,
-                    Action.DropBuffers _,
-                    Action.StartCopy _,
-                    Action.Ready _ -> executor.carryOut(action);
+            default -> executor.carryOut(action);
         }
     }
 
-    private static Level level(Action.Changed changed) {
-        if (changed.to() == State.FAILED) {
-            return Level.ERROR;
-        }
-        return changed.alarming() ? Level.WARN : Level.INFO;
-    }
-
-    private void store(Action.Store next) {
-        storer.execute(() -> {
-            try {
-                store.store(next.record(), next.wholeIn());
-                post(new Event.Stored(next.ticket(), next.record()));
-                store.tidy();
-            } catch (IOException e) {
-                post(new Event.Failed(next.ticket(), Culprit.STATE_FILE, reason(e)));
-            } catch (RuntimeException | Error e) {
-                LOG.error("storing a record went wrong", e);
-                post(new Event.Failed(next.ticket(), Culprit.STATE_FILE, e.toString()));
-            }
-        });
+    private void store(Action.Store next) throws IOException {
+        store.store(next);
+        post(new Event.Stored(next.ticket(), next.record()));
+        store.compact();
     }
 
     private void end(Optional<String> reason) {
         if (!isEnded()) {
             failure = reason.orElse(null);
             ended.countDown();
+            steps.signal();
         }
     }
 
-    private <T> T exchange(PendingCalls<T> replies, LongFunction<Event> event, T otherwise)
+    private <T> T exchange(PendingCalls<T> pending, LongFunction<Event> event, T otherwise)
             throws InterruptedException {
         long request = nextRequest.getAndIncrement();
-        replies.expect(request, otherwise);
+        pending.expect(request, otherwise);
         post(event.apply(request));
-        return replies.take(request);
-    }
-
-    private static String reason(IOException e) {
-        String message = e.getMessage();
-        return message == null ? e.toString() : message;
+        return pending.take(request);
     }
 }

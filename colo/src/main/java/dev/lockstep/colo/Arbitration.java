@@ -6,20 +6,17 @@ import dev.lockstep.colo.arbiter.EtcdArbiter;
 import dev.lockstep.colo.arbiter.Fence;
 import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.Event;
-import dev.lockstep.colo.machine.Event.Culprit;
-import dev.lockstep.colo.machine.Node;
-import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.Event.FailureSource;
+import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.State;
 import java.io.IOException;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
 import org.jspecify.annotations.Nullable;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 
-/// What one side has to do with its arbiter: it claims, and while it leads it keeps a lease.
+/// A node's use of its arbiter: it submits claims, and keeps a lease while the node is the primary.
 final class Arbitration implements AutoCloseable {
-    private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
+
     private static final long RENEWAL_NANOS = TimeUnit.SECONDS.toNanos(Arbiter.LEASE_SECONDS) / 3;
 
     private static final String CONSEQUENCE = "; meanwhile neither node can continue without its peer automatically";
@@ -53,20 +50,26 @@ final class Arbitration implements AutoCloseable {
         keeper.start();
     }
 
-    /// Why this side does not go on without the other, or could not; null if it does, or could.
+    /// Returns why this node cannot continue without its peer; null if it can.
     @Nullable
     String trouble() {
         return refusal != null && actor.node().state() == State.DEGRADED ? refusal : trouble;
     }
 
-    /// Claims, behind the back of who asks, and posts the outcome.
+    /// Returns why the arbiter cannot be used; null if it can.
+    @Nullable
+    String fault() {
+        return trouble;
+    }
+
+    /// Submits a claim in the background, and posts the outcome.
     void ask(long ticket, Claim claim) {
         Thread.ofVirtual().name("colo-claim-" + ticket).start(() -> actor.post(ask(claim, ticket)));
     }
 
     private Event ask(Claim claim, long ticket) {
         try {
-            if (fence != null && claim.terms() == Claim.Terms.IF_PRIMARY_IS_GONE) {
+            if (fence != null && claim.terms().fencesPeer()) {
                 arbiter.check(claim);
                 fence.run();
             }
@@ -76,21 +79,21 @@ final class Arbitration implements AutoCloseable {
         } catch (IOException | RuntimeException e) {
             String reason = reason(e);
             refusal = reason;
-            Culprit culprit = e instanceof Arbiter.Refusal no ? no.culprit : Culprit.ARBITER;
-            return new Event.Failed(ticket, culprit, reason);
+            FailureSource source = e instanceof Arbiter.Refusal no ? no.source : FailureSource.ARBITER;
+            return new Event.Failed(ticket, source, reason);
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();
-            return new Event.Failed(ticket, Culprit.ARBITER, "interrupted");
+            return new Event.Failed(ticket, FailureSource.ARBITER, "interrupted");
         }
     }
 
     private void keepLease() {
         while (!closed) {
-            Node node = actor.node();
+            ReplicaState node = actor.node();
             try {
-                tell(poll(node));
+                trouble = poll(node);
             } catch (IOException | RuntimeException e) {
-                tell(reason(e) + CONSEQUENCE);
+                trouble = reason(e) + CONSEQUENCE;
             } catch (InterruptedException _) {
                 return;
             }
@@ -100,14 +103,14 @@ final class Arbitration implements AutoCloseable {
     }
 
     /// Returns a warning for the operator, or null.
-    private @Nullable String poll(Node node) throws IOException, InterruptedException {
-        boolean inSync = node.state() == State.RUNNING && node.hearsPeer();
+    private @Nullable String poll(ReplicaState node) throws IOException, InterruptedException {
+        boolean inSync = node.state() == State.RUNNING && node.isConnected();
         if (inSync) {
-            arbiter.peerInSync(node.liveness().heardNanos());
+            arbiter.peerInSync(node.heardNanos().orElseThrow());
         }
         if (node.record().isEmpty()) {
             arbiter.ping();
-        } else if (leads(node)) {
+        } else if (node.keepsLease()) {
             arbiter.renew(node.record().get().identity().pair());
         } else if (arbiter.watch(node.record().get().identity().pair()) || !inSync) {
             pollsWithoutLease = 0;
@@ -119,20 +122,6 @@ final class Arbitration implements AutoCloseable {
 
     private static String reason(Exception failure) {
         return failure instanceof IOException ? String.valueOf(failure.getMessage()) : "etcd client: " + failure;
-    }
-
-    private static boolean leads(Node node) {
-        return node.role() == Role.PRIMARY
-                && node.record().isPresent()
-                && node.state() != State.WAITING
-                && node.state() != State.FAILED;
-    }
-
-    private void tell(@Nullable String now) {
-        if (now != null && trouble == null) {
-            LOG.warn("{}", now);
-        }
-        trouble = now;
     }
 
     @Override

@@ -6,6 +6,7 @@ import dev.lockstep.block.quorum.QuorumEvent;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.control.QuorumEvents;
+import dev.lockstep.control.command.Command;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
@@ -29,6 +30,8 @@ public final class ColoMonitor implements AutoCloseable {
 
     private static final String EXIT = "COLO_EXIT";
     private static final String FILLING = "COLO_BUFFERS_FILLING";
+    private static final String CHANGED = "COLO_STATE_CHANGED";
+    private static final String EPOCH = "COLO_EPOCH";
 
     private final QmpServer server;
     private final QuorumEvents quorums;
@@ -48,7 +51,7 @@ public final class ColoMonitor implements AutoCloseable {
         quorums = new QuorumEvents(server);
 
         new PairCommands(side).commands().forEach(command -> command.register(server));
-        List.of(EXIT, FILLING).forEach(server::announce);
+        List.of(EXIT, FILLING, CHANGED, EPOCH).forEach(server::announce);
         daemon = new Daemon(server);
         daemon.answerQuit();
     }
@@ -58,9 +61,40 @@ public final class ColoMonitor implements AutoCloseable {
         return daemon;
     }
 
-    /// Lets primaries drive this side.
-    public void offer(LinkProtocol.Secondary secondary) {
-        LinkProtocol.register(server, secondary);
+    /// Adds the commands that the peer sends.
+    ///
+    /// @hidden
+    public void offer(LinkProtocol.Receiver node) {
+        register(LinkProtocol.commands(node));
+    }
+
+    /// Adds commands.
+    ///
+    /// @hidden
+    public void register(List<Command<?>> commands) {
+        commands.forEach(command -> command.register(server));
+    }
+
+    /// Emits `COLO_STATE_CHANGED`.
+    ///
+    /// @param what `role`, `state`, `disk`, `connection` or `arbiter`
+    /// @hidden
+    public void changed(String pair, String what, String from, String to, String cause) {
+        server.event(
+                CHANGED,
+                Json.object()
+                        .put("name", pair)
+                        .put("what", what)
+                        .put("from", from)
+                        .put("to", to)
+                        .put("cause", cause));
+    }
+
+    /// Emits `COLO_EPOCH` for an epoch that has become durable.
+    ///
+    /// @hidden
+    public void epoch(String pair, long epoch) {
+        server.event(EPOCH, Json.object().put("name", pair).put("epoch", epoch));
     }
 
     /// Runs a command for this process itself.

@@ -1,48 +1,49 @@
 package dev.lockstep.colo;
 
+import static dev.lockstep.colo.LinkJson.bool;
+import static dev.lockstep.colo.LinkJson.constant;
+import static dev.lockstep.colo.LinkJson.integer;
+import static dev.lockstep.colo.LinkJson.label;
+import static dev.lockstep.colo.LinkJson.member;
+import static dev.lockstep.colo.LinkJson.nonce;
+
 import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.machine.BufferUse;
 import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Message;
+import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.ModeChoice;
 import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.Ownership;
+import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.machine.SyncMode;
-import dev.lockstep.qmp.Arguments;
+import dev.lockstep.control.command.Argument;
+import dev.lockstep.control.command.Command;
 import dev.lockstep.qmp.Caller;
 import dev.lockstep.qmp.Json;
-import dev.lockstep.qmp.Parameter;
 import dev.lockstep.qmp.QmpException;
-import dev.lockstep.qmp.QmpServer;
 import java.io.IOException;
-import java.util.ArrayList;
 import java.util.BitSet;
 import java.util.List;
-import java.util.Locale;
 import java.util.Map;
 import java.util.Optional;
+import java.util.concurrent.TimeUnit;
+import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
-/// How the machine's messages travel: each request is one command of the secondary's monitor, each
-/// reply its return value. Both directions are here, so that the two sides cannot disagree.
+/// Carries the state machine's [Message]s: each request is a command of the peer's monitor, and each
+/// reply is its return value. `docs/qmp.md` lists the commands.
 ///
-/// | command | arguments | returns |
-/// |---|---|---|
-/// | `colo-query-identity` | | `incarnation`, `yields`, `same-disk` (not in 0.1.0, which counts as
-/// false), `record` if there is one, the pair's `name`, `size` in bytes |
-/// | `colo-join` | `session`, `incarnation`, `sync`, `force`, `identity`, `before` if there is one
-/// | `session` |
-/// | `colo-checkpoint` | `session`, `generation`, `epoch` | `epoch` |
-/// | `colo-peer-stale` | `identity` | |
-/// | `colo-leave` | `session`, `generation`, `epoch` | `epoch` |
-/// | `colo-tick` | `session` | `buffered-bytes`, `limit-bytes` |
+/// Released nodes reject unknown arguments and ignore unknown members of a reply, so the protocol grows by
+/// new commands and new members of replies. A refusal ends with its code in square brackets.
 public final class LinkProtocol {
-    /// The heartbeat. It is no message of the machine: any sign of life is one to it.
+    /// The heartbeat command.
     public static final String TICK = "colo-tick";
 
     private static final String QUERY = "colo-query-identity";
@@ -50,312 +51,350 @@ public final class LinkProtocol {
     private static final String CHECKPOINT = "colo-checkpoint";
     private static final String PEER_STALE = "colo-peer-stale";
     private static final String LEAVE = "colo-leave";
+    private static final String TAKE_OVER = "colo-take-over";
+    private static final String SET_OWNER = "colo-set-owner";
+    private static final String GROW = "colo-grow";
 
-    private static final String SESSION = "session";
-    private static final String INCARNATION = "incarnation";
-    private static final String IDENTITY = "identity";
-    private static final String GENERATION = "generation";
-    private static final String EPOCH = "epoch";
-    private static final String SAME_DISK = "same-disk";
-    private static final String NAME = "name";
-    private static final String SIZE = "size";
-    private static final String WHOLE_IN = "whole-in";
-    private static final String REGIONS = "regions";
-    private static final String BUFFERED = "buffered-bytes";
-    private static final String LIMIT = "limit-bytes";
+    private static final Pattern CODED = Pattern.compile("(.*) \\[([a-z-]+)]", Pattern.DOTALL);
+    private static final long MILLI = 1_000_000;
 
     private LinkProtocol() {}
 
-    /// A request as its command.
-    public record Command(String name, ObjectNode arguments) {}
+    /// A request as a monitor command.
+    public record Call(String name, ObjectNode arguments) {}
 
-    /// What both sides of a pair must have in common.
+    /// What both nodes of a pair must have in common.
     ///
-    /// @param name the pair's name, and after it names and sizes of its disks if they have names
-    /// @param sizeBytes the length of its disk, or of all in one
+    /// @param name the pair's name, followed by the names and sizes of its disks if they have names
+    /// @param sizeBytes the size of all disks together
     public record Common(String name, long sizeBytes) {
         private static final Pattern DISK = Pattern.compile(" (\\S+):(\\d{1,18})");
 
-        /// The names of the pair and its disks.
+        /// Returns the names of the pair and its disks.
         public String names() {
             return DISK.matcher(name).replaceAll(" $1");
         }
 
-        /// The length of each disk by its name, which is empty for a lone one.
+        /// Returns the size of each disk by its name, which is empty for a pair's only disk.
         public Map<String, Long> disks() {
             Map<String, Long> named = DISK.matcher(name)
                     .results()
-                    .collect(Collectors.toMap(disk -> disk.group(1), disk -> Long.valueOf(disk.group(2))));
+                    .collect(Collectors.toMap(
+                            disk -> disk.group(1), disk -> Long.valueOf(disk.group(2)), (first, _) -> first));
             return named.isEmpty() ? Map.of("", sizeBytes) : named;
         }
     }
 
-    /// The side that is asked.
-    public interface Secondary {
-        /// Asks the machine, and waits for the reply.
+    /// The node that receives the requests.
+    public interface Receiver {
+        /// Passes a request to the state machine and waits for the reply.
         ///
-        /// @throws IOException if it refuses, with the reason
+        /// @throws IOException if it is rejected
         Message.Reply call(Message.Request request) throws IOException, InterruptedException;
 
-        /// The primary of this session was heard.
+        /// Records a heartbeat, and returns whether it belongs to the current session.
         ///
-        /// @param caller the connection of its heartbeat, whose end is the end of the primary or of
-        ///     the link to it
-        void heard(Nonce session, Caller caller);
+        /// @param caller the heartbeat's connection, whose end shows that the primary or the link is gone
+        boolean heard(Nonce session, @Nullable Caller caller);
 
-        /// How full its buffers are.
-        BufferUse buffers();
+        /// Returns how full the buffers are, if the node has any.
+        Optional<BufferUse> buffers();
 
-        /// What its primary must have too.
         Common common();
     }
 
-    /// Offers all of this to primaries.
-    public static void register(QmpServer server, Secondary secondary) {
-        server.register(QUERY, List.of(), (arguments, caller) -> {
-            Common ours = secondary.common();
-            return encode(secondary.call(new Message.Query()))
-                    .put(NAME, ours.name())
-                    .put(SIZE, ours.sizeBytes());
-        });
-        List<Parameter> driven = List.of(
-                Parameter.required(SESSION, Parameter.Type.STRING),
-                Parameter.required(GENERATION, Parameter.Type.STRING),
-                Parameter.required(EPOCH, Parameter.Type.INTEGER));
-        offer(
-                server,
-                secondary,
-                JOIN,
-                List.of(
-                        Parameter.required(SESSION, Parameter.Type.STRING),
-                        Parameter.required(INCARNATION, Parameter.Type.STRING),
-                        Parameter.required("sync", Parameter.Type.STRING),
-                        Parameter.required("force", Parameter.Type.BOOLEAN),
-                        Parameter.required(IDENTITY, Parameter.Type.OBJECT),
-                        Parameter.optional("before", Parameter.Type.OBJECT)));
-        offer(server, secondary, CHECKPOINT, driven);
-        offer(server, secondary, PEER_STALE, List.of(Parameter.required(IDENTITY, Parameter.Type.OBJECT)));
-        offer(server, secondary, LEAVE, driven);
-        server.register(TICK, List.of(Parameter.required(SESSION, Parameter.Type.STRING)), (arguments, caller) -> {
-            secondary.heard(nonce(arguments.json(), SESSION), caller);
-            BufferUse use = secondary.buffers();
-            return Json.object().put(BUFFERED, use.bytes()).put(LIMIT, use.limitBytes());
-        });
+    private record Join(
+            @Argument("The new session.") String session,
+
+            @Argument("The secondary's process, from `colo-query-identity`.")
+            String incarnation,
+
+            @Argument("How the disks become equal.") SyncMode sync,
+
+            @Argument("Overwrite a secondary that has newer data.")
+            boolean force,
+
+            @Argument("The history that both nodes store.") WireIdentity identity,
+
+            @Argument("The primary's record that it decided on.") @Nullable
+            WireRecord before) {}
+
+    private record WireIdentity(
+            @Argument("The pair.") String pair,
+            @Argument("The current generation.") String generation,
+
+            @Argument("The earlier generations, newest first.")
+            List<String> ancestors,
+
+            @Argument("The number of the last checkpoint.") long epoch) {
+        Identity parse() {
+            return new Identity(
+                    Nonce.parse(pair),
+                    Nonce.parse(generation),
+                    ancestors.stream().map(Nonce::parse).toList(),
+                    epoch);
+        }
     }
 
-    private static void offer(QmpServer server, Secondary secondary, String name, List<Parameter> parameters) {
-        server.register(name, parameters, (arguments, caller) -> encode(secondary.call(decode(name, arguments))));
+    private record WireRecord(
+            @Argument("The stored role and disk state.") Standing standing,
+            @Argument("The history that the disk holds.") WireIdentity identity,
+            @Argument("False after a clean stop.") boolean open,
+
+            @Argument("Whether a restart loses the checkpoint.")
+            boolean volatileBuffers) {
+        DurableRecord parse() {
+            return new DurableRecord(standing, identity.parse(), open, volatileBuffers);
+        }
     }
 
-    /// What the primary sends for a request.
-    public static Command encode(Message.Request request) {
-        return switch (request) {
-            case Message.Query() -> new Command(QUERY, Json.object());
-            case Message.Join join -> new Command(JOIN, encode(join));
-            case Message.Checkpoint(Nonce session, Nonce generation, long epoch) ->
-                new Command(CHECKPOINT, driven(session, generation, epoch));
-            case Message.PeerStale(Identity identity) -> {
-                ObjectNode arguments = Json.object();
-                arguments.set(IDENTITY, encode(identity));
-                yield new Command(PEER_STALE, arguments);
+    private record InSession(
+            @Argument("The current session.") String session,
+            @Argument("The current generation.") String generation,
+            @Argument("The number of the new checkpoint.") long epoch) {}
+
+    private record PeerStale(
+            @Argument("The history that the sender continues with.")
+            WireIdentity identity) {}
+
+    private record TakeOver(
+            @Argument("The generation that the sender has stopped serving.")
+            String generation,
+
+            @Argument("The highest epoch that the receiver can have from the sender.")
+            long epoch,
+
+            @Argument("Whether the sender has left cleanly and waits to be joined.")
+            boolean clean) {}
+
+    private record SetOwner(
+            @Argument("The current session.") String session,
+            @Argument("The number of the ownership.") long term,
+            @Argument("The client group that may write.") String group) {}
+
+    private record Tick(@Argument("The current session.") String session) {}
+
+    /// Returns the commands that a node offers to its peer.
+    public static List<Command<?>> commands(Receiver node) {
+        return List.of(
+                Command.query(QUERY, "Between nodes: returns a secondary's record, mode and disk sizes.", _ -> {
+                    Common ours = node.common();
+                    return call(node, new Message.Query(true))
+                            .put("name", ours.name())
+                            .put("size", ours.sizeBytes());
+                }),
+                new Command<>(JOIN, "Between nodes: begins a session.", Join.class, (Command.Handler<Join>) it -> call(
+                        node,
+                        new Message.Join(
+                                Nonce.parse(it.session()),
+                                Nonce.parse(it.incarnation()),
+                                Optional.ofNullable(it.before()).map(WireRecord::parse),
+                                it.sync(),
+                                it.force(),
+                                it.identity().parse()))),
+                new Command<>(
+                        CHECKPOINT,
+                        "Between nodes: commits a checkpoint.",
+                        InSession.class,
+                        it -> call(
+                                node,
+                                new Message.Checkpoint(
+                                        Nonce.parse(it.session()), Nonce.parse(it.generation()), it.epoch()))),
+                new Command<>(
+                        LEAVE,
+                        "Between nodes: ends a session with a last checkpoint.",
+                        InSession.class,
+                        it -> call(
+                                node,
+                                new Message.Leave(
+                                        Nonce.parse(it.session()), Nonce.parse(it.generation()), it.epoch()))),
+                new Command<>(
+                        PEER_STALE,
+                        "Between nodes: reports that the sender has continued alone.",
+                        PeerStale.class,
+                        it -> call(node, new Message.PeerStale(it.identity().parse()))),
+                new Command<>(
+                        TAKE_OVER,
+                        "Between nodes: hands the primary role to an up-to-date secondary.",
+                        TakeOver.class,
+                        it -> call(node, new Message.TakeOver(Nonce.parse(it.generation()), it.epoch(), it.clean()))),
+                new Command<>(
+                        SET_OWNER,
+                        "Between nodes: replicates which host may write.",
+                        SetOwner.class,
+                        it -> call(
+                                node,
+                                new Message.SetOwner(
+                                        Nonce.parse(it.session()), new Ownership(it.term(), Nonce.parse(it.group()))))),
+                new Command<>(
+                        TICK,
+                        "Between nodes: the heartbeat. Returns how full the buffers are.",
+                        Tick.class,
+                        (it, caller) -> {
+                            ObjectNode reply =
+                                    Json.object().put("current", node.heard(Nonce.parse(it.session()), caller));
+                            node.buffers()
+                                    .ifPresent(use -> reply.put("buffered-bytes", use.bytes())
+                                            .put("limit-bytes", use.limitBytes()));
+                            return reply;
+                        }));
+    }
+
+    private static ObjectNode call(Receiver node, Message.Request request) throws IOException, InterruptedException {
+        try {
+            return encode(node.call(request));
+        } catch (Actor.Rejected e) {
+            throw new QmpException(
+                    e.getMessage() + (e.code() == Refusal.Code.OTHER ? "" : " [" + label(e.code()) + "]"));
+        }
+    }
+
+    /// Reads the description of a command's error.
+    public static Refusal refusal(String description) {
+        Matcher coded = CODED.matcher(description);
+        for (Refusal.Code code : Refusal.Code.values()) {
+            if (coded.matches() && label(code).equals(coded.group(2))) {
+                return new Refusal(code, coded.group(1));
             }
+        }
+        return description.startsWith(Refusal.PRIMARY_PREFIX)
+                ? new Refusal(Refusal.Code.PEER_IS_PRIMARY, Refusal.PRIMARY_PREFIX)
+                : Refusal.of(description);
+    }
+
+    /// Returns the command for a request.
+    public static Call encode(Message.Request request) {
+        return switch (request) {
+            case Message.Query _ -> new Call(QUERY, Json.object());
+            case Message.Join join -> new Call(JOIN, encode(join));
+            case Message.Checkpoint(Nonce session, Nonce generation, long epoch) ->
+                new Call(CHECKPOINT, inSession(session, generation, epoch));
             case Message.Leave(Nonce session, Nonce generation, long epoch) ->
-                new Command(LEAVE, driven(session, generation, epoch));
+                new Call(LEAVE, inSession(session, generation, epoch));
+            case Message.PeerStale(Identity identity) ->
+                new Call(PEER_STALE, Json.object().set("identity", LinkJson.encode(identity)));
+            case Message.TakeOver(Nonce generation, long epoch, boolean clean) ->
+                new Call(
+                        TAKE_OVER,
+                        Json.object()
+                                .put("generation", generation.toString())
+                                .put("epoch", epoch)
+                                .put("clean", clean));
+            case Message.SetOwner(Nonce session, Ownership owner) ->
+                new Call(SET_OWNER, LinkJson.encode(owner).put("session", session.toString()));
+            case Message.Grow(String disk, long bytes) ->
+                new Call(GROW, Json.object().put("disk", disk).put("size", bytes));
         };
     }
 
-    /// The heartbeat's argument.
+    /// Returns the arguments of a heartbeat.
     public static ObjectNode tick(Nonce session) {
-        return Json.object().put(SESSION, session.toString());
+        return Json.object().put("session", session.toString());
     }
 
-    /// What a tick told of the secondary's buffers; one of an earlier release tells nothing.
-    public static Optional<BufferUse> bufferUse(JsonNode ticked) throws IOException {
-        return ticked.has(LIMIT)
-                ? Optional.of(new BufferUse(integer(ticked, BUFFERED), integer(ticked, LIMIT)))
+    /// Reads how full the secondary's buffers are from the reply to a heartbeat.
+    public static Optional<BufferUse> bufferUse(JsonNode reply) throws IOException {
+        return reply.has("limit-bytes")
+                ? Optional.of(new BufferUse(integer(reply, "buffered-bytes"), integer(reply, "limit-bytes")))
                 : Optional.empty();
     }
 
-    /// What the primary makes of the returned value.
+    /// Whether the reply to a heartbeat confirms the session. Releases that do not tell count as confirming.
+    public static boolean confirms(JsonNode reply) {
+        return reply.path("current").asBoolean(true);
+    }
+
+    /// Reads the return value of a request's command.
     ///
-    /// @throws IOException if it is not what the protocol says
+    /// @throws IOException if it is malformed
     public static Message.Reply decodeReply(Message.Request request, JsonNode value) throws IOException {
         return switch (request) {
-            case Message.Query() ->
+            case Message.Query _ ->
                 new Message.Known(
-                        optionalRecord(value.get("record")),
-                        nonce(value, INCARNATION),
+                        LinkJson.record(value.get("record")),
+                        nonce(value, "incarnation"),
                         bool(value, "yields"),
-                        value.path(SAME_DISK).asBoolean(),
-                        diverged(value));
-            case Message.Join _ -> new Message.Joined(nonce(value, SESSION));
-            case Message.Checkpoint _ -> new Message.Checkpointed(integer(value, EPOCH));
-            case Message.PeerStale _ -> new Message.Noted();
-            case Message.Leave _ -> new Message.Left(integer(value, EPOCH));
+                        value.path("same-disk").asBoolean(),
+                        diverged(value),
+                        details(value));
+            case Message.Join _ -> new Message.Joined(nonce(value, "session"));
+            case Message.Checkpoint _, Message.Leave _ -> new Message.Checkpointed(integer(value, "epoch"));
+            case Message.PeerStale _, Message.TakeOver _, Message.SetOwner _, Message.Grow _ ->
+                new Message.Acknowledged();
         };
     }
 
-    /// What the secondary has, from the value that `colo-query-identity` returned.
+    /// Reads the peer's names and sizes from the return value of `colo-query-identity`.
     public static Common common(JsonNode known) throws IOException {
-        return new Common(member(known, NAME).asText(), integer(known, SIZE));
+        return new Common(member(known, "name").asText(), integer(known, "size"));
     }
 
     static ObjectNode encode(Message.Reply reply) {
         return switch (reply) {
-            case Message.Known(
-                    Optional<DurableRecord> record,
-                    Nonce incarnation,
-                    boolean yields,
-                    boolean sameDisk,
-                    Optional<Diverged> diverged) -> {
-                ObjectNode value = Json.object();
-                value.put(INCARNATION, incarnation.toString())
-                        .put("yields", yields)
-                        .put(SAME_DISK, sameDisk);
-                record.ifPresent(known -> value.set("record", encode(known)));
-                diverged.ifPresent(led -> value.put(WHOLE_IN, led.wholeIn().toString())
-                        .put(REGIONS, led.regions().toByteArray()));
-                yield value;
-            }
-            case Message.Joined(Nonce session) -> Json.object().put(SESSION, session.toString());
-            case Message.Checkpointed(long epoch) -> Json.object().put(EPOCH, epoch);
-            case Message.Noted() -> Json.object();
-            case Message.Left(long epoch) -> Json.object().put(EPOCH, epoch);
+            case Message.Known known -> encode(known);
+            case Message.Joined(Nonce session) -> Json.object().put("session", session.toString());
+            case Message.Checkpointed(long epoch) -> Json.object().put("epoch", epoch);
+            case Message.Acknowledged() -> Json.object();
         };
+    }
+
+    private static ObjectNode encode(Message.Known known) {
+        ObjectNode value = Json.object()
+                .put("incarnation", known.incarnation().toString())
+                .put("yields", known.allowOverwrite())
+                .put("same-disk", known.sameDisk());
+        known.record().ifPresent(record -> value.set("record", LinkJson.encode(record)));
+        known.diverged()
+                .ifPresent(it -> value.put("whole-in", it.lastSynced().toString())
+                        .put("regions", it.regions().toByteArray()));
+        known.details().ifPresent(details -> {
+            value.put("mode", label(details.mode().mode()))
+                    .put("mode-source", label(details.mode().source()))
+                    .put("heartbeat-timeout-ms", details.heartbeatTimeoutNanos() / MILLI)
+                    .put("wants-role", details.wantsRole());
+            details.owner().ifPresent(owner -> value.set("owner", LinkJson.encode(owner)));
+        });
+        return value;
     }
 
     private static Optional<Diverged> diverged(JsonNode known) throws IOException {
-        return known.has(WHOLE_IN)
-                ? Optional.of(new Diverged(
-                        nonce(known, WHOLE_IN),
-                        BitSet.valueOf(member(known, REGIONS).binaryValue())))
-                : Optional.empty();
+        if (!known.has("whole-in")) {
+            return Optional.empty();
+        }
+        byte[] regions = member(known, "regions").binaryValue();
+        if (regions == null) {
+            throw new QmpException("'regions' must be a Base64 string");
+        }
+        return Optional.of(new Diverged(nonce(known, "whole-in"), BitSet.valueOf(regions)));
     }
 
-    static Message.Request decode(String command, Arguments arguments) throws IOException {
-        ObjectNode json = arguments.json();
-        return switch (command) {
-            case JOIN ->
-                new Message.Join(
-                        nonce(json, SESSION),
-                        nonce(json, INCARNATION),
-                        optionalRecord(json.get("before")),
-                        constant(SyncMode.class, json, "sync"),
-                        bool(json, "force"),
-                        identity(member(json, IDENTITY)));
-            case CHECKPOINT ->
-                new Message.Checkpoint(nonce(json, SESSION), nonce(json, GENERATION), integer(json, EPOCH));
-            case PEER_STALE -> new Message.PeerStale(identity(member(json, IDENTITY)));
-            case LEAVE -> new Message.Leave(nonce(json, SESSION), nonce(json, GENERATION), integer(json, EPOCH));
-            default -> throw new IllegalArgumentException(command + " is no message");
-        };
+    private static Optional<Message.Details> details(JsonNode known) throws IOException {
+        if (!known.has("mode")) {
+            return Optional.empty();
+        }
+        return Optional.of(new Message.Details(
+                new ModeChoice(
+                        constant(Mode.class, known, "mode"), constant(ModeChoice.Source.class, known, "mode-source")),
+                TimeUnit.MILLISECONDS.toNanos(integer(known, "heartbeat-timeout-ms")),
+                LinkJson.ownership(known.get("owner")),
+                bool(known, "wants-role")));
     }
 
     private static ObjectNode encode(Message.Join join) {
-        ObjectNode arguments = Json.object();
-        arguments
-                .put(SESSION, join.session().toString())
-                .put(INCARNATION, join.incarnation().toString())
+        ObjectNode arguments = Json.object()
+                .put("session", join.session().toString())
+                .put("incarnation", join.incarnation().toString())
                 .put("sync", label(join.sync()))
                 .put("force", join.force());
-        arguments.set(IDENTITY, encode(join.identity()));
-        join.before().ifPresent(record -> arguments.set("before", encode(record)));
+        arguments.set("identity", LinkJson.encode(join.identity()));
+        join.before().ifPresent(record -> arguments.set("before", LinkJson.encode(record)));
         return arguments;
     }
 
-    private static ObjectNode driven(Nonce session, Nonce generation, long epoch) {
+    private static ObjectNode inSession(Nonce session, Nonce generation, long epoch) {
         return Json.object()
-                .put(SESSION, session.toString())
-                .put(GENERATION, generation.toString())
-                .put(EPOCH, epoch);
-    }
-
-    private static ObjectNode encode(Identity identity) {
-        ObjectNode json = Json.object();
-        json.put("pair", identity.pair().toString());
-        json.put(GENERATION, identity.generation().toString());
-        ArrayNode ancestors = json.putArray("ancestors");
-        identity.ancestors().forEach(ancestor -> ancestors.add(ancestor.toString()));
-        return json.put(EPOCH, identity.epoch());
-    }
-
-    private static ObjectNode encode(DurableRecord record) {
-        ObjectNode json = Json.object();
-        json.put("standing", label(record.standing()));
-        json.set(IDENTITY, encode(record.identity()));
-        return json.put("open", record.open()).put("volatile-buffers", record.volatileBuffers());
-    }
-
-    private static Optional<DurableRecord> optionalRecord(@Nullable JsonNode json) throws IOException {
-        if (json == null) {
-            return Optional.empty();
-        }
-        return Optional.of(new DurableRecord(
-                constant(Standing.class, json, "standing"),
-                identity(member(json, IDENTITY)),
-                bool(json, "open"),
-                bool(json, "volatile-buffers")));
-    }
-
-    private static Identity identity(JsonNode json) throws IOException {
-        List<Nonce> ancestors = new ArrayList<>();
-        for (JsonNode ancestor : member(json, "ancestors")) {
-            ancestors.add(nonce(ancestor.asText()));
-        }
-        long epoch = integer(json, EPOCH);
-        if (epoch < 0 || ancestors.size() > Identity.ANCESTORS_MAX) {
-            throw new QmpException("this identity is impossible: " + json);
-        }
-        return new Identity(nonce(json, "pair"), nonce(json, GENERATION), ancestors, epoch);
-    }
-
-    private static String label(Enum<?> constant) {
-        return constant.name().toLowerCase(Locale.ROOT).replace('_', '-');
-    }
-
-    private static <E extends Enum<E>> E constant(Class<E> type, JsonNode json, String name) throws IOException {
-        String text = member(json, name).asText();
-        for (E constant : type.getEnumConstants()) {
-            if (label(constant).equals(text)) {
-                return constant;
-            }
-        }
-        throw new QmpException("'%s' is no value of '%s'".formatted(text, name));
-    }
-
-    private static Nonce nonce(JsonNode json, String name) throws IOException {
-        return nonce(member(json, name).asText());
-    }
-
-    private static Nonce nonce(String text) throws IOException {
-        try {
-            return Nonce.parse(text);
-        } catch (IllegalArgumentException e) {
-            throw new QmpException(String.valueOf(e.getMessage()));
-        }
-    }
-
-    private static boolean bool(JsonNode json, String name) throws IOException {
-        JsonNode value = member(json, name);
-        if (!value.isBoolean()) {
-            throw new QmpException("'%s' must be true or false".formatted(name));
-        }
-        return value.booleanValue();
-    }
-
-    private static long integer(JsonNode json, String name) throws IOException {
-        JsonNode value = member(json, name);
-        if (!value.isIntegralNumber() || !value.canConvertToLong()) {
-            throw new QmpException("'%s' must be an integer".formatted(name));
-        }
-        return value.longValue();
-    }
-
-    private static JsonNode member(JsonNode json, String name) throws IOException {
-        JsonNode value = json.get(name);
-        if (value == null) {
-            throw new QmpException("'%s' is missing".formatted(name));
-        }
-        return value;
+                .put("session", session.toString())
+                .put("generation", generation.toString())
+                .put("epoch", epoch);
     }
 }

@@ -10,9 +10,13 @@ public final class OptionRules {
     /// 1 to 31 characters, as QEMU's node names: `NAME/SESSION` must fit an export's name too.
     private static final Pattern NAME = Pattern.compile("[A-Za-z][A-Za-z0-9._-]{0,30}");
 
+    /// One cluster each for the active and the hidden disk.
+    private static final long BUFFER_BYTES_MIN = 128L << 10;
+
     private OptionRules() {}
 
-    static void checkName(String name) {
+    /// Checks the name of a pair.
+    public static void checkName(String name) {
         if (!NAME.matcher(name).matches()) {
             throw new IllegalArgumentException(
                     "--name '%s' is not 1 to 31 of letters, digits, '.', '_' and '-', a letter first".formatted(name));
@@ -24,13 +28,31 @@ public final class OptionRules {
         PairTls.checkPrivate(option, address, insecure);
     }
 
-    static void checkTimeout(Duration timeout) {
-        if (!timeout.isPositive()) {
-            throw new IllegalArgumentException("--io-timeout must be longer than nothing");
+    /// Rejects a peer address that is the node's own.
+    public static void checkNotOwn(String option, Address peer, String ownOption, Address own) {
+        if (peer.absolute().equals(own.absolute()) && !own.takesFreePort()) {
+            throw new IllegalArgumentException("%s is %s, which is this node's own %s; give the other node's address"
+                    .formatted(option, peer, ownOption));
         }
     }
 
-    static void checkDistinct(String option, Address one, String other, Address two) {
+    /// Rejects a buffer limit that could not hold one write.
+    public static void checkBufferLimit(long bytes) {
+        if (bytes < BUFFER_BYTES_MIN) {
+            throw new IllegalArgumentException(
+                    "--buffer-limit %d is less than the minimum of %d bytes".formatted(bytes, BUFFER_BYTES_MIN));
+        }
+    }
+
+    /// Checks the I/O time-out.
+    public static void checkTimeout(Duration timeout) {
+        if (!timeout.isPositive()) {
+            throw new IllegalArgumentException("--io-timeout must be greater than zero");
+        }
+    }
+
+    /// Rejects two listeners on one address.
+    public static void checkDistinct(String option, Address one, String other, Address two) {
         if (one.equals(two) && !one.takesFreePort()) {
             throw new IllegalArgumentException(
                     "%s and %s are both %s, but they are two listeners".formatted(option, other, one));

@@ -2,7 +2,9 @@ package dev.lockstep.colo;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.control.command.Argument;
@@ -35,10 +37,10 @@ record PairCommands(Supplier<Side> side) {
             Boolean failover) {}
 
     private record Failover(
-            @Argument(
-                    value = "`checkpoint` keeps the last checkpoint and the writes of this node's guest since then."
-                            + " `latest` keeps every write that the primary acknowledged.",
-                    otherwise = "\"checkpoint\"")
+            @Argument("`checkpoint` keeps the last checkpoint and the writes of this node's guest since then."
+                    + " `latest` keeps every write that the primary acknowledged. The default is `latest` in sync mode and"
+                    + " for a new disk, and otherwise `checkpoint`.")
+            @Nullable
             FailoverTo to,
 
             @Argument(value = "Promote the node even if data may be lost.", otherwise = "false")
@@ -71,7 +73,7 @@ record PairCommands(Supplier<Side> side) {
         return List.of(
                 Command.query(
                         "query-status",
-                        "Reports `io-error` if the node has failed, otherwise `running`.",
+                        "Reports `io-error` if the node or its disk has failed, otherwise `running`.",
                         _ -> runState()),
                 Command.query(
                         "query-xen-replication-status",
@@ -108,7 +110,7 @@ record PairCommands(Supplier<Side> side) {
                         "colo-failover",
                         "Promotes a secondary and returns how many bytes of the primary's writes were dropped.",
                         Failover.class,
-                        given -> Json.of(side.get().failover(given.to(), given.force()))),
+                        this::failover),
                 Command.action(
                         "colo-resync",
                         "Connects a primary that has no peer to a secondary and starts a resync.",
@@ -130,7 +132,7 @@ record PairCommands(Supplier<Side> side) {
                         _ -> side.get().switchover()),
                 new Command<>(
                         "colo-grow",
-                        "Starts to grow a disk on both nodes and returns its current `size`.",
+                        "Grows a disk on both nodes and returns its `size`.",
                         Grow.class,
                         given -> Json.object()
                                 .put(
@@ -138,8 +140,22 @@ record PairCommands(Supplier<Side> side) {
                                         side.get().grow(Objects.requireNonNullElse(given.disk(), ""), given.size()))));
     }
 
+    private JsonNode failover(Failover given) throws IOException, InterruptedException {
+        FailoverTo to = given.to() == null ? defaultTarget() : given.to();
+        ObjectNode outcome = Json.of(side.get().failover(to, given.force()));
+        return given.to() == null ? outcome.put("to", LinkJson.label(to)) : outcome;
+    }
+
+    private FailoverTo defaultTarget() {
+        Status status = side.get().status();
+        boolean sync = status.health() != null && status.health().mode() == Mode.SYNC;
+        return sync || status.generation() == null ? FailoverTo.LATEST : FailoverTo.CHECKPOINT;
+    }
+
     private JsonNode runState() {
-        boolean running = side.get().status().state() != State.FAILED;
+        Status status = side.get().status();
+        boolean running = status.state() != State.FAILED
+                && (status.health() == null || status.health().disk() != DiskState.FAILED);
         return Json.object()
                 .put("running", running)
                 .put("singlestep", false)
@@ -156,7 +172,7 @@ record PairCommands(Supplier<Side> side) {
         Status status = side.get().status();
         boolean primary = status.role() == Role.PRIMARY;
         if (given.primary() != primary) {
-            throw new QmpException("this side is the " + status.roleLabel());
+            throw new QmpException("this node is the  " + status.roleLabel());
         }
         if (!given.enable()) {
             stop(primary, Boolean.TRUE.equals(given.failover()));
@@ -167,7 +183,7 @@ record PairCommands(Supplier<Side> side) {
         }
         Status.Peer peer = status.peer();
         if (primary && (peer == null || !peer.connected())) {
-            throw new QmpException("there is no peer: colo-resync pairs this side with one");
+            throw new QmpException("there is no peer; colo-resync pairs this node with one");
         }
     }
 
@@ -175,10 +191,10 @@ record PairCommands(Supplier<Side> side) {
         if (primary) {
             side.get().goAlone();
         } else if (failover) {
-            side.get().failover(FailoverTo.CHECKPOINT, false);
+            side.get().failover(defaultTarget(), false);
         } else {
-            throw new QmpException("a secondary follows until its primary leaves or it is failed over: say"
-                    + " 'failover': true, or quit it");
+            throw new QmpException(
+                    "a secondary replicates until its primary leaves or it is promoted; pass 'failover': true, or quit it");
         }
     }
 }

@@ -29,22 +29,20 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// The nodes of a pair in the graph that its monitor changes. Their names depend on the side:
+/// The nodes of a pair in the block graph of its monitor. Their names depend on the role:
 ///
-/// | it leads | it follows | what it is |
+/// | primary | secondary | content |
 /// |---|---|---|
-/// | the pair's name | `active-disk` | what this side's guest sees |
+/// | the pair's name | `active-disk` | what this node's guest sees |
 /// | | `hidden-disk` | the disk as it was at the current checkpoint |
-/// | `local` | `secondary-disk` | this side's disk |
-/// | `remote` | | the peer's disk, while there is one |
+/// | `local` | `secondary-disk` | this node's disk |
+/// | `remote` | | the peer's disk, during a session |
 ///
-/// A side with several disks has a node for each, called as the disk is, and the table's nodes are
-/// of one device in which they follow each other.
+/// With several disks, each has a node of its own name, and the nodes in the table are their concatenation.
 ///
-/// Anybody can read them and put nodes above them. The pair alone writes to them and changes them,
-/// since what got past it would not be replicated. On a side that leads, filters can be put between
-/// the guest and the pair. On one that follows they cannot, because what the guest sees changes
-/// there without the guest's doing, which a job's filter would miss.
+/// Other users can read the nodes and put nodes above them. Only the pair writes to them, because other writes
+/// would not be replicated. A primary allows filters between the guest and the pair. A secondary does not,
+/// because a checkpoint changes what its guest sees without a write that the filter could observe.
 public final class PairNodes implements AutoCloseable {
     /// What the peer's disk is called.
     public static final String REMOTE = "remote";
@@ -68,9 +66,14 @@ public final class PairNodes implements AutoCloseable {
     private final Daemon daemon;
     private final Graph graph;
     private final String pair;
-    private final List<Part> parts = new ArrayList<>();
-    private final Gate disk;
-    private @Nullable Gate guest;
+    private final boolean concatenated;
+    private volatile List<Part> parts = List.of();
+    private volatile Gate disk;
+
+    /// The node that the guest sees, and the guest's edge to it; null between [#retire] and [#serve].
+    private volatile @Nullable Served served;
+
+    private record Served(Node top, Gate guest, @Nullable Node hidden) {}
 
     /// A disk in the device of its side.
     ///
@@ -87,22 +90,55 @@ public final class PairNodes implements AutoCloseable {
         this.daemon = daemon;
         this.graph = daemon.graph();
         this.pair = pair;
-        boolean opened = false;
+        concatenated = disks.areNamed();
+        List<Part> opened = new ArrayList<>();
         try {
-            long end = 0;
             for (Disk each : disks.all()) {
-                String name = disks.areNamed() ? each.name() : FOLLOWING;
-                Gate edge = connect(openDisk(each, free(name), true));
-                parts.add(new Part(each, edge, end));
-                end += edge.size() + gapAfter(edge);
+                opened.add(new Part(
+                        each, connect(openDisk(each, free(concatenated ? each.name() : FOLLOWING), true)), 0));
             }
-            disk = disks.areNamed() ? connect(inOne()) : parts.getFirst().edge();
-            opened = true;
-        } finally {
-            if (!opened) {
-                parts.forEach(part -> graph.disconnect(part.edge()));
-            }
+            disk = arrange(opened);
+        } catch (IOException | RuntimeException e) {
+            opened.forEach(part -> graph.disconnect(part.edge()));
+            throw e;
         }
+    }
+
+    /// Places the disks one after the other, and returns the edge to all of them.
+    private Gate arrange(List<Part> disks) throws BlockException {
+        List<Part> placed = new ArrayList<>();
+        long end = 0;
+        for (Part part : disks) {
+            placed.add(new Part(part.disk(), part.edge(), end));
+            end += part.edge().size() + gapAfter(part.edge());
+        }
+        parts = List.copyOf(placed);
+        return concatenated ? connect(inOne()) : parts.getFirst().edge();
+    }
+
+    /// Grows a disk. The pair is not served.
+    public void grow(String name, long bytes) throws IOException {
+        Gate edge = part(name).edge();
+        if (concatenated) {
+            Node all = target(disk);
+            parts.forEach(part -> graph.release(all, part.edge()));
+            graph.rename(all, graph.freshName(), all.driver());
+            graph.disconnect(disk);
+        }
+        try {
+            // A logical volume has been extended already.
+            if (edge.remeasure() < bytes) {
+                edge.resize(bytes);
+                edge.flush();
+            }
+        } finally {
+            disk = arrange(parts);
+        }
+    }
+
+    /// Returns the size of each disk in bytes.
+    public List<Long> sizes() {
+        return parts.stream().map(part -> part.edge().size()).toList();
     }
 
     private static long gapAfter(Gate disk) {
@@ -150,7 +186,7 @@ public final class PairNodes implements AutoCloseable {
 
     /// Each disk.
     public List<Part> parts() {
-        return List.copyOf(parts);
+        return parts;
     }
 
     /// The disk of a name, which a lone one need not be given.
@@ -186,64 +222,86 @@ public final class PairNodes implements AutoCloseable {
         }
     }
 
-    /// This side leads from now on: what its guest sees changes by the guest's writes alone.
-    public void lead() {
+    /// Gives the nodes a primary's names, and allows filters above the pair.
+    public void promote() {
+        Served current = Objects.requireNonNull(served);
         Node local = target(disk);
         graph.rename(local, LOCAL, local.driver());
-        if (guest != null) {
-            graph.rename(target(guest), pair, "quorum", "backing");
-            graph.allow(guest, Access.Changes.FILTERS);
+        graph.rename(
+                current.top(), pair, "quorum", current.hidden() == null ? new String[0] : new String[] {"backing"});
+        graph.allow(current.guest(), Access.Changes.FILTERS);
+        served = new Served(current.top(), current.guest(), null);
+    }
+
+    /// Adds the nodes of a secondary, and returns the guest's edge.
+    ///
+    /// @param device what the guest sees
+    /// @param hidden the disk at the checkpoint
+    /// @param buffers where the checkpoint is kept; null if there is none
+    public Gate serve(BlockDevice device, BlockDevice hidden, SecondaryOptions.@Nullable Buffers buffers)
+            throws BlockException {
+        Node local = target(disk);
+        graph.rename(local, FOLLOWING, local.driver());
+        String place = buffers == null ? local.filename() : buffers.toString();
+        Map<String, Gate> children = new LinkedHashMap<>();
+        Node below = null;
+        if (buffers != null) {
+            below = new Node(free(HIDDEN), "replication", place, hidden, Map.of("backing", graph.connect(local, true)));
+            graph.add(below);
+            children.put("backing", connect(below));
         }
-    }
-
-    /// Adds what the guest of a side that leads sees.
-    ///
-    /// @return the guest's edge
-    public Gate serve(BlockDevice device) throws BlockException {
-        Gate edge = serve(pair, "quorum", target(disk).filename(), device, Map.of("file", disk));
-        graph.allow(edge, Access.Changes.FILTERS);
-        return edge;
-    }
-
-    /// Adds what the guest of a side that follows sees.
-    ///
-    /// @param hidden stands for the buffer below what the guest has written
-    /// @param buffers where both are kept
-    /// @return the guest's edge
-    public Gate serve(BlockDevice device, BlockDevice hidden, SecondaryOptions.Buffers buffers) throws BlockException {
-        String place = buffers.toString();
-        Map<String, Gate> disks = Map.of("backing", graph.connect(target(disk), true));
-        Node below = new Node(free(HIDDEN), "replication", place, hidden, disks);
-        graph.add(below);
-        Map<String, Gate> children = Map.of("backing", connect(below), "file", disk);
-        Gate edge = serve(free(ACTIVE), "replication", place, device, children);
-        if (!buffers.outlivesProcess()) {
+        children.put("file", disk);
+        Node top = new Node(free(ACTIVE), "replication", place, device, children);
+        graph.add(top);
+        Gate guest = connect(top);
+        served = new Served(top, guest, below);
+        if (below != null && buffers != null && !buffers.outlivesProcess()) {
             Options volatileCache = Options.EMPTY.with("cache.no-flush", "on");
             daemon.describe(below, volatileCache);
-            daemon.describe(target(edge), volatileCache);
+            daemon.describe(top, volatileCache);
         }
-        return edge;
+        return guest;
     }
 
-    private Gate serve(String name, String driver, String file, BlockDevice device, Map<String, Gate> children)
-            throws BlockException {
-        Node node = new Node(name, driver, file, device, children);
-        graph.add(node);
-        Gate edge = connect(node);
-        guest = edge;
-        return edge;
+    /// Takes the guest's node out of service and keeps the disks open. Its device fails every request by now.
+    /// Other users of the node keep it under a generated name, until they give it up.
+    public void retire() {
+        Served current = served;
+        if (current == null) {
+            return;
+        }
+        served = null;
+        graph.release(current.top(), disk);
+        graph.rename(
+                current.top(),
+                graph.freshName(),
+                current.top().driver(),
+                current.hidden() == null ? new String[0] : new String[] {"backing"});
+        if (current.hidden() != null && graph.nodes().contains(current.hidden())) {
+            graph.rename(current.hidden(), graph.freshName(), current.hidden().driver(), "backing");
+        }
+        graph.disconnect(current.guest());
     }
 
-    /// Adds the disk of a peer, and closes it with [#detach].
-    ///
-    /// @return the way to it
+    /// Adds the peer's disk below the pair's node, and returns the edge to it.
     public Gate attach(BlockDevice remote) throws BlockException {
         Node node = new Node(free(REMOTE), "nbd", remote.description(), remote, Map.of());
         graph.add(node);
-        return connect(node);
+        Gate edge = connect(node);
+        graph.adopt(Objects.requireNonNull(served).top(), REMOTE, edge);
+        return edge;
     }
 
-    /// Takes the disk of a peer away when nothing is in flight there any more.
+    /// Takes the peer's disk from the pair's node and frees its name. It does not block.
+    public void unlink(Gate remote) {
+        Served current = served;
+        if (current != null) {
+            graph.release(current.top(), remote);
+        }
+        graph.rename(target(remote), graph.freshName(), "nbd");
+    }
+
+    /// Closes the peer's disk after [#unlink], when nothing is in flight there.
     public void detach(Gate remote) {
         try {
             graph.disconnect(remote);
@@ -272,7 +330,8 @@ public final class PairNodes implements AutoCloseable {
         try {
             disk.flush();
         } finally {
-            graph.disconnect(guest == null ? disk : guest);
+            retire();
+            graph.disconnect(disk);
         }
     }
 }

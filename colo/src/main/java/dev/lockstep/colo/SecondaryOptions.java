@@ -121,20 +121,13 @@ public record SecondaryOptions(
     /// In a folder: disks are an order of magnitude larger.
     public static final long FOLDER_LIMIT_BYTES_DEFAULT = 16L << 30;
 
-    /// Less than one copied cluster each for the active and the hidden disk could never hold a
-    /// write.
-    private static final long LIMIT_BYTES_MIN = 128L << 10;
-
     /// Checks what can be checked without touching the disk.
     public SecondaryOptions {
         OptionRules.checkName(name);
         OptionRules.checkTimeout(ioTimeout);
         OptionRules.checkPrivate("--listen", listen, insecure || tls.isOn());
         OptionRules.checkPrivate("--monitor", monitor, insecure || tls.isOn());
-        if (bufferLimitBytes < LIMIT_BYTES_MIN) {
-            throw new IllegalArgumentException("--buffer-limit %d is less than %d bytes, which no write fits in"
-                    .formatted(bufferLimitBytes, LIMIT_BYTES_MIN));
-        }
+        OptionRules.checkBufferLimit(bufferLimitBytes);
         OptionRules.checkDistinct("--listen", listen, "--export", export);
         OptionRules.checkDistinct("--listen", listen, "--monitor", monitor);
         OptionRules.checkDistinct("--export", export, "--monitor", monitor);

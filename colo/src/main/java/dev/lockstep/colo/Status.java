@@ -3,11 +3,12 @@ package dev.lockstep.colo;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.machine.BufferUse;
-import dev.lockstep.colo.machine.Node;
+import dev.lockstep.colo.machine.DiskState;
+import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Settings;
 import dev.lockstep.colo.machine.State;
-import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.qmp.Json;
 import java.time.Duration;
 import java.util.List;
@@ -56,7 +57,83 @@ public record Status(
         List<Disk> disks,
         @Nullable String listen,
         String monitor,
-        @Nullable Policy policy) {
+        @Nullable Policy policy,
+        @Nullable Health health) {
+    /// The state of a node's disk, connection, arbiter and clients.
+    ///
+    /// @param connection `connected`, `disconnected` or `split-brain`
+    /// @param arbiter `available` or `unavailable`; null if there is none
+    /// @param outOfSyncBytes how much the next or the running resync has to copy; null on a secondary
+    /// @param canServe whether a client's request would be served now; null on a secondary that does not forward
+    /// @param hook the last role hook; null if none has run
+    public record Health(
+            Mode mode,
+            DiskState disk,
+            String connection,
+            @Nullable String arbiter,
+            @Nullable Long outOfSyncBytes,
+            @Nullable Boolean canServe,
+            Clients clients,
+            @Nullable Hook hook) {}
+
+    /// The clients of a node's export.
+    ///
+    /// @param waitingRequests how many requests wait for a primary
+    /// @param waitingFor what keeps requests from being served; null if nothing does
+    /// @param owner whether this host's clients are the ones that may write
+    public record Clients(
+            int connections, int waitingRequests, @Nullable String waitingFor, boolean owner) {}
+
+    /// The run of a role hook.
+    ///
+    /// @param name `on-promote` or `on-demote`
+    /// @param result `running`, `succeeded` or `failed`
+    public record Hook(String name, String result, @Nullable String error) {}
+
+    /// Creates a status without [#health].
+    public Status(
+            String name,
+            Role role,
+            State state,
+            long epoch,
+            @Nullable String generation,
+            boolean inSync,
+            boolean holdsWrites,
+            long bufferedBytes,
+            long droppedBytes,
+            @Nullable String buffers,
+            @Nullable BufferUse bufferUse,
+            @Nullable Peer peer,
+            @Nullable SyncProgress sync,
+            @Nullable String error,
+            @Nullable String advice,
+            List<Disk> disks,
+            @Nullable String listen,
+            String monitor,
+            @Nullable Policy policy) {
+        this(
+                name,
+                role,
+                state,
+                epoch,
+                generation,
+                inSync,
+                holdsWrites,
+                bufferedBytes,
+                droppedBytes,
+                buffers,
+                bufferUse,
+                peer,
+                sync,
+                error,
+                advice,
+                disks,
+                listen,
+                monitor,
+                policy,
+                null);
+    }
+
     /// A disk.
     ///
     /// @param name that of its export
@@ -73,14 +150,14 @@ public record Status(
     /// @param arbitrated whether writes wait until an arbiter has agreed that they go on
     public record Policy(String writes, long silentMs, long unansweredMs, boolean arbitrated) {
         /// That of a side; null if it does not lead.
-        public static @Nullable Policy of(Node node) {
+        public static @Nullable Policy of(ReplicaState node) {
             Settings settings = node.settings();
             return node.role() == Role.SECONDARY
                     ? null
                     : new Policy(
                             settings.onPeerLoss().name().toLowerCase(Locale.ROOT),
-                            Duration.ofNanos(Timing.DEAD_NANOS).toMillis(),
-                            Duration.ofNanos(settings.answerNanos()).toMillis(),
+                            Duration.ofNanos(settings.heartbeatTimeoutNanos()).toMillis(),
+                            Duration.ofNanos(settings.ioTimeoutNanos()).toMillis(),
                             settings.arbitrated());
         }
     }
@@ -134,6 +211,16 @@ public record Status(
         ArrayNode each = json.putArray("disks");
         disks.forEach(disk -> each.add(Json.of(disk)));
         json.set("policy", policy == null ? null : Json.of(policy));
+        if (health != null) {
+            json.put("mode", health.mode().label())
+                    .put("disk", health.disk().label())
+                    .put("connection", health.connection())
+                    .put("arbiter", health.arbiter())
+                    .put("outOfSyncBytes", health.outOfSyncBytes())
+                    .put("canServe", health.canServe());
+            json.set("clients", Json.of(health.clients()));
+            json.set("hook", health.hook() == null ? null : Json.of(health.hook()));
+        }
         return json;
     }
 

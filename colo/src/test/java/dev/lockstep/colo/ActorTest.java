@@ -6,20 +6,24 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Machine;
-import dev.lockstep.colo.machine.Moment;
-import dev.lockstep.colo.machine.Node;
 import dev.lockstep.colo.machine.Nonce;
-import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.colo.machine.Order;
+import dev.lockstep.colo.machine.Refusal;
+import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Settings;
+import dev.lockstep.colo.machine.StartDecision;
 import dev.lockstep.colo.machine.Step;
+import dev.lockstep.colo.machine.StepInput;
+import dev.lockstep.colo.machine.StoredState;
 import dev.lockstep.colo.machine.SyncMode;
+import dev.lockstep.colo.machine.TestSettings;
 import java.io.IOException;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
@@ -28,6 +32,9 @@ import org.junit.jupiter.api.Test;
 class ActorTest {
     private final List<Action> carriedOut = new CopyOnWriteArrayList<>();
     private final BlockingQueue<Boolean> endedAtExit = new LinkedBlockingQueue<>();
+
+    /// Counts the steps.
+    private final AtomicInteger steps = new AtomicInteger();
 
     @SuppressWarnings("NullAway.Init")
     private Actor actor;
@@ -52,21 +59,21 @@ class ActorTest {
     @Test
     void a_side_has_ended_when_its_process_hears_of_it_and_leaves_nobody_waiting() throws Exception {
         start(node -> {
-            if (!node.deferred().isEmpty()) {
-                actor.post(new Event.LinkLost("cut"));
+            if (steps.getAndIncrement() == 1) {
+                actor.post(new Event.Refused(1, Refusal.of("no")));
             }
         });
 
         assertTrue(actor.ask(new Order.Checkpoint()).isPresent());
         assertTrue(endedAtExit.take());
-        assertEquals(Optional.of("this side has stopped"), actor.ask(new Order.Quit(0)));
+        assertEquals(Optional.of("this node has stopped"), actor.ask(new Order.Quit(0)));
     }
 
     /// Starts a primary whose secondary never answers.
-    private void start(Consumer<Node> onStep) throws IOException {
+    private void start(Consumer<ReplicaState> onStep) throws IOException {
         Actor.Executor executor = new Actor.Executor() {
             @Override
-            public void installed(Node node) {
+            public void installed(ReplicaState node) {
                 onStep.accept(node);
             }
 
@@ -78,10 +85,17 @@ class ActorTest {
                 }
             }
         };
-        Settings settings = new Settings(OnPeerLoss.CONTINUE, 1, true);
+        Settings settings = TestSettings.fixedRole(Settings.Buffers.VOLATILE);
         Nonce name = new Nonce(1, 2);
-        Step first = Machine.startPrimary(settings, Optional.empty(), SyncMode.FULL, false, name, new Moment(0, name));
-        actor = new Actor("vm1", first, (_, _) -> {}, null, executor);
+        Step first = Machine.start(
+                new StartDecision.Join(false),
+                settings,
+                StoredState.of(Optional.empty()),
+                SyncMode.FULL,
+                false,
+                name,
+                new StepInput(0, name));
+        actor = new Actor("vm1", first, _ -> {}, null, executor);
         actor.start();
     }
 }

@@ -161,7 +161,7 @@ class ColoMonitorTest {
             String flat = run("query-named-block-nodes", "{'flat':true}");
             assertFalse(flat.contains("backing-image"), flat);
 
-            pair.lead();
+            pair.promote();
             nodes = Json.parse(run("query-named-block-nodes", "{}"));
             assertEquals("vm1", nodes.get(0).path("node-name").asText());
             assertEquals("quorum", nodes.get(0).path("drv").asText());

@@ -1,6 +1,7 @@
 package dev.lockstep.colo;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import com.fasterxml.jackson.databind.JsonNode;
@@ -10,7 +11,11 @@ import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Message;
+import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.ModeChoice;
 import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.Ownership;
+import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.nbd.Address;
@@ -51,31 +56,33 @@ class LinkProtocolTest {
 
     @BeforeEach
     void connect() throws Exception {
-        LinkProtocol.register(server, new LinkProtocol.Secondary() {
-            @Override
-            public Message.Reply call(Message.Request request) throws IOException {
-                asked.add(request);
-                if (replies.isEmpty()) {
-                    throw new IOException("not today");
-                }
-                return replies.remove();
-            }
+        LinkProtocol.commands(new LinkProtocol.Receiver() {
+                    @Override
+                    public Message.Reply call(Message.Request request) throws IOException {
+                        asked.add(request);
+                        if (replies.isEmpty()) {
+                            throw new IOException("not today");
+                        }
+                        return replies.remove();
+                    }
 
-            @Override
-            public void heard(Nonce session, Caller caller) {
-                heard.set(session);
-            }
+                    @Override
+                    public boolean heard(Nonce session, Caller caller) {
+                        heard.set(session);
+                        return false;
+                    }
 
-            @Override
-            public BufferUse buffers() {
-                return USE;
-            }
+                    @Override
+                    public Optional<BufferUse> buffers() {
+                        return Optional.of(USE);
+                    }
 
-            @Override
-            public LinkProtocol.Common common() {
-                return COMMON;
-            }
-        });
+                    @Override
+                    public LinkProtocol.Common common() {
+                        return COMMON;
+                    }
+                })
+                .forEach(command -> command.register(server));
         Address address = server.listen(Address.parse("127.0.0.1:0"));
         client = QmpClient.connect(address, PATIENCE, new QmpClient.Listener() {});
     }
@@ -88,25 +95,36 @@ class LinkProtocolTest {
 
     @Test
     void every_request_and_reply_arrives_as_it_was_sent() throws Exception {
-        check(new Message.Query(), new Message.Known(Optional.of(RECORD), A, true, false, Optional.empty()));
         check(
-                new Message.Query(),
+                new Message.Query(true),
+                new Message.Known(Optional.of(RECORD), A, true, false, Optional.empty(), Optional.empty()));
+        check(
+                new Message.Query(true),
                 new Message.Known(
-                        Optional.empty(), B, false, true, Optional.of(new Diverged(A, BitSet.valueOf(new long[] {
-                            5, 1 << 20
-                        })))));
+                        Optional.empty(),
+                        B,
+                        false,
+                        true,
+                        Optional.of(new Diverged(A, BitSet.valueOf(new long[] {5, 1 << 20}))),
+                        Optional.of(new Message.Details(
+                                new ModeChoice(Mode.SYNC, ModeChoice.Source.EXPLICIT),
+                                2_000_000_000L,
+                                Optional.of(new Ownership(3, B)),
+                                true))));
+        check(new Message.TakeOver(A, 4, true), new Message.Acknowledged());
+        check(new Message.SetOwner(A, new Ownership(7, B)), new Message.Acknowledged());
         for (SyncMode sync : SyncMode.values()) {
             check(new Message.Join(A, B, Optional.of(RECORD), sync, true, IDENTITY), new Message.Joined(A));
         }
         check(new Message.Join(A, B, Optional.empty(), SyncMode.FULL, false, IDENTITY), new Message.Joined(B));
         check(new Message.Checkpoint(A, B, 3), new Message.Checkpointed(3));
-        check(new Message.PeerStale(IDENTITY), new Message.Noted());
-        check(new Message.Leave(A, B, 9), new Message.Left(9));
+        check(new Message.PeerStale(IDENTITY), new Message.Acknowledged());
+        check(new Message.Leave(A, B, 9), new Message.Checkpointed(9));
     }
 
     private void check(Message.Request request, Message.Reply reply) throws Exception {
         replies.add(reply);
-        LinkProtocol.Command command = LinkProtocol.encode(request);
+        LinkProtocol.Call command = LinkProtocol.encode(request);
         var value = client.execute(command.name(), command.arguments(), PATIENCE);
         assertEquals(request, asked.remove());
         assertEquals(reply, LinkProtocol.decodeReply(request, value));
@@ -117,7 +135,7 @@ class LinkProtocolTest {
 
     @Test
     void a_refusal_arrives_with_its_reason_and_a_heartbeat_is_heard() throws Exception {
-        LinkProtocol.Command command = LinkProtocol.encode(new Message.Leave(A, B, 9));
+        LinkProtocol.Call command = LinkProtocol.encode(new Message.Leave(A, B, 9));
         QmpException refusal =
                 assertThrows(QmpException.class, () -> client.execute(command.name(), command.arguments(), PATIENCE));
         assertEquals("not today", refusal.description());
@@ -125,6 +143,19 @@ class LinkProtocolTest {
         assertEquals(Optional.of(USE), LinkProtocol.bufferUse(told));
         assertEquals(Optional.empty(), LinkProtocol.bufferUse(Json.object()));
         assertEquals(B, heard.get());
+        assertFalse(LinkProtocol.confirms(told));
+    }
+
+    @Test
+    void a_refusal_has_its_code_or_the_prefix_of_released_nodes() {
+        assertEquals(
+                new Refusal(Refusal.Code.SPLIT_BRAIN, "both served"),
+                LinkProtocol.refusal("both served [split-brain]"));
+        assertEquals(
+                Refusal.Code.PEER_IS_PRIMARY,
+                LinkProtocol.refusal("the other side is a primary itself; to follow it, start this disk")
+                        .code());
+        assertEquals(Refusal.of("no [such-code]"), LinkProtocol.refusal("no [such-code]"));
     }
 
     @Test

@@ -11,7 +11,7 @@ import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.arbiter.EtcdArbiter;
 import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.Claim.Terms;
-import dev.lockstep.colo.machine.Event.Culprit;
+import dev.lockstep.colo.machine.Event.FailureSource;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Role;
@@ -82,13 +82,15 @@ class EtcdFaultsIT {
         awaitEtcd();
 
         Arbiter.Refusal refusal = assertThrows(Arbiter.Refusal.class, () -> secondary.grant(SECONDARY));
-        assertEquals(Culprit.ARBITER, refusal.culprit);
+        assertEquals(FailureSource.ARBITER, refusal.source);
         assertTrue(refusal.toString().contains("etcd was restored"), refusal::getMessage);
 
         // The primary writes its grant back, which protects it from a peer that saw nothing.
         assertThrows(IOException.class, () -> primary.renew(PAIR));
         try (Arbiter restarted = arbiter()) {
-            assertEquals(Culprit.RIVAL, assertThrows(Arbiter.Refusal.class, () -> restarted.grant(SECONDARY)).culprit);
+            assertEquals(
+                    FailureSource.PEER_PROMOTED,
+                    assertThrows(Arbiter.Refusal.class, () -> restarted.grant(SECONDARY)).source);
         }
     }
 

@@ -1,5 +1,6 @@
 package dev.lockstep.nbd;
 
+import dev.lockstep.block.graph.Gate;
 import java.util.Arrays;
 import java.util.List;
 
@@ -43,6 +44,21 @@ public interface Exports {
     ///
     /// @param orderly whether the client sent `NBD_CMD_DISC`; if not, it may reconnect and continue
     default void disconnected(Export export, boolean orderly) {}
+
+    /// The use of an export by one connection.
+    ///
+    /// @param root the edge for the connection's reads and writes
+    /// @param detach runs when the connection is closed and its last request is done
+    /// @hidden
+    record Attachment(Gate root, Runnable detach) {}
+
+    /// Called when a connection has ended its handshake and begins to use an export.
+    ///
+    /// @param hangUp closes the connection without blocking, from any thread
+    /// @hidden
+    default Attachment attach(Export export, Runnable hangUp) {
+        return new Attachment(export.root(), () -> {});
+    }
 
     /// Returns a fixed set of exports, looked up by exact name.
     static Exports of(Export... exports) {

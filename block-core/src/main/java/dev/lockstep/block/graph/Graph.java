@@ -195,6 +195,36 @@ public final class Graph implements DrainBridge {
         edges.allow(edge, changes);
     }
 
+    /// Makes a root an edge of a node, whose device has begun to use it. Nothing is drained.
+    ///
+    /// @hidden
+    public void adopt(Node node, String role, Gate root) {
+        lock.lock();
+        try {
+            node.addChild(role, root);
+            edges.own(root, node);
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    /// Takes an edge from a node, whose device no longer uses it, and makes it a root. Nothing is drained.
+    ///
+    /// @hidden
+    public void release(Node node, Gate edge) {
+        lock.lock();
+        try {
+            node.children().forEach((role, child) -> {
+                if (child.equals(edge)) {
+                    node.removeChild(role);
+                    edges.own(edge, null);
+                }
+            });
+        } finally {
+            lock.unlock();
+        }
+    }
+
     /// The node of this name, or null.
     public @Nullable Node node(String name) {
         return nodes.stream()

@@ -18,7 +18,8 @@ import picocli.CommandLine.Command;
             VerifyCommand.class,
             NodeCommand.class,
             SwitchoverCommand.class,
-            PairResizeCommand.class
+            PairResizeCommand.class,
+            AttachCommand.class
         },
         footer = {
             "",

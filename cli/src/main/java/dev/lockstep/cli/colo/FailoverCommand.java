@@ -8,6 +8,7 @@ import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.Locale;
 import java.util.concurrent.Callable;
+import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
@@ -16,21 +17,21 @@ import picocli.CommandLine.Option;
 @Command(
         name = "failover",
         description = {
-            "Promote the secondary: it becomes the primary and goes on alone.",
+            "Promote the secondary. It becomes the primary and continues alone.",
             "",
-            "This is your statement that the old primary is fenced and will never again write for its"
-                    + " guest: two nodes cannot find that out by themselves. The secondary's guest is"
-                    + " not interrupted, and what it was told is written stays so. The command returns"
-                    + " when the promotion is durable; the buffers are then committed to the disk"
-                    + " behind the running guest, and `colo status` says when that is done.",
+            "Without an arbiter, you confirm with this command that the old primary is fenced and will not write again. The"
+                    + " command returns when the promotion is durable. After a failover to the checkpoint, the buffers are"
+                    + " committed to the disk while the guest runs; `colo status` shows when that is complete.",
             "",
-            "It is refused, unless forced, if the secondary was told that it is stale, was never in"
-                    + " sync, was restarted in the middle of a session, or still hears its primary."
+            "Without --force it is rejected if the secondary is outdated or inconsistent, restarted during a session, or is"
+                    + " still connected to its primary.",
+            "",
+            "It also makes the first primary of two new nodes. The other node's disk is then overwritten."
         },
         footer = {
             "",
             "Examples:",
-            "  lockstep colo failover --monitor 127.0.0.1:4444",
+            "  lockstep colo failover vm1",
             "  lockstep colo failover --to latest --monitor 127.0.0.1:4444"
         })
 final class FailoverCommand implements Callable<Integer> {
@@ -40,24 +41,26 @@ final class FailoverCommand implements Callable<Integer> {
     @Option(
             names = "--to",
             paramLabel = "checkpoint|latest",
-            defaultValue = "checkpoint",
-            description = "checkpoint (the default): the last checkpoint plus what this side's guest wrote"
-                    + " since; drops every later write of the primary. latest: every write"
-                    + " that the primary acknowledged; refused unless forced if this side's"
-                    + " guest has written since the checkpoint.")
-    private FailoverTo to = FailoverTo.CHECKPOINT;
+            description =
+                    "latest (the default in sync mode): keep every write that the primary acknowledged; needs --force"
+                            + " if this node's guest has written since the checkpoint. checkpoint (the default in the other modes):"
+                            + " keep the last checkpoint and this node's guest's writes, and drop the primary's later writes.")
+    private @Nullable FailoverTo to;
 
-    @Option(names = "--force", description = "Promote in spite of the reasons against it. Data may be lost.")
+    @Option(names = "--force", description = "Promote the node even if data may be lost.")
     private boolean force;
 
     @Override
     public Integer call() throws IOException, InterruptedException {
-        ObjectNode arguments =
-                Json.object().put("to", to.name().toLowerCase(Locale.ROOT)).put("force", force);
+        ObjectNode arguments = Json.object().put("force", force);
+        if (to != null) {
+            arguments.put("to", to.name().toLowerCase(Locale.ROOT));
+        }
         JsonNode outcome = monitor.execute("colo-failover", arguments);
+        boolean latest = to == FailoverTo.LATEST || outcome.path("to").asText().equals("latest");
         System.out.printf(
                 "failed over to the %s: %d bytes of the primary's writes are dropped%n",
-                to == FailoverTo.LATEST ? "latest write" : "checkpoint",
+                latest ? "latest write" : "checkpoint",
                 outcome.path("droppedBytes").asLong());
         long lastHeardMs = outcome.path("lastHeardMs").asLong(-1);
         if (lastHeardMs >= 0) {

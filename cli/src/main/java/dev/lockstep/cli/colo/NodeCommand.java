@@ -1,14 +1,10 @@
 package dev.lockstep.cli.colo;
 
-import dev.lockstep.cli.common.OptionFile;
-import dev.lockstep.cli.server.ServerProcess;
-import dev.lockstep.colo.SecondaryOptions;
-import dev.lockstep.colo.SecondaryOptions.Partner;
-import dev.lockstep.colo.Side;
+import dev.lockstep.colo.node.NodeOptions;
 import dev.lockstep.nbd.Address;
-import dev.lockstep.nbd.NbdUri;
 import java.io.IOException;
-import java.nio.file.Path;
+import java.time.Duration;
+import java.util.Optional;
 import java.util.concurrent.Callable;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
@@ -21,44 +17,37 @@ import picocli.CommandLine.Spec;
 @Command(
         name = "node",
         description = {
-            "Be one side of a pair whose two sides settle who leads.",
+            "Run one node of a replicated pair, choosing its role automatically.",
             "",
-            "The same command runs on each host for good, with the addresses the other way round. Who"
-                    + " led the pair leads again, unless the other side was promoted meanwhile. Who"
-                    + " leads takes a peer that it lost on again by itself, and copies what that"
-                    + " lacks. Without --arbiter a failover is your statement: `lockstep colo failover`.",
+            "Run this command on both hosts, with the local and peer addresses swapped. The last primary resumes that role"
+                    + " unless its peer has been promoted since. After an outage the primary reconnects and copies only the"
+                    + " out-of-sync blocks. For two new disks, start both nodes and run `lockstep colo failover` on the one"
+                    + " that has the data.",
             "",
-            "Two new disks: start both sides, then have the one whose disk counts lead with `lockstep"
-                    + " colo failover --to latest --force`.",
+            "In sync and checkpoint mode, clients can connect to either node and stay connected through a switchover or a"
+                    + " failover: the secondary forwards their requests. One host at a time may write.",
             "",
-            "Where both sides have led alone, neither disk is overwritten: the one that starts later"
-                    + " follows without a copy, and says what to do.",
+            "A primary whose disk fails hands over to the secondary. After the loss of a host, failover is automatic only"
+                    + " with --arbiter. Otherwise fence the old primary, then run `lockstep colo failover`.",
             "",
-            "Once it listens it prints one line on standard output, 'ready: URI' of the guest's"
-                    + " export. It ends as `colo secondary` does."
+            "When it accepts clients, it prints 'ready: URI' on standard output. SIGTERM, SIGINT and the monitor's quit stop"
+                    + " it cleanly; with an arbiter, a primary hands over first."
         },
         footer = {
             "",
-            "Example, on the host A and the other way round on B:",
-            "  lockstep colo node --name vm1 --disk vm1.raw -f raw --checkpoint-every 30 \\",
-            "      --buffers buffers --durable --tls-psk keys.psk --tls-username vm1 \\",
+            "Example, on host A:",
+            "  lockstep colo node --name vm1 --disk vm1.raw -f raw --mode sync --tls-psk keys.psk \\",
             "      --listen A:10809 --monitor A:4444 --peer B:10809 --peer-monitor B:4444 \\",
             "      --export unix:/run/vm1.sock"
         })
 final class NodeCommand implements Callable<Integer> {
-    /// An [OptionFile] has put them in place by now.
-    @Option(
-            names = OptionFile.OPTION,
-            paramLabel = "FILE",
-            description = "Take the options from this file, one a line and without the dashes, as in"
-                    + " 'name = vm1'. What the command line says counts more.")
-    @SuppressWarnings("UnusedVariable")
-    private @Nullable Path config;
+    @Mixin
+    private ReplicaOptions replica = new ReplicaOptions();
 
     @Mixin
-    private FollowerOptions follower = new FollowerOptions();
+    private SecondaryRoleOptions secondary = new SecondaryRoleOptions();
 
-    @Option(names = "--peer", required = true, paramLabel = "ADDRESS", description = "The other side's --listen.")
+    @Option(names = "--peer", required = true, paramLabel = "ADDRESS", description = "The other node's --listen.")
     @SuppressWarnings("NullAway.Init")
     private Address peer;
 
@@ -66,9 +55,28 @@ final class NodeCommand implements Callable<Integer> {
             names = "--peer-monitor",
             required = true,
             paramLabel = "ADDRESS",
-            description = "The other side's --monitor.")
+            description = "The other node's --monitor.")
     @SuppressWarnings("NullAway.Init")
     private Address peerMonitor;
+
+    @Option(
+            names = "--on-demote",
+            paramLabel = "COMMAND",
+            description =
+                    "A shell command that runs after this node has become the secondary, with the variables of --on-promote.")
+    private @Nullable String onDemote;
+
+    @Option(
+            names = "--client-timeout",
+            paramLabel = "SECONDS",
+            description = "How long requests wait while no node can serve them, before they fail with EIO."
+                    + " Default: 120, and no limit with --on-peer-loss stop.")
+    private @Nullable Duration clientTimeout;
+
+    @Option(
+            names = "--primary-follows-writer",
+            description = "Switch over to this node when its clients take over writing, as after a live migration.")
+    private boolean primaryFollowsWriter;
 
     @Spec
     @SuppressWarnings("NullAway.Init")
@@ -76,14 +84,14 @@ final class NodeCommand implements Callable<Integer> {
 
     @Override
     public Integer call() throws IOException, InterruptedException {
-        SecondaryOptions options =
-                follower.options(new Partner(new NbdUri(peer, follower.name()), peerMonitor.absolute()));
-        return ServerProcess.run(spec.qualifiedName(), () -> start(options));
+        return replica.run(
+                spec.qualifiedName(), this::addOptions, node -> secondary.reportPort(spec.qualifiedName(), node));
     }
 
-    private ServerProcess.Server start(SecondaryOptions options) throws IOException {
-        Side running = Sides.node(options);
-        follower.tellPorts(spec.qualifiedName(), running.status());
-        return Sides.server(running, follower.metrics());
+    private void addOptions(NodeOptions.Builder builder) {
+        secondary.addTo(builder);
+        builder.peer(peer.absolute(), peerMonitor.absolute()).primaryFollowsWriter(primaryFollowsWriter);
+        Optional.ofNullable(onDemote).ifPresent(builder::onDemote);
+        Optional.ofNullable(clientTimeout).ifPresent(builder::clientTimeout);
     }
 }

@@ -1,46 +1,25 @@
 package dev.lockstep.cli.colo;
 
-import dev.lockstep.cli.server.MetricsOption;
 import dev.lockstep.cli.server.Reachable;
-import dev.lockstep.cli.server.ServerProcess;
-import dev.lockstep.colo.PrimaryOptions;
-import dev.lockstep.colo.SecondaryOptions;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.machine.State;
-import dev.lockstep.colo.primary.PrimaryNode;
-import dev.lockstep.colo.secondary.PairNode;
-import dev.lockstep.colo.secondary.SecondaryNode;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.qmp.Json;
-import java.io.IOException;
+import java.util.List;
 import java.util.concurrent.locks.LockSupport;
 import java.util.stream.Collectors;
 
-/// Runs a side of a pair as a process.
+/// The output that the server commands of a pair share.
 public final class Sides {
     private static final long PROGRESS_INTERVAL_NANOS = 1_000_000_000L;
 
     private Sides() {}
 
-    static Side secondary(SecondaryOptions options) throws IOException {
-        return SecondaryNode.start(options);
-    }
-
-    static Side node(SecondaryOptions options) throws IOException {
-        return PairNode.start(options);
-    }
-
-    static Side primary(PrimaryOptions options) throws IOException, InterruptedException {
-        return PrimaryNode.start(options);
-    }
-
-    /// What the process of a side serves.
-    static ServerProcess.Server server(Side side, MetricsOption metrics) throws IOException {
-        metrics.serve(side::execute, side::close);
-        String uris = side.guestExports().stream().map(Sides::reachable).collect(Collectors.joining(" "));
-        return new ServerProcess.Server(uris, side::awaitQuit, side::close);
+    /// Returns the text of the `ready:` line.
+    static String readyLine(List<NbdUri> exports) {
+        return exports.stream().map(Sides::reachable).collect(Collectors.joining(" "));
     }
 
     private static String reachable(NbdUri bound) {

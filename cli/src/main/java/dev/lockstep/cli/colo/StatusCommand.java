@@ -18,7 +18,7 @@ import picocli.CommandLine.Option;
 @Command(
         name = "status",
         description = {
-            "Show what a side is, what it is doing, and what it holds.",
+            "Show a node's role, state, disk, peer and clients, and what to do about a fault.",
             "",
             "Without a pair's name, --config or --monitor, list all pairs configured in /etc/lockstep;"
                     + " --json then prints an array.",
@@ -45,8 +45,8 @@ final class StatusCommand implements Callable<Integer> {
 
     @Option(
             names = "--wait",
-            description = "First wait until the pair runs: for as long as it copies, and a minute for anything"
-                    + " else. The status is 1 if it does not.")
+            description =
+                    "First wait until the pair is running: for as long as a resync takes, and otherwise for up to a minute. The exit status is 1 if it is not.")
     private boolean wait;
 
     @Override
@@ -65,12 +65,31 @@ final class StatusCommand implements Callable<Integer> {
     static String forPeople(JsonNode status) {
         StringBuilder text = new StringBuilder();
         String state = status.path("state").asText();
+        if (status.path("role").asText().equals("client")) {
+            text.append("%s: attached without a disk, %s%n"
+                    .formatted(status.path("name").asText(), state));
+            line(text, "primary", status.path("primary").asText("none"));
+            clients(text, status);
+            return text.toString().stripTrailing();
+        }
         text.append("%s: %s, %s: it %s%n"
                 .formatted(status.path("name").asText(), status.path("role").asText(), state, sentence(status)));
+        for (String key : List.of("mode", "disk", "arbiter")) {
+            if (status.path(key).isTextual()) {
+                line(
+                        text,
+                        key.equals("disk") ? "disk state" : key,
+                        status.path(key).asText());
+            }
+        }
         line(text, "epoch", status.path("epoch").asText());
         line(text, "generation", status.path("generation").asText("none"));
         line(text, "in sync", status.path("inSync").asBoolean() ? "yes" : "no");
-        if (status.path("role").asText().equals("secondary")) {
+        if (status.path("outOfSyncBytes").asLong() > 0) {
+            line(text, "out of sync", status.path("outOfSyncBytes").asLong() + " bytes");
+        }
+        if (status.path("role").asText().equals("secondary")
+                && status.path("buffers").isTextual()) {
             line(
                     text,
                     "buffered",
@@ -98,6 +117,16 @@ final class StatusCommand implements Callable<Integer> {
         if (sync.isObject()) {
             line(text, "copied", SyncReport.text(sync));
         }
+        clients(text, status);
+        JsonNode hook = status.path("hook");
+        if (hook.isObject()) {
+            String error =
+                    hook.path("error").isTextual() ? ": " + hook.path("error").asText() : "";
+            line(
+                    text,
+                    "hook",
+                    hook.path("name").asText() + " " + hook.path("result").asText() + error);
+        }
         if (status.path("error").isTextual()) {
             line(text, "error", status.path("error").asText());
         }
@@ -114,6 +143,22 @@ final class StatusCommand implements Callable<Integer> {
             }
         }
         return text.toString().stripTrailing();
+    }
+
+    private static void clients(StringBuilder text, JsonNode status) {
+        JsonNode clients = status.path("clients");
+        if (clients.path("connections").asInt() > 0) {
+            line(
+                    text,
+                    "clients",
+                    "%d connected%s"
+                            .formatted(
+                                    clients.path("connections").asInt(),
+                                    clients.path("owner").asBoolean() ? "; this host may write" : ""));
+        }
+        if (clients.path("waitingFor").isTextual()) {
+            line(text, "requests", "wait for " + clients.path("waitingFor").asText());
+        }
     }
 
     private static void line(StringBuilder text, String what, String value) {
@@ -133,13 +178,14 @@ final class StatusCommand implements Callable<Integer> {
     }
 
     private static String policy(JsonNode policy) {
-        String alone =
-                policy.path("arbitrated").asBoolean() ? "go on alone once the arbiter agrees" : "go on alone then";
-        return "after %d ms of silence or %d ms without an answer; writes %s"
+        String alone = policy.path("arbitrated").asBoolean()
+                ? "then continue alone if the arbiter agrees"
+                : "then continue alone";
+        return "after %d ms without a heartbeat or %d ms without an answer; writes %s"
                 .formatted(
                         policy.path("silentMs").asLong(),
                         policy.path("unansweredMs").asLong(),
-                        policy.path("writes").asText().equals("stop") ? "wait for a peer then" : alone);
+                        policy.path("writes").asText().equals("stop") ? "then wait for the peer" : alone);
     }
 
     private static String disk(JsonNode disk) {
@@ -154,10 +200,10 @@ final class StatusCommand implements Callable<Integer> {
         String label = status.path("state").asText();
         if (label.equals(State.DEGRADED.label())) {
             return status.path("role").asText().equals("secondary")
-                    ? "keeps its copy, and does not hear its primary"
+                    ? "has lost its primary"
                     : status.path("holdsWrites").asBoolean()
-                            ? "holds its guest's writes until there is a peer again"
-                            : "goes on without its peer";
+                            ? "has lost its peer and is holding writes"
+                            : "is serving without a replica";
         }
         return Arrays.stream(State.values())
                 .filter(state -> state.label().equals(label))

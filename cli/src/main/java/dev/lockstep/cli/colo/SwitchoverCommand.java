@@ -3,7 +3,6 @@ package dev.lockstep.cli.colo;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.qmp.Json;
-import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.concurrent.Callable;
@@ -15,14 +14,13 @@ import picocli.CommandLine.Mixin;
 @Command(
         name = "switchover",
         description = {
-            "Have the two sides of a running pair change places, with nothing lost.",
+            "Swap the primary and the secondary of a running pair, without data loss or a resync.",
             "",
-            "Ask the side that leads; both were started with `lockstep colo node`. Its guest's"
-                    + " connections end with every write on both disks, and the other side serves as"
-                    + " soon as that is so. The command returns when this side is back, as the one"
-                    + " that follows."
+            "Run it on the primary. Both nodes must have been started with `lockstep colo node`. In sync and checkpoint mode,"
+                    + " clients stay connected and their requests pause briefly. In colo mode, the clients of both nodes are"
+                    + " disconnected. The exit status is 1 if the peer did not take over."
         },
-        footer = {"", "Example:", "  lockstep colo switchover --monitor unix:/run/vm1.mon"})
+        footer = {"", "Example:", "  lockstep colo switchover vm1"})
 final class SwitchoverCommand implements Callable<Integer> {
     private static final long POLL_NANOS = 100_000_000L;
 
@@ -31,52 +29,43 @@ final class SwitchoverCommand implements Callable<Integer> {
 
     @Override
     public Integer call() throws IOException, InterruptedException {
+        JsonNode status = monitor.execute("colo-status", Json.object());
+        if (status.has("mode")) {
+            JsonNode _ = monitor.execute("colo-switchover", Json.object());
+        } else {
+            switchOverByRestart();
+        }
         System.out.printf(
-                "%s: the other side leads%n", handOver(monitor).path("name").asText());
+                "%s: the peer is the primary now%n", status.path("name").asText());
         return 0;
     }
 
-    /// Has the other side lead.
-    ///
-    /// @return the status of this one once it is back
-    static JsonNode handOver(MonitorOption monitor) throws IOException, InterruptedException {
-        try (QmpClient client = monitor.connect()) {
-            begin(client);
-        }
-        JsonNode status = awaitReturn(monitor);
-        if (!status.path("role").asText().equals("secondary")) {
-            throw new IOException("the other side did not take over, and this one leads again; its log says why");
-        }
-        return status;
-    }
-
-    /// The side that led may end before its answer is out.
-    private static void begin(QmpClient client) throws QmpException, InterruptedException {
+    /// Switches over a node of release 1e432fad, whose monitor ends with its role and then returns.
+    private void switchOverByRestart() throws IOException, InterruptedException {
         try {
-            JsonNode _ = client.execute("colo-switchover", Json.object(), MonitorOption.CONNECT_TIMEOUT);
+            JsonNode _ = monitor.execute("colo-switchover", Json.object());
         } catch (QmpException e) {
             throw e;
         } catch (IOException _) {
-            // Its return tells.
+            // The monitor may end before its reply is sent.
+        }
+        long deadline = System.nanoTime() + MonitorOption.CONNECT_TIMEOUT.toNanos();
+        while (!isSecondary()) {
+            if (System.nanoTime() - deadline >= 0) {
+                throw new IOException("the peer did not take over; the logs of both nodes show why");
+            }
+            LockSupport.parkNanos(POLL_NANOS);
         }
     }
 
-    /// The monitor ends with the side that led, and comes back with the one that follows.
-    private static JsonNode awaitReturn(MonitorOption monitor) throws IOException, InterruptedException {
-        long deadline = System.nanoTime() + MonitorOption.CONNECT_TIMEOUT.toNanos();
-        while (true) {
-            try {
-                JsonNode status = monitor.execute("colo-status", Json.object());
-                boolean changing = status.path("state").asText().equals("running");
-                if (!changing || status.path("role").asText().equals("secondary")) {
-                    return status;
-                }
-            } catch (IOException e) {
-                if (System.nanoTime() - deadline >= 0) {
-                    throw e;
-                }
-            }
-            LockSupport.parkNanos(POLL_NANOS);
+    private boolean isSecondary() throws InterruptedException {
+        try {
+            return monitor.execute("colo-status", Json.object())
+                    .path("role")
+                    .asText()
+                    .equals("secondary");
+        } catch (IOException _) {
+            return false;
         }
     }
 }

@@ -3,6 +3,7 @@ package dev.lockstep.cli.common;
 import dev.lockstep.block.open.Numbers;
 import dev.lockstep.colo.Disks.Disk;
 import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.OnFullBuffers;
 import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.colo.machine.SyncMode;
@@ -55,6 +56,7 @@ public final class Converters {
         commandLine.registerConverter(Integer.class, text -> convert(text, Converters::whole));
         commandLine.registerConverter(Duration.class, text -> convert(text, Converters::seconds));
         registerChoice(commandLine, SyncMode.class, EnumSet.of(SyncMode.FULL, SyncMode.NONE));
+        registerChoice(commandLine, Mode.class, EnumSet.allOf(Mode.class));
         registerChoice(commandLine, OnPeerLoss.class, EnumSet.allOf(OnPeerLoss.class));
         registerChoice(commandLine, FailoverTo.class, EnumSet.allOf(FailoverTo.class));
         registerChoice(commandLine, OnFullBuffers.class, EnumSet.allOf(OnFullBuffers.class));

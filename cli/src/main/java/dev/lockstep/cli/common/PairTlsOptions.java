@@ -37,7 +37,7 @@ public final class PairTlsOptions {
     private @Nullable String hostname;
 
     /// Takes the options that the command line lacks from a server's configuration.
-    void fillFrom(ServerConfig file) {
+    public void fillFrom(ServerConfig file) {
         if (certificates == null && keys == null) {
             String directory = file.get("--tls-certificates");
             String keyFile = file.get("--tls-psk");

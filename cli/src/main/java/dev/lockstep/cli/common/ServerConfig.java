@@ -29,6 +29,8 @@ public final class ServerConfig {
             "--name",
             "--listen",
             "--monitor",
+            "--peer",
+            "--peer-monitor",
             "--metrics",
             "--chardev",
             "--tls-certificates",

@@ -30,7 +30,10 @@ public final class EarlyEnd {
                 || command.equals("storage-daemon")
                 || (command.equals("hub") && role.equals("serve"))
                 || (command.equals("colo")
-                        && (role.equals("primary") || role.equals("secondary") || role.equals("node")));
+                        && (role.equals("primary")
+                                || role.equals("secondary")
+                                || role.equals("node")
+                                || role.equals("attach")));
     }
 
     /// Disables the handler, because the caller handles shutdown from now on.

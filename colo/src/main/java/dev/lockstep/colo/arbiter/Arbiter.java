@@ -1,7 +1,7 @@
 package dev.lockstep.colo.arbiter;
 
 import dev.lockstep.colo.machine.Claim;
-import dev.lockstep.colo.machine.Event.Culprit;
+import dev.lockstep.colo.machine.Event.FailureSource;
 import dev.lockstep.colo.machine.Nonce;
 import java.io.IOException;
 
@@ -13,13 +13,13 @@ public interface Arbiter extends AutoCloseable {
     final class Refusal extends IOException {
         private static final long serialVersionUID = 1;
 
-        /// [Culprit#RIVAL] if the peer holds the grant; [Culprit#ARBITER] if a retry may succeed.
-        public final Culprit culprit;
+        /// [FailureSource#PEER_PROMOTED] if the peer holds the grant; [FailureSource#ARBITER] if a retry may succeed.
+        public final FailureSource source;
 
         /// Creates a refusal with a message for the operator.
-        public Refusal(Culprit culprit, String message) {
+        public Refusal(FailureSource source, String message) {
             super(message);
-            this.culprit = culprit;
+            this.source = source;
         }
     }
 

@@ -6,8 +6,9 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.Claim.Grant;
 import dev.lockstep.colo.machine.Claim.Terms;
-import dev.lockstep.colo.machine.Event.Culprit;
+import dev.lockstep.colo.machine.Event.FailureSource;
 import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.Optional;
@@ -70,18 +71,19 @@ public final class EtcdArbiter implements Arbiter {
     }
 
     private void require(Claim claim, View view) throws Refusal {
-        Optional<Culprit> obstacle =
+        Optional<FailureSource> obstacle =
                 claim.obstacle(view.newestGrant(), view.keys().isLeased());
         if (obstacle.isPresent()) {
             throw new Refusal(
                     obstacle.get(),
-                    obstacle.get() == Culprit.RIVAL
+                    obstacle.get() == FailureSource.PEER_PROMOTED
                             ? "the arbiter allowed the peer to continue alone, so this node lacks writes"
                             : "the primary still holds its lease at the arbiter");
         }
         String loss = history.loss();
         if (loss != null && claim.terms() != Terms.IN_ANY_CASE) {
-            throw new Refusal(Culprit.ARBITER, loss + ", so the peer may have continued alone without a record of it");
+            throw new Refusal(
+                    FailureSource.ARBITER, loss + ", so the peer may have continued alone without a record of it");
         }
     }
 

@@ -1,104 +1,121 @@
 package dev.lockstep.colo.machine;
 
+import dev.lockstep.colo.machine.Operation.Accepting;
+import dev.lockstep.colo.machine.Operation.Accepting.Stage;
 import java.util.Optional;
 
-/// How a secondary enters a session.
+/// Begins a session, on the secondary's side.
 ///
-/// The old session is closed and its requests waited for before anything is stored; the new record
-/// is durable before the target opens. A join must move forward: one that arrives late, with a
-/// generation or an epoch that this side has been through, is refused whatever it says.
+/// The old session is closed and drained before anything is stored, and the new record is durable before
+/// the target opens. A join must move forward: one that arrives late, with a generation or an epoch that
+/// the node has already passed, is rejected even if it is forced.
 ///
-/// While a full sync makes half a copy of the disk, the buffers keep what was whole before: the
-/// checkpoint, if there is one, or else the disk as it is found. Without either they keep nothing.
+/// During a resync the buffers keep the last consistent content: the checkpoint if there is one, or else
+/// the disk as it was.
 final class Acceptance {
     private Acceptance() {}
 
-    static void begin(Turn turn, long call, Message.Join join) {
-        Optional<String> refusal = refusal(turn, join);
+    static void begin(Transition t, Requester requester, Message.Join join) {
+        Optional<Refusal> refusal = refusal(t, join);
         if (refusal.isPresent()) {
-            turn.act(new Action.Refuse(call, refusal.get()));
+            t.reject(requester, refusal.get());
             return;
         }
         boolean full = join.sync() == SyncMode.FULL;
-        boolean checkpoint = turn.node().hasCheckpoint();
-        boolean whole = checkpoint || turn.record().filter(Acceptance::isWhole).isPresent();
+        boolean hasCheckpoint = t.node.hasCheckpoint();
+        boolean snapshot =
+                full && t.settings.buffers() != Settings.Buffers.NONE && (hasCheckpoint || isConsistent(t.node));
+        boolean saving = snapshot || (!full && t.node.mode != Mode.SYNC);
         DurableRecord next = new DurableRecord(
                 full ? Standing.INCONSISTENT : Standing.FOLLOWING,
                 join.identity(),
                 true,
-                turn.settings.volatileBuffers() || (full && !whole));
-        Optional<Identity> fresh = full && whole
-                ? turn.record().map(DurableRecord::identity).filter(_ -> !checkpoint)
-                : Optional.of(join.identity());
-        SecondarySide.endSession(turn, "a new session");
-        long ticket = turn.ticket();
-        turn.act(new Action.Fence(ticket));
-        turn.job = new Job.Accepting(Job.Accepting.Stage.FENCING, ticket, call, join, next, fresh);
+                t.settings.volatileBuffers() || !saving);
+        Optional<Identity> fresh = snapshot
+                ? Optional.of(t.record().identity()).filter(_ -> !hasCheckpoint)
+                : Optional.of(join.identity()).filter(_ -> saving);
+        t.node.operation = new Accepting(
+                Stage.FENCING, SecondarySide.fence(t, "a new session begins"), requester, join, next, fresh, snapshot);
     }
 
-    private static boolean isWhole(DurableRecord record) {
-        return record.standing() != Standing.INCONSISTENT && record.standing() != Standing.FAILING_OVER;
+    private static boolean isConsistent(ReplicaState node) {
+        return node.diskIdentity != DiskIdentity.CHANGED
+                && node.record
+                        .filter(it -> it.standing() != Standing.INCONSISTENT && it.standing() != Standing.FAILING_OVER)
+                        .isPresent();
     }
 
-    private static Optional<String> refusal(Turn turn, Message.Join join) {
-        if (!join.incarnation().equals(turn.incarnation)) {
-            return Optional.of("the secondary was restarted since it was asked who it is");
+    private static Optional<Refusal> refusal(Transition t, Message.Join join) {
+        if (t.node.diskFailure.isPresent()) {
+            return Optional.of(new Refusal(
+                    Refusal.Code.DISK_FAILED,
+                    "the secondary's disk has failed: "
+                            + t.node.diskFailure.get().reason()));
         }
-        if (turn.connected) {
-            return Optional.of("the secondary is in a session with a primary that it still hears");
+        if (!join.incarnation().equals(t.node.incarnation)) {
+            return Optional.of(Refusal.of("the secondary has restarted since it sent its record"));
         }
-        if (turn.record().isPresent() && !movesForward(turn.ours().identity(), join.identity())) {
-            return Optional.of("the secondary has been through this session already");
+        if (t.peer.connected) {
+            return Optional.of(Refusal.of("the secondary is still connected to a primary"));
         }
-        boolean force = join.force() || turn.yields;
-        JoinDecision decision = JoinDecision.decide(join.before(), turn.record(), join.sync(), force);
-        return decision instanceof JoinDecision.Refuse(String reason) ? Optional.of(reason) : Optional.empty();
+        if (t.node.record.isPresent() && !movesForward(t.record().identity(), join.identity())) {
+            return Optional.of(
+                    new Refusal(Refusal.Code.SESSION_OVER, "the secondary has been through this session already"));
+        }
+        JoinDecision decision =
+                JoinDecision.decide(join.before(), t.node.record, join.sync(), join.force() || t.node.allowOverwrite);
+        return decision instanceof JoinDecision.Refuse refuse
+                ? Optional.of(Refusal.of(refuse.reason()))
+                : Optional.empty();
     }
 
     private static boolean movesForward(Identity ours, Identity joined) {
-        // Checkpoints of this side's own may have come between the primary's question and its join.
+        // Local checkpoints may have come between the primary's query and its join.
         if (ours.descendsFrom(joined) || joined.epoch() < ours.epoch()) {
             return false;
         }
         return !ours.contains(joined) || joined.epoch() > ours.epoch();
     }
 
-    static void advance(Turn turn, Job.Accepting job) {
-        switch (job.stage()) {
-            case FENCING -> {
-                turn.act(new Action.ShutGuest());
-                long ticket = turn.ticket();
-                turn.act(new Action.Drain(ticket, job.fresh()));
-                advance(turn, job, Job.Accepting.Stage.DRAINING, ticket);
-            }
+    static void advance(Transition t, Accepting operation) {
+        switch (operation.stage()) {
+            case FENCING -> t.node.operation = operation.at(Stage.DRAINING, t.drain(operation.fresh()));
             case DRAINING -> {
-                turn.wholeIn = Optional.empty();
-                turn.keepsState = !job.fresh().equals(Optional.of(job.next().identity()));
-                advance(turn, job, Job.Accepting.Stage.STORING, turn.store(job.next()));
+                // A resync that keeps the checkpoint changes nothing that a guest sees.
+                if (!operation.snapshot() || operation.fresh().isPresent()) {
+                    SecondarySide.evictGuests(t, "a new session");
+                }
+                t.peer.lastSynced = Optional.empty();
+                t.node.hasPreSyncSnapshot = operation.snapshot();
+                if (operation.next().standing() == Standing.FOLLOWING) {
+                    t.node.diskIdentity = DiskIdentity.SAME;
+                }
+                t.node.operation = operation.at(Stage.STORING, t.store(operation.next()));
             }
-            case STORING -> opened(turn, job);
+            case STORING -> open(t, operation);
         }
     }
 
-    private static void opened(Turn turn, Job.Accepting job) {
-        boolean full = job.join().sync() == SyncMode.FULL;
-        turn.restarted = false;
-        turn.yields = false;
-        turn.error = Optional.empty();
-        turn.session = Optional.of(job.join().session());
-        turn.heard();
-        if (job.fresh().isPresent()) {
-            turn.guestWrote = false;
-            turn.act(new Action.SwapBuffers());
+    private static void open(Transition t, Accepting operation) {
+        Nonce session = operation.join().session();
+        boolean full = operation.join().sync() == SyncMode.FULL;
+        t.node.restarted = false;
+        t.node.lostUnflushedWrites = false;
+        t.node.allowOverwrite = false;
+        t.node.hadGuest = t.node.hasClients && !t.node.guestsBarred;
+        t.node.error = Optional.empty();
+        t.peer.session = Optional.of(session);
+        t.peer.splitBrain = false;
+        t.heard();
+        if (operation.fresh().isPresent()) {
+            t.node.guestWrote = false;
+            t.act(new Action.SwapBuffers());
         }
-        turn.act(new Action.OpenTarget(job.join().session(), !full || turn.keepsState));
-        turn.act(new Action.OpenGuest());
-        turn.become(full ? State.SYNCING : State.RUNNING, "joined by the primary");
-        turn.act(new Action.Reply(job.call(), new Message.Joined(job.join().session())));
-        turn.idle();
-    }
-
-    private static void advance(Turn turn, Job.Accepting job, Job.Accepting.Stage stage, long ticket) {
-        turn.job = new Job.Accepting(stage, ticket, job.call(), job.join(), job.next(), job.fresh());
+        t.act(new Action.OpenTarget(
+                session, operation.snapshot() || operation.fresh().isPresent()));
+        t.act(new Action.OpenGuest());
+        t.become(full ? State.SYNCING : State.RUNNING, full ? "resync from the primary" : "connected");
+        t.accept(operation.requester(), new Message.Joined(session));
+        t.idle();
     }
 }

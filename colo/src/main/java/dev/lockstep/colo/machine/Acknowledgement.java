@@ -1,35 +1,26 @@
 package dev.lockstep.colo.machine;
 
-import java.util.Optional;
-
-/// What must have happened before a primary's guest hears that its write or flush is done.
+/// What must have happened before a primary acknowledges a write or a flush.
 ///
-/// It depends on what is *durable*, not on what was decided: from the loss of a peer until the
-/// record that calls it stale is on stable storage nothing is acknowledged that the peer lacks.
+/// It depends on the durable record. Between the loss of the peer and the record that marks it as
+/// outdated, nothing is acknowledged that the peer lacks.
 public enum Acknowledgement {
-    /// The local disk and the remote both did it.
+    /// Both disks have completed the request.
     BOTH,
-    /// The local disk did it: the record says that the peer is behind.
+    /// The local disk has completed the request.
     LOCAL_ONLY,
-    /// Nothing is acknowledged. In the state `failed` requests get an I/O error instead.
+    /// Nothing is acknowledged.
     HOLD;
 
-    /// The rule for a node as it is now.
-    public static Acknowledgement of(Node node) {
-        Optional<Standing> durable = node.durable().map(DurableRecord::standing);
-        if (node.settings().waitsForPeer() && durable.equals(Optional.of(Standing.ALONE))) {
-            return node.state() == State.SYNCING ? BOTH : HOLD;
-        }
-        return of(node.state(), durable);
-    }
-
-    static Acknowledgement of(State state, Optional<Standing> durable) {
-        if (state == State.FAILED || durable.isEmpty()) {
+    /// Returns the rule for a node.
+    public static Acknowledgement of(ReplicaState node) {
+        if (node.role != Role.PRIMARY || node.state == State.FAILED || node.durable.isEmpty()) {
             return HOLD;
         }
-        return switch (durable.get()) {
-            case ALONE, FAILING_OVER, PROMOTED -> LOCAL_ONLY;
-            case PAIRED, CHECKPOINTING -> state == State.RUNNING ? BOTH : HOLD;
+        return switch (node.durable.get().standing()) {
+            case ALONE -> !node.settings.waitsForPeer() ? LOCAL_ONLY : node.state == State.SYNCING ? BOTH : HOLD;
+            case FAILING_OVER, PROMOTED -> LOCAL_ONLY;
+            case PAIRED, CHECKPOINTING -> node.state == State.RUNNING ? BOTH : HOLD;
             case FOLLOWING, STALE, INCONSISTENT -> HOLD;
         };
     }

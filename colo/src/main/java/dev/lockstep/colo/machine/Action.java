@@ -2,92 +2,107 @@ package dev.lockstep.colo.machine;
 
 import java.util.Optional;
 
-/// What a side must do now. The actions of a step are carried out in their order.
+/// An output of the state machine. The actions of a step are carried out in order.
 ///
-/// A long action has a ticket, runs beside the actor, and ends in an [Event] with that ticket; the
-/// others are over before the next action begins. An event with a ticket that nobody waits for any
-/// more is ignored.
+/// A long action has a ticket, runs in the background, and ends in an [Event] with that ticket. The
+/// others complete before the next action begins. An event whose ticket is no longer awaited is ignored.
 public sealed interface Action {
-    /// Long: make the record durable, and before it [Node#wholeIn]. Ends in [Event.Stored]. Stores
-    /// never overtake each other.
-    record Store(long ticket, DurableRecord record, Optional<Nonce> wholeIn) implements Action {}
+    /// Long: makes a record durable, after the baseline of the write-intent bitmap. Ends in
+    /// [Event.Stored]. Stores run in order.
+    ///
+    /// @param disk the state file names the present disk only if this is [DiskIdentity#SAME]
+    record Store(long ticket, DurableRecord record, Optional<Nonce> lastSynced, DiskIdentity disk) implements Action {}
 
-    /// Long: primary. Flush both disks, so that the flush under a shut gate has little to do.
+    /// Long, primary: flushes both disks, so that a later [Drain] has little to flush.
     record Flush(long ticket) implements Action {}
 
-    /// Long: wait until no request of the guest (on a secondary: of the target either) is in
-    /// flight, then flush: both disks on a primary, the disk and its buffers on a secondary. The
-    /// guest is shut before. Fails if the guest is opened first. On a secondary `next` is the
-    /// checkpoint that its fresh buffers are for, if there are to be any: buffers on disk are named
-    /// after it, durably, so that a record that is stored afterwards names them.
+    /// Long: waits until no request of the guest, or of a secondary's target, is in flight, and flushes.
+    /// It fails if the guest is opened first.
+    ///
+    /// @param next on a secondary, the checkpoint that its new buffers are for. Durable buffers are named
+    ///     after it, so that a record that is stored afterwards finds them
     record Drain(long ticket, Optional<Identity> next) implements Action {}
 
-    /// Long: secondary. Close the connections of the session, wait for their requests, flush the
-    /// disk. From the moment it is begun no request of the session is admitted.
+    /// Long, secondary: closes the session's connections, waits for their requests, and flushes the disk.
+    /// No request of the session is admitted once it has begun.
     record Fence(long ticket) implements Action {}
 
-    /// Long: primary. Open the remote child for this session, and flush both disks, which may be
-    /// said to be equal. From its end on every guest's write goes to both.
+    /// Long, primary: opens the remote child for a session and flushes both disks. Every later write
+    /// goes to both.
     record Attach(long ticket, Nonce session) implements Action {}
 
-    /// Long: commit the buffers to the disk, for a failover to the checkpoint. The guest is served
-    /// meanwhile, and its writes converge with the commit.
+    /// Long: commits the buffers to the disk after a failover to the checkpoint, while the guest is served.
     record Commit(long ticket) implements Action {}
 
-    /// Long: have the arbiter grant a claim. Fails because of [Event.Culprit#ARBITER], which may
-    /// pass, or because of [Event.Culprit#RIVAL].
+    /// Long: submits a claim to the arbiter.
     record AskArbiter(long ticket, Claim claim) implements Action {}
 
-    /// Hold new requests of the guest at its gate.
+    /// Long: fails the primary's data path at once, and builds that of a secondary without a checkpoint.
+    record Demote(long ticket) implements Action {}
+
+    /// Long: grows a disk and rebuilds the data path for the same role. A primary's guest stays held.
+    record Grow(long ticket, String disk, long bytes) implements Action {}
+
+    /// Long: repeats the kind of request that the local disk failed, without changing its content.
+    record TestDisk(long ticket) implements Action {}
+
+    /// Holds new requests of the guest.
     record ShutGuest() implements Action {}
 
-    /// Let the guest's requests through again. Harmless if they are.
+    /// Lets the guest's requests through again. It does nothing if they are not held.
     record OpenGuest() implements Action {}
 
-    /// Poison the remote child: what it has in flight fails now.
+    /// Disconnects the clients of this node's export, because the disk changes under them.
+    record DisconnectClients(String reason) implements Action {}
+
+    /// Fails the remote child, with what it has in flight.
     record FailRemote(String reason) implements Action {}
 
-    /// Ask the secondary, connecting first if need be. Ends in [Event.Replied], [Event.Refused] or
-    /// [Event.Unreachable] with this call.
+    /// Sends a request to the peer. Ends in [Event.Replied], [Event.Refused] or [Event.Unreachable].
     record Send(long call, Message.Request request) implements Action {}
 
-    /// Answer the primary.
+    /// Answers an [Event.PeerRequest].
     record Reply(long call, Message.Reply reply) implements Action {}
 
-    /// Answer the primary with a refusal.
-    record Refuse(long call, String reason) implements Action {}
+    /// Rejects an [Event.PeerRequest].
+    record Refuse(long call, Refusal refusal) implements Action {}
 
-    /// Admit the writer of this session, and nobody else, to the target. `saving` says whether old
-    /// bytes are kept: not during a full sync of a disk that held nothing whole.
-    record OpenTarget(Nonce session, boolean saving) implements Action {}
-
-    /// Start fresh buffers: what was behind the old ones is gone, the disk is the checkpoint.
-    record SwapBuffers() implements Action {}
-
-    /// Give up what the buffers keep of the state before a full sync, which goes on without. The
-    /// guest and the target are quiet.
-    record ForgetState() implements Action {}
-
-    /// Serve the disk itself: there are no buffers any more.
-    record DropBuffers() implements Action {}
-
-    /// Begin to copy the disk to the secondary, or only what it may lack since it was last whole.
-    /// Ends in [Event.Copied], or in [Event.RemoteFailed].
-    record StartCopy(boolean onlyLacking) implements Action {}
-
-    /// Answer an [Order]: done, or refused with the reason.
+    /// Answers an [Event.OperatorCommand]: done, or rejected with a reason.
     record Answer(long request, Optional<String> refusal) implements Action {}
 
-    /// The guest's export is served from now on: the process says `ready`.
+    /// Admits the primary of a session, and no other client, to the target.
+    ///
+    /// @param saving whether before-images are saved
+    record OpenTarget(Nonce session, boolean saving) implements Action {}
+
+    /// Switches to new, empty buffers: the disk as it is becomes the checkpoint.
+    record SwapBuffers() implements Action {}
+
+    /// Releases the buffers and stops saving before-images. The guest and the target are drained.
+    record StopSaving() implements Action {}
+
+    /// Serves the disk itself as the primary, without buffers.
+    record DropBuffers() implements Action {}
+
+    /// Begins a resync. Ends in [Event.Copied] or [Event.RemoteFailed].
+    ///
+    /// @param partial whether only the out-of-sync blocks are copied
+    record StartCopy(boolean partial) implements Action {}
+
+    /// The start is complete: the process prints `ready:`.
     record Ready() implements Action {}
 
-    /// The state changed: to be logged as `from -> to (reason, epoch)` and counted. `alarming` says
-    /// that nobody asked for it and that the pair is worse off: an operator has to hear of it.
+    /// The state has changed.
+    ///
+    /// @param alarming whether a fault caused it
     record Changed(State from, State to, String reason, long epoch, boolean alarming) implements Action {}
 
-    /// Something that an operator must hear of.
+    /// The role has changed.
+    record RoleChanged(Role role, RoleChange cause, String reason) implements Action {}
+
+    /// Logs a warning.
     record Warn(String what) implements Action {}
 
-    /// End the process: cleanly, or with the reason why not.
+    /// Ends the process, cleanly or with a failure.
     record Exit(Optional<String> failure) implements Action {}
 }

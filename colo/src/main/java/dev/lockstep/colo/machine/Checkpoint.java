@@ -1,178 +1,180 @@
 package dev.lockstep.colo.machine;
 
-import dev.lockstep.colo.machine.Job.Checkpointing;
-import dev.lockstep.colo.machine.Job.Checkpointing.Stage;
+import dev.lockstep.colo.machine.Operation.Checkpointing;
+import dev.lockstep.colo.machine.Operation.Checkpointing.Stage;
 import java.util.Optional;
 
-/// A checkpoint as the primary drives it; one of them ends a full sync.
+/// Takes a checkpoint, on the primary's side. A resync ends with one in every mode.
 ///
-/// Its commit point is the secondary's record. From asking to the answer the primary is in doubt,
-/// and says so on its own disk first. A side in doubt may do all that a paired and open one may,
-/// and no more. So its guest is held neither for storing the doubt nor for storing the answer.
+/// The commit point is the secondary's record. Between the request and the reply the primary is in doubt,
+/// which it stores first. A node in doubt may do what a paired node may do, so the guest is not held for
+/// either of the primary's stores.
 final class Checkpoint {
     private Checkpoint() {}
 
-    static void begin(Turn turn, long request) {
-        if (turn.state() != State.RUNNING) {
-            turn.refuse(
-                    request,
-                    "a checkpoint needs a running pair; this side "
-                            + turn.state().sentence()
-                            + (turn.state() == State.DEGRADED ? "; `lockstep colo resync` gives it one" : ""));
-            return;
-        }
-        begin(turn, Optional.of(request));
-    }
-
-    static void endSync(Turn turn) {
-        if (turn.state() != State.SYNCING) {
-            return;
-        }
-        if (turn.isIdle()) {
-            begin(turn, Optional.empty());
+    /// Begins a checkpoint that was ordered.
+    static void order(Transition t, Requester requester) {
+        if (t.node.mode == Mode.SYNC) {
+            t.reject(
+                    requester,
+                    "there are no checkpoints in sync mode; run both nodes with --mode checkpoint and --buffers to have them");
+        } else if (t.node.state != State.RUNNING) {
+            t.reject(
+                    requester,
+                    "a checkpoint needs a running pair, and this node is " + t.node.state.label()
+                            + (t.node.state == State.DEGRADED ? "; `lockstep colo resync` gives it a secondary" : ""));
         } else {
-            turn.defer(new Event.Copied());
+            begin(t, requester);
         }
     }
 
-    /// Takes the one that is due, of a pair that runs and has nothing else to do.
-    static void idle(Turn turn) {
-        if (turn.settings.checkpoints().areDue(turn.nanos - turn.checkpointNanos)) {
-            begin(turn, Optional.empty());
-        }
-    }
-
-    /// Half full buffers are worth a checkpoint. A guest that fills them while one is being taken
-    /// is held until it is done.
-    static void buffered(Turn turn, BufferUse use) {
-        boolean told = turn.buffers.isPresent() && turn.buffers.get().filling();
-        turn.buffers = Optional.of(use);
-        if (turn.state() != State.RUNNING) {
+    static void endResync(Transition t) {
+        if (t.node.state != State.SYNCING) {
             return;
         }
-        if (turn.settings.checkpoints().onFullBuffers() == OnFullBuffers.END) {
-            if (use.filling() && !told) {
-                turn.act(new Action.Warn(
-                        "the secondary's buffers hold %d of %d bytes, and when they are full the copy ends; `lockstep colo checkpoint` empties them"
-                                .formatted(use.bytes(), use.limitBytes())));
-            }
-        } else if (turn.isIdle() && use.isHalf()) {
-            begin(turn, Optional.empty());
-        } else if (turn.job instanceof Checkpointing && use.filling()) {
-            turn.act(new Action.ShutGuest());
-        }
-    }
-
-    private static void begin(Turn turn, Optional<Long> request) {
-        turn.checkpointNanos = turn.nanos;
-        if (turn.ours().standing() == Standing.ALONE) {
-            turn.job = flushing(turn, request, turn.nanos);
+        if (t.node.isIdle() && !VolumeOwnership.isPending(t)) {
+            begin(t, Requester.SELF);
         } else {
-            long ticket = turn.store(turn.ours().as(Standing.CHECKPOINTING));
-            turn.job = new Checkpointing(Stage.DOUBTING, ticket, request, turn.nanos, turn.nanos);
+            t.defer(new Event.Copied());
         }
     }
 
-    private static Checkpointing flushing(Turn turn, Optional<Long> request, long firstAskedNanos) {
-        long ticket = turn.ticket();
-        turn.act(new Action.Flush(ticket));
-        return new Checkpointing(Stage.FLUSHING, ticket, request, firstAskedNanos, firstAskedNanos);
+    /// Begins the periodic checkpoint of an idle, running pair, if it is due.
+    static void beginIfDue(Transition t) {
+        if (t.settings.checkpoints().areDue(t.nanos - t.node.checkpointNanos)) {
+            begin(t, Requester.SELF);
+        }
     }
 
-    static void advance(Turn turn, Checkpointing job) {
-        switch (job.stage()) {
-            case DOUBTING -> turn.job = flushing(turn, job.request(), job.firstAskedNanos());
-            case FLUSHING -> {
-                turn.act(new Action.ShutGuest());
-                long ticket = turn.ticket();
-                turn.act(new Action.Drain(ticket, Optional.empty()));
-                advance(turn, job, Stage.DRAINING, ticket);
+    /// Begins a checkpoint when the secondary's buffers are half full, and holds a guest that fills them
+    /// while one is in progress.
+    static void buffered(Transition t, BufferUse use) {
+        boolean warned = t.peer.buffers.filter(BufferUse::filling).isPresent();
+        t.peer.buffers = Optional.of(use);
+        if (t.node.state != State.RUNNING) {
+            return;
+        }
+        // In sync mode only a secondary of a release without modes has buffers to empty.
+        if (t.node.mode != Mode.SYNC && t.settings.checkpoints().onFullBuffers() == OnFullBuffers.END) {
+            if (use.filling() && !warned) {
+                t.warn(
+                        "the secondary's buffers hold %d of %d bytes, and replication stops when they are full; `lockstep colo checkpoint` empties them"
+                                .formatted(use.bytes(), use.limitBytes()));
             }
+        } else if (t.node.isIdle() && use.isHalf()) {
+            begin(t, Requester.SELF);
+        } else if (t.node.operation instanceof Checkpointing && use.filling()) {
+            t.act(new Action.ShutGuest());
+        }
+    }
+
+    private static void begin(Transition t, Requester requester) {
+        t.node.checkpointNanos = t.nanos;
+        Checkpointing operation = new Checkpointing(Stage.DOUBTING, 0, requester, t.nanos, t.nanos);
+        t.node.operation = t.record().standing() == Standing.ALONE
+                ? operation.at(Stage.FLUSHING, t.start(Action.Flush::new))
+                : operation.at(Stage.DOUBTING, t.store(t.record().as(Standing.CHECKPOINTING)));
+    }
+
+    /// Handles the outcome of the action or call that a checkpoint waits for.
+    static void advance(Transition t, Checkpointing operation, Event outcome) {
+        switch (outcome) {
+            case Event.Replied replied -> replied(t, operation, replied.reply());
+            case Event.Refused refused ->
+                PrimarySide.lost(
+                        t,
+                        "the secondary rejected a checkpoint: "
+                                + refused.refusal().reason());
+            case Event.Unreachable _ -> {
+                // The clock repeats the request.
+            }
+            case Event.Failed failed
+            when failed.source() == Event.FailureSource.REMOTE -> PrimarySide.lost(t, failed.reason());
+            case Event.Failed failed -> failedLocally(t, failed.reason());
+            default -> advance(t, operation);
+        }
+    }
+
+    private static void advance(Transition t, Checkpointing operation) {
+        switch (operation.stage()) {
+            case DOUBTING -> t.node.operation = operation.at(Stage.FLUSHING, t.start(Action.Flush::new));
+            case FLUSHING -> t.node.operation = operation.at(Stage.DRAINING, t.drain(Optional.empty()));
             case DRAINING -> {
-                if (turn.settings.arbitrated() && !turn.ours().isShared()) {
-                    long ticket = turn.store(turn.ours().as(Standing.CHECKPOINTING));
-                    advance(turn, job, Stage.SHARING, ticket);
+                if (t.settings.arbitrated() && !t.sharesHistory()) {
+                    t.node.operation =
+                            operation.at(Stage.SHARING, t.store(t.record().as(Standing.CHECKPOINTING)));
                 } else {
-                    ask(turn, job);
+                    send(t, operation);
                 }
             }
-            case SHARING -> ask(turn, job);
+            case SHARING -> send(t, operation);
             case STORING -> {
-                turn.become(State.RUNNING, "the copy is complete");
-                turn.act(new Action.OpenGuest());
-                turn.error = Optional.empty();
-                job.request().ifPresent(turn::accept);
-                turn.idle();
+                t.become(State.RUNNING, "the resync is complete");
+                t.act(new Action.OpenGuest());
+                t.node.error = Optional.empty();
+                t.accept(operation.requester());
+                t.idle();
             }
-            case ASKED -> {}
+            case SENT -> {}
         }
     }
 
-    private static void ask(Turn turn, Checkpointing job) {
-        DurableRecord record = turn.ours();
-        long call = turn.ticket();
-        turn.act(new Action.Send(
-                call,
-                new Message.Checkpoint(
-                        turn.session.orElseThrow(), record.identity().generation(), record.epoch() + 1)));
-        long first = job.stage() == Stage.ASKED ? job.firstAskedNanos() : turn.nanos;
-        turn.job = new Checkpointing(Stage.ASKED, call, job.request(), first, turn.nanos);
+    private static void send(Transition t, Checkpointing operation) {
+        DurableRecord record = t.record();
+        long call = t.send(new Message.Checkpoint(
+                t.peer.session.orElseThrow(), record.identity().generation(), record.epoch() + 1));
+        long first = operation.stage() == Stage.SENT ? operation.firstSentNanos() : t.nanos;
+        t.node.operation = new Checkpointing(Stage.SENT, call, operation.requester(), first, t.nanos);
     }
 
-    static void replied(Turn turn, Checkpointing job, Message.Reply reply) {
-        long epoch = turn.ours().epoch() + 1;
-        if (reply.equals(new Message.Checkpointed(epoch))) {
-            if (turn.state() == State.RUNNING) {
-                turn.act(new Action.OpenGuest());
-            }
-            turn.buffers = turn.buffers.map(BufferUse::emptied);
-            // After a full sync the guest waits: until this is stored, the peer counts as behind.
-            DurableRecord record = turn.ours().at(epoch).as(Standing.PAIRED);
-            advance(turn, job, Stage.STORING, turn.storeWhole(record));
-        } else {
-            PrimarySide.lost(turn, "the secondary's answer makes no sense: " + reply);
-        }
-    }
-
-    /// Asks again, and in the end gives the secondary up.
-    static void clock(Turn turn, Checkpointing job) {
-        if (job.stage() != Stage.ASKED || turn.nanos - job.askedNanos() < Timing.RETRY_NANOS) {
+    private static void replied(Transition t, Checkpointing operation, Message.Reply reply) {
+        long epoch = t.record().epoch() + 1;
+        if (!reply.equals(new Message.Checkpointed(epoch))) {
+            PrimarySide.lost(t, "the secondary sent an unexpected reply: " + reply);
             return;
         }
-        if (turn.nanos - job.firstAskedNanos() > turn.settings.answerNanos()) {
-            PrimarySide.lost(turn, "the secondary did not answer a checkpoint in time");
+        // After a resync the guest waits for the store: until then the peer counts as outdated.
+        if (t.node.state == State.RUNNING) {
+            t.act(new Action.OpenGuest());
+        }
+        t.peer.buffers = t.peer.buffers.map(BufferUse::emptied);
+        t.node.operation =
+                operation.at(Stage.STORING, t.storeInSync(t.record().at(epoch).as(Standing.PAIRED)));
+    }
+
+    /// Repeats an unanswered request, and gives the secondary up after the I/O time-out.
+    static void clock(Transition t, Checkpointing operation) {
+        if (operation.stage() != Stage.SENT || t.nanos - operation.sentNanos() < Timing.RETRY_NANOS) {
+            return;
+        }
+        if (t.nanos - operation.firstSentNanos() > t.settings.ioTimeoutNanos()) {
+            PrimarySide.lost(t, "the secondary did not answer a checkpoint in time");
         } else {
-            ask(turn, job);
+            send(t, operation);
         }
     }
 
-    /// The secondary was lost meanwhile.
-    static void abandoned(Turn turn, Checkpointing job, String reason) {
-        String outcome = switch (job.stage()) {
+    /// Rejects the order of a checkpoint during which the secondary was lost.
+    static void abandon(Transition t, Checkpointing operation, String reason) {
+        String outcome = switch (operation.stage()) {
             case DOUBTING, FLUSHING, DRAINING, SHARING -> "no checkpoint was taken: ";
-            case ASKED -> "whether the secondary took the checkpoint is known to it alone: ";
+            case SENT -> "only the secondary knows whether the checkpoint was taken: ";
             case STORING -> "the checkpoint was taken, and then the secondary was lost: ";
         };
-        job.request().ifPresent(request -> turn.refuse(request, outcome + reason));
+        t.reject(operation.requester(), outcome + reason);
     }
 
-    /// The local disk could not be flushed: the checkpoint is off, the pair is as before. A full
-    /// sync cannot end so.
-    static void failedHere(Turn turn, Checkpointing job, String reason) {
-        if (turn.state() == State.SYNCING) {
-            turn.act(new Action.Warn(reason));
-            PrimarySide.lost(turn, reason);
+    /// Cancels a checkpoint because the local disk could not be flushed. A resync cannot end that way.
+    private static void failedLocally(Transition t, String reason) {
+        if (t.node.state == State.SYNCING) {
+            t.warn(reason);
+            PrimarySide.lost(t, reason);
             return;
         }
-        // Nobody waits for this store: to be in doubt a little longer does no harm.
-        long _ = turn.store(turn.ours().as(Standing.PAIRED));
-        turn.complain("no checkpoint: " + reason);
-        job.request().ifPresent(request -> turn.refuse(request, reason));
-        turn.act(new Action.OpenGuest());
-        turn.idle();
-    }
-
-    private static void advance(Turn turn, Checkpointing job, Stage stage, long ticket) {
-        turn.job = new Checkpointing(stage, ticket, job.request(), job.firstAskedNanos(), job.askedNanos());
+        // Nothing waits for this store: staying in doubt a little longer is harmless.
+        long _ = t.store(t.record().as(Standing.PAIRED));
+        t.warnOnce("no checkpoint: " + reason);
+        t.act(new Action.OpenGuest());
+        t.abort(reason);
     }
 }

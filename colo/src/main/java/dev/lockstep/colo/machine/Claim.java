@@ -1,46 +1,53 @@
 package dev.lockstep.colo.machine;
 
-import dev.lockstep.colo.machine.Event.Culprit;
+import dev.lockstep.colo.machine.Event.FailureSource;
 import java.util.Optional;
 
-/// What a side asks of an arbiter: to go on alone from a history that the other side holds too. Of
-/// the two one is granted that.
+/// A node's request to the arbiter to continue alone from a history that its peer holds too. Only one of
+/// the two nodes is granted it.
 ///
-/// @param history what both sides hold
-/// @param role what the side was in it
+/// @param history what both nodes hold
+/// @param role the node's role in that history
 public record Claim(Identity history, Role role, Terms terms) {
-    /// When a claim is to be granted.
+    /// The conditions for granting a claim.
     public enum Terms {
-        /// If no primary holds a lease. Before that the other side is fenced.
+        /// Unless the peer has been granted its claim, or a primary holds a lease. The peer is fenced first.
         IF_PRIMARY_IS_GONE,
-        /// Unless the other side went on alone.
+        /// Unless the peer has been granted its claim, for which it has had time. The peer is fenced first.
+        IF_PRIMARY_IS_SILENT,
+        /// Unless the peer has been granted its claim.
         UNLESS_TAKEN,
-        /// Whatever the arbiter knows: the operator states that the other side is gone.
-        IN_ANY_CASE
+        /// Always: the operator confirms that the peer is gone.
+        IN_ANY_CASE;
+
+        /// Whether the fence command runs before the claim is granted.
+        public boolean fencesPeer() {
+            return this == IF_PRIMARY_IS_GONE || this == IF_PRIMARY_IS_SILENT;
+        }
     }
 
-    /// What an arbiter remembers of the last claim that it granted.
+    /// What the arbiter stores of the last claim that it granted.
     public record Grant(Nonce generation, long epoch, Role role) {}
 
-    /// What the arbiter remembers if this is granted.
+    /// Returns what the arbiter stores if it grants this claim.
     public Grant grant() {
         return new Grant(history.generation(), history.epoch(), role);
     }
 
-    /// Who stands in the way of this claim, or nobody. A side that was granted it before may not
-    /// have heard so. Every history that both sides hold is at a later epoch than those before.
+    /// Returns what prevents this claim. A claim that was granted is granted again, because the reply may
+    /// have been lost. Each history that both nodes hold has a higher epoch than those before it.
     ///
-    /// @param last what was granted last
+    /// @param last the last grant
     /// @param leased whether a primary holds a lease
-    public Optional<Culprit> obstacle(Optional<Grant> last, boolean leased) {
+    public Optional<FailureSource> obstacle(Optional<Grant> last, boolean leased) {
         if (terms == Terms.IN_ANY_CASE || last.filter(this::isOurs).isPresent()) {
             return Optional.empty();
         }
         if (last.filter(grant -> grant.epoch() >= history.epoch() || isOfSameHistory(grant))
                 .isPresent()) {
-            return Optional.of(Culprit.RIVAL);
+            return Optional.of(FailureSource.PEER_PROMOTED);
         }
-        return leased && terms == Terms.IF_PRIMARY_IS_GONE ? Optional.of(Culprit.ARBITER) : Optional.empty();
+        return leased && terms == Terms.IF_PRIMARY_IS_GONE ? Optional.of(FailureSource.ARBITER) : Optional.empty();
     }
 
     private boolean isOfSameHistory(Grant grant) {

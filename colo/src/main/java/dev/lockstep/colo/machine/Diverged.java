@@ -2,6 +2,7 @@ package dev.lockstep.colo.machine;
 
 import java.util.BitSet;
 
-/// What a disk that led may hold and its secondary never had, as the log of that disk says: nothing
-/// but in these regions since the secondary was whole in a generation.
-public record Diverged(Nonce wholeIn, BitSet regions) {}
+/// The write-intent bitmap of a former primary: the regions in which it may hold writes that its peer lacks.
+///
+/// @param lastSynced the generation in which the peer was last in sync
+public record Diverged(Nonce lastSynced, BitSet regions) {}

@@ -1,68 +1,79 @@
 package dev.lockstep.colo.machine;
 
-/// Something happened. Events reach a node one at a time.
+/// An input of the state machine. A node handles one event at a time.
 public sealed interface Event {
-    /// The side's own clock, every [Timing#TICK_NANOS].
+    /// The node's own clock, every [Timing#TICK_NANOS].
     record Clock() implements Event {}
 
-    /// A byte of the peer's arrived: a heartbeat of this session, or its answer.
+    /// A heartbeat of a session, or the reply to one, arrived.
     record Heard(Nonce session) implements Event {}
 
-    /// The secondary of this session said how full its buffers are.
+    /// Primary: the secondary confirmed the heartbeat that was sent at `sentNanos`.
+    record Confirmed(Nonce session, long sentNanos) implements Event {}
+
+    /// Primary: the secondary reported how full its buffers are.
     record Buffered(Nonce session, BufferUse use) implements Event {}
 
-    /// The link's connection broke.
+    /// The heartbeat's connection broke.
     record LinkLost(String reason) implements Event {}
 
-    /// The primary asks; the answer is owed to `call`.
-    record Asked(long call, Message.Request request) implements Event {}
+    /// The peer sent a request, to be answered under the number `call`.
+    record PeerRequest(long call, Message.Request request) implements Event {}
 
-    /// The secondary answered the call of an [Action.Send].
+    /// An operator or a manager gave a command, to be answered under the number `request`.
+    record OperatorCommand(long request, Order order) implements Event {}
+
+    /// The peer answered an [Action.Send].
     record Replied(long call, Message.Reply reply) implements Event {}
 
-    /// The secondary refused the call of an [Action.Send].
-    record Refused(long call, String reason) implements Event {}
+    /// The peer rejected an [Action.Send].
+    record Refused(long call, Refusal refusal) implements Event {}
 
-    /// The call of an [Action.Send] could not be delivered, or its answer was lost.
+    /// An [Action.Send] was not delivered, or its reply was lost.
     record Unreachable(long call, String reason) implements Event {}
 
     /// The record of an [Action.Store] is on stable storage. Stores finish in order.
     record Stored(long ticket, DurableRecord record) implements Event {}
 
-    /// A long action is done.
+    /// A long action has completed.
     record Done(long ticket) implements Event {}
 
-    /// A long action failed, and whose fault it was.
-    record Failed(long ticket, Culprit culprit, String reason) implements Event {}
+    /// A long action has failed.
+    record Failed(long ticket, FailureSource source, String reason) implements Event {}
 
-    /// The remote child failed a request: link, error reply, full buffer, deadline. On a secondary:
-    /// its disk or its buffers failed the primary.
+    /// On a primary: the remote child failed a request. On a secondary: its disk or its buffers failed a
+    /// request of the primary.
     record RemoteFailed(String reason) implements Event {}
 
-    /// The full copy reached the end of the disk.
+    /// The local disk failed a request or did not answer it in time.
+    ///
+    /// @param flush whether the request was a flush, so that completed writes may be lost
+    record DiskFailed(String reason, boolean flush) implements Event {}
+
+    /// The resync has reached the end of the disk.
     record Copied() implements Event {}
 
-    /// The buffers of a secondary hold more than four fifths of what they may.
+    /// A secondary's buffers are more than 80 % full.
     record Filling() implements Event {}
 
-    /// The secondary's guest wrote for the first time since the checkpoint. Posted before that
-    /// write is acknowledged, and at a start that finds such writes in durable buffers.
+    /// A secondary's guest is about to write for the first time since the checkpoint, or a start found
+    /// such writes in durable buffers.
     record GuestWrote() implements Event {}
 
-    /// The operator, or a manager, asks; the answer is owed to `request`.
-    record Asks(long request, Order order) implements Event {}
+    /// The first client has connected, or the last one has gone.
+    record Clients(boolean present) implements Event {}
 
-    /// Whose fault a failure was.
-    enum Culprit {
+    /// Where a failure came from.
+    enum FailureSource {
         /// The local disk or buffers.
         LOCAL,
         /// The remote child.
         REMOTE,
         /// The state file.
         STATE_FILE,
-        /// The arbiter: it cannot be asked, or does not grant a claim yet.
+        /// The arbiter cannot be reached, or does not grant the claim yet.
         ARBITER,
-        /// The other side, which went on alone.
-        RIVAL
+        /// The arbiter has granted the peer's claim.
+        PEER_PROMOTED
     }
 }

@@ -3,14 +3,14 @@ package dev.lockstep.colo.machine;
 import java.util.ArrayList;
 import java.util.List;
 
-/// Which history of which pair a disk holds.
+/// The history that a disk holds.
 ///
-/// `generation` is drawn whenever a disk begins a history that its peer may not share: at a join
-/// that is not a resume, when a primary goes on alone, at a failover. `ancestors` are the
-/// generations before it, newest first. `epoch` counts checkpoints and never goes back.
+/// @param generation drawn whenever a disk begins a history that its peer may not share: at a join that does
+///     not resume, when a primary continues alone, and at a promotion
+/// @param ancestors the earlier generations, newest first
+/// @param epoch counts checkpoints, and never decreases
 public record Identity(Nonce pair, Nonce generation, List<Nonce> ancestors, long epoch) {
-    /// 64 ancestors of 16 bytes are 1 KiB of record. A peer that missed more than 64 failovers is
-    /// unknown to us, and is refused like a stranger.
+    /// The most ancestors that are kept, 1 KiB. A peer that has missed more generations is treated as unrelated.
     public static final int ANCESTORS_MAX = 64;
 
     public Identity {
@@ -28,7 +28,7 @@ public record Identity(Nonce pair, Nonce generation, List<Nonce> ancestors, long
         return new Identity(generation, generation, List.of(), 0);
     }
 
-    /// This history goes its own way under a new generation.
+    /// Returns this history under a new generation.
     public Identity branch(Nonce next) {
         return new Identity(pair, next, line(), epoch);
     }
@@ -41,7 +41,7 @@ public record Identity(Nonce pair, Nonce generation, List<Nonce> ancestors, long
         return line.subList(0, Math.min(line.size(), ANCESTORS_MAX));
     }
 
-    /// The same history at another checkpoint.
+    /// Returns this history at another epoch.
     public Identity at(long otherEpoch) {
         return new Identity(pair, generation, ancestors, otherEpoch);
     }
@@ -57,7 +57,14 @@ public record Identity(Nonce pair, Nonce generation, List<Nonce> ancestors, long
         return there >= 0 && there <= line().indexOf(first);
     }
 
-    /// Whether `other` names an earlier history from which this one went its own way.
+    /// Whether this history holds every write that was acknowledged in `other`: it contains that one, and no
+    /// promotion since has dropped writes.
+    public boolean keepsWritesOf(Identity other) {
+        return contains(other)
+                && line().stream().takeWhile(it -> !it.equals(other.generation)).noneMatch(Nonce::isRollback);
+    }
+
+    /// Whether this history branched off from `other`.
     public boolean descendsFrom(Identity other) {
         return pair.equals(other.pair) && ancestors.contains(other.generation);
     }

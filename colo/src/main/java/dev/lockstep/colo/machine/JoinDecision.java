@@ -2,36 +2,45 @@ package dev.lockstep.colo.machine;
 
 import java.util.Optional;
 
-/// Whether and how a pair goes on, from what the two sides have stored.
+/// Whether and how a session begins, from the records of the two nodes.
 ///
-/// Both sides ask the same question with the same records: the primary before it stores anything,
-/// the secondary again before it obeys.
+/// Both nodes decide with the same records: the primary before it stores anything, and the secondary
+/// again before it accepts.
 public sealed interface JoinDecision {
-    /// The disks are equal as they are: same generation, both stopped cleanly.
+    /// The disks are equal: they have the same generation, and both nodes stopped cleanly.
     record Resume() implements JoinDecision {}
 
-    /// The disks are equal because the operator says so.
+    /// The operator confirms that the disks are equal.
     record Trust() implements JoinDecision {}
 
-    /// Copy the primary's disk over the secondary's.
+    /// The primary's disk is copied over the secondary's.
     record FullSync() implements JoinDecision {}
 
-    /// No; a sentence with the reason and the choices.
-    record Refuse(String reason) implements JoinDecision {}
+    /// No session begins.
+    ///
+    /// @param splitBrain whether each disk has writes that the other lacks
+    record Refuse(String reason, boolean splitBrain) implements JoinDecision {}
 
-    /// Decides. `force` is the operator's consent to overwriting a history that only the secondary
-    /// holds.
+    /// Decides on a join.
+    ///
+    /// @param force whether the operator allows overwriting a history that only the secondary holds
     static JoinDecision decide(
             Optional<DurableRecord> primary, Optional<DurableRecord> secondary, SyncMode sync, boolean force) {
         if (sync == SyncMode.UNSPECIFIED) {
             String obstacle = obstacleToResuming(primary, secondary);
-            return obstacle.isEmpty() ? new Resume() : new Refuse(withChoices(obstacle));
+            return obstacle.isEmpty()
+                    ? new Resume()
+                    : new Refuse(
+                            obstacle
+                                    + "; pass --sync full to copy the primary's disk over the secondary's, or --sync none if both disks are equal",
+                            false);
         }
         String loss = lossByOverwriting(primary, secondary);
         if (!loss.isEmpty() && !force) {
-            return new Refuse(loss
-                    + "; keep it by failing over to the secondary or starting it as the"
-                    + " primary, or force its overwriting");
+            return new Refuse(
+                    loss
+                            + "; to keep it, fail over to the secondary or start it as the primary; to overwrite it, pass --force",
+                    loss.startsWith("split brain"));
         }
         return sync == SyncMode.FULL ? new FullSync() : new Trust();
     }
@@ -57,29 +66,30 @@ public sealed interface JoinDecision {
         if (!ours.identity().generation().equals(theirs.identity().generation())) {
             return "the two disks hold different generations";
         }
-        // The answer to the last checkpoint may have been lost, whoever led then.
+        // The reply to the last checkpoint may have been lost.
         if (Math.abs(ours.epoch() - theirs.epoch()) > 1) {
             return "the primary is at checkpoint %d, and the secondary at %d".formatted(ours.epoch(), theirs.epoch());
         }
         return ours.standing() == theirs.standing() ? "both disks claim the same role" : "";
     }
 
-    /// Why this record alone rules out going on without a copy.
-    private static String obstacleIn(String side, DurableRecord record) {
+    /// Returns why one record rules out resuming, or an empty string.
+    private static String obstacleIn(String role, DurableRecord record) {
         return switch (record.standing()) {
-            case ALONE -> "the primary's disk has writes that its peer lacks".replace("primary", side);
-            case PROMOTED -> "the %s was promoted and went on alone".formatted(side);
-            case FAILING_OVER -> "the %s is in the middle of a failover".formatted(side);
-            case STALE -> "the %s was told that it is stale".formatted(side);
-            case INCONSISTENT -> "the %s holds half a copy".formatted(side);
+            case ALONE -> "the %s's disk has writes that its peer lacks".formatted(role);
+            case PROMOTED -> "the %s was promoted and continued alone".formatted(role);
+            case FAILING_OVER -> "the %s is in the middle of a failover".formatted(role);
+            case STALE -> "the %s is outdated".formatted(role);
+            case INCONSISTENT -> "the %s's disk is inconsistent".formatted(role);
             case PAIRED, FOLLOWING, CHECKPOINTING ->
                 record.open()
-                        ? "the %s was not stopped cleanly, and a write may be on one disk only".formatted(side)
+                        ? "the %s was not stopped cleanly or its disk has changed, so the disks may differ"
+                                .formatted(role)
                         : "";
         };
     }
 
-    /// What only the secondary holds, or nothing.
+    /// Returns what only the secondary holds, or an empty string.
     private static String lossByOverwriting(Optional<DurableRecord> primary, Optional<DurableRecord> secondary) {
         if (secondary.isEmpty() || secondary.get().standing() == Standing.INCONSISTENT) {
             return "";
@@ -96,17 +106,11 @@ public sealed interface JoinDecision {
             return "the secondary is newer than the primary";
         }
         if (!ours.identity().contains(theirs.identity())) {
-            return "the secondary went its own way and has writes that the primary lacks";
+            return "split brain: the secondary has diverged and has writes that the primary lacks";
         }
         if (ours.role() == Role.SECONDARY && theirs.role() == Role.PRIMARY) {
             return "the secondary's disk was the primary's until now";
         }
         return "";
-    }
-
-    private static String withChoices(String reason) {
-        return reason
-                + "; choose --sync full to copy the primary's disk over the secondary's, or --sync"
-                + " none if both disks hold the same bytes";
     }
 }

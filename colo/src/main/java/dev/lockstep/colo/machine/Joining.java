@@ -1,226 +1,301 @@
 package dev.lockstep.colo.machine;
 
-import dev.lockstep.colo.machine.Job.Joining.Stage;
+import dev.lockstep.colo.machine.Operation.Joining.Plan;
+import dev.lockstep.colo.machine.Operation.Joining.Purpose;
+import dev.lockstep.colo.machine.Operation.Joining.Stage;
 import java.util.Optional;
 
-/// How a primary takes a secondary on.
+/// Begins a session, on the primary's side.
 ///
-/// The secondary's record comes first, the primary's after the secondary has agreed: a join that is
-/// refused leaves both as they were. Unless the pair resumes, it begins a new generation, so that
-/// from the secondary's record on the two are not taken for equal. Joining is a checkpoint, so the
-/// epoch is one more than either side has been at.
+/// The secondary stores its record first and the primary after the secondary has accepted, so a rejected
+/// join changes neither. Unless the pair resumes, the session has a new generation. A join is a
+/// checkpoint: its epoch is higher than any that either node has had.
 final class Joining {
     private Joining() {}
 
-    static void begin(Turn turn, Optional<Long> request, SyncMode sync, boolean force) {
-        turn.telling = Optional.empty();
-        long call = turn.ticket();
-        turn.act(new Action.Send(call, new Message.Query()));
-        turn.job = new Job.Joining(
-                Stage.ASKING, call, request, sync, force, turn.fresh(), Optional.empty(), Optional.empty());
+    static void begin(Transition t, Purpose purpose, Requester requester, SyncMode sync, boolean force) {
+        t.peer.outdateNotice = Optional.empty();
+        Plan plan = new Plan(purpose, requester, sync, force, t.random());
+        t.node.operation = new Operation.Joining(
+                Stage.QUERYING, t.send(new Message.Query(true)), plan, Optional.empty(), Optional.empty());
     }
 
-    static void replied(Turn turn, Job.Joining job, Message.Reply reply) {
-        if (job.stage() == Stage.ASKING && reply instanceof Message.Known known) {
-            decide(turn, job, known);
-        } else if (job.stage() == Stage.JOINING && reply instanceof Message.Joined joined) {
-            turn.session = Optional.of(joined.session());
-            turn.wholeIn = job.wholeIn();
-            turn.error = Optional.empty();
-            turn.heard();
-            long ticket = turn.ticket();
-            turn.act(new Action.Attach(ticket, joined.session()));
-            advance(turn, job, Stage.ATTACHING, ticket, job.join());
-        } else {
-            abandon(turn, job, "the secondary's answer makes no sense: " + reply);
+    /// Advances a join, and returns whether the event belonged to it.
+    static boolean handle(Transition t, Event event) {
+        if (!(t.node.operation instanceof Operation.Joining operation) || !Machine.ends(operation.ticket(), event)) {
+            return false;
         }
+        switch (event) {
+            case Event.Replied(long _, Message.Known known)
+            when operation.stage() == Stage.QUERYING -> decide(t, operation, known);
+            case Event.Replied(long _, Message.Joined joined)
+            when operation.stage() == Stage.JOINING -> attach(t, operation, joined.session());
+            case Event.Replied replied ->
+                abandon(t, operation, "the secondary sent an unexpected reply: " + replied.reply());
+            case Event.Refused refused -> refused(t, operation, refused.refusal());
+            case Event.Unreachable unreachable -> unreachable(t, operation, unreachable.reason());
+            case Event.Failed failed -> abandon(t, operation, failed.reason());
+            default -> advance(t, operation);
+        }
+        return true;
     }
 
-    private static void decide(Turn turn, Job.Joining asked, Message.Known known) {
-        Job.Joining job = asked;
-        boolean force = job.force() || known.yields();
-        JoinDecision decision = JoinDecision.decide(turn.record(), known.record(), job.sync(), force);
-        if (decision instanceof JoinDecision.Refuse
-                && job.sync() == SyncMode.UNSPECIFIED
-                && turn.settings.rejoins()
-                && turn.settings.sameDisk()
-                && turn.record().isPresent()
-                && !StartDecision.isBehind(turn.ours(), known.record())) {
-            // Whoever takes a peer on again that was lost does so after a crash of its own, too;
-            // but a disk that is new, or was put back to an older state, is copied by order only.
-            job = job.with(SyncMode.FULL);
-            decision = JoinDecision.decide(turn.record(), known.record(), job.sync(), force);
+    private static void decide(Transition t, Operation.Joining operation, Message.Known known) {
+        Plan plan = operation.plan();
+        boolean force = plan.force() || known.allowOverwrite();
+        SyncMode sync = plan.sync();
+        JoinDecision decision = JoinDecision.decide(t.node.record, known.record(), sync, force);
+        if (decision instanceof JoinDecision.Refuse && mayResyncAtStart(t, plan, known)) {
+            sync = SyncMode.FULL;
+            decision = JoinDecision.decide(t.node.record, known.record(), sync, force);
         }
-        if (!force && leavesAnotherFree(turn, job.sync(), known.record())) {
-            decision = new JoinDecision.Refuse("the arbiter may have another disk lead in this one's place; choose"
-                    + " --sync full with the secondary that this disk had, or force"
-                    + " the pairing if there is no other");
-        }
-        if (decision instanceof JoinDecision.Refuse(String reason)) {
-            boolean unknown = turn.settings.rejoins()
-                    && turn.record().isPresent()
-                    && !turn.node().knowsDisk();
-            abandon(turn, job, unknown ? reason + "; " + Advice.UNKNOWN_DISK : reason);
+        Optional<String> refusal = obstacle(t, plan.purpose(), sync, force, known, decision);
+        if (refusal.isPresent()) {
+            abandon(t, operation, refusal.get());
             return;
         }
-        if (!job.force() && mayLackOnlyWhatWasNoted(turn, known)) {
-            job = job.knowing(turn.wholeIn);
-        }
-        long epoch = 1
-                + Math.max(
-                        turn.record().map(DurableRecord::epoch).orElse(0L),
-                        known.record()
-                                .map(theirs -> lastEpoch(theirs, asked.sync()))
-                                .orElse(0L));
-        Identity identity =
-                decision instanceof JoinDecision.Resume ? turn.ours().identity() : branch(turn);
-        Message.Join join = new Message.Join(
-                job.session(), known.incarnation(), turn.record(), job.sync(), force, identity.at(epoch));
-        long call = turn.ticket();
-        turn.act(new Action.Send(call, join));
-        advance(turn, job, Stage.JOINING, call, Optional.of(join));
+        learn(t, known);
+        Identity identity = plan.purpose() == Purpose.TAKEOVER
+                ? t.record().identity()
+                : nextIdentity(t, decision, plan.sync(), known);
+        Message.Join join = new Message.Join(plan.session(), known.incarnation(), t.node.record, sync, force, identity);
+        Optional<Nonce> lastSynced = t.peer.lastSynced.filter(_ -> !plan.force() && differsOnlyInBitmap(t, known));
+        t.peer.confirmedNanos = t.nanos;
+        t.node.operation = new Operation.Joining(Stage.JOINING, t.send(join), plan, Optional.of(join), lastSynced);
     }
 
-    /// A copy that is begun again keeps its epoch, so that joins which come to nothing do not make the
-    /// primary seem behind.
-    private static long lastEpoch(DurableRecord theirs, SyncMode sync) {
-        return theirs.epoch() - (sync == SyncMode.FULL && theirs.standing() == Standing.INCONSISTENT ? 1 : 0);
+    /// Whether a primary that reconnects automatically may also resynchronise after its own crash. A disk
+    /// that is new, or was restored to an older state, is copied only on an operator's order.
+    private static boolean mayResyncAtStart(Transition t, Plan plan, Message.Known known) {
+        return (plan.purpose() == Purpose.START || plan.purpose() == Purpose.RESIZE)
+                && plan.sync() == SyncMode.UNSPECIFIED
+                && t.settings.rejoins()
+                && t.node.knowsDisk()
+                && t.node.record.isPresent()
+                && !StartDecision.isBehind(t.record(), known.record());
     }
 
-    /// Whether somebody could still be granted what this side would give up by joining: a peer that
-    /// is copied to gives up its own claim to the same history, but no other one does.
-    private static boolean leavesAnotherFree(Turn turn, SyncMode sync, Optional<DurableRecord> theirs) {
-        if (!turn.settings.arbitrated() || turn.record().isEmpty()) {
-            return false;
+    private static Optional<String> obstacle(
+            Transition t, Purpose purpose, SyncMode sync, boolean force, Message.Known known, JoinDecision decision) {
+        Optional<ModeChoice> theirs = known.details().map(Message.Details::mode);
+        if (theirs.isPresent() && !t.settings.mode().isCompatibleWith(theirs.get())) {
+            return Optional.of("this node runs in %s mode and its peer in %s mode; give both the same --mode"
+                    .formatted(
+                            t.settings.mode().mode().label(),
+                            theirs.get().mode().label()));
         }
-        DurableRecord ours = turn.ours();
-        return sync == SyncMode.NONE
-                || (ours.isShared()
-                        && theirs.filter(it -> it.identity().contains(ours.identity()))
-                                .isEmpty());
+        if (t.node.diskFailure.isPresent()) {
+            return t.node.error();
+        }
+        if (purpose == Purpose.TAKEOVER) {
+            return hasJustLeft(t, known)
+                    ? Optional.empty()
+                    : Optional.of("the former primary has changed since the switchover");
+        }
+        if (!force && leavesAnotherClaim(t, sync, known.record())) {
+            return Optional.of("the arbiter may promote another disk in place of this one; pass --sync full with the"
+                    + " secondary that this disk had, or --force if there is no other");
+        }
+        if (!(decision instanceof JoinDecision.Refuse refuse)) {
+            return Optional.empty();
+        }
+        t.peer.splitBrain = refuse.splitBrain();
+        boolean unknown = t.settings.rejoins() && t.node.record.isPresent() && !t.node.knowsDisk();
+        return Optional.of(unknown ? refuse.reason() + "; " + Advice.UNKNOWN_DISK : refuse.reason());
     }
 
-    /// Whether the disks differ in nothing but what this side has noted. A host that was rolled
-    /// back is behind.
-    private static boolean mayLackOnlyWhatWasNoted(Turn turn, Message.Known known) {
-        if (!known.sameDisk() || turn.wholeIn.isEmpty() || known.record().isEmpty()) {
-            return false;
-        }
-        DurableRecord theirs = known.record().get();
-        return followed(turn, turn.wholeIn.get(), theirs)
-                || known.diverged()
-                        .filter(it -> led(turn, it.wholeIn(), theirs))
+    /// Whether the peer is the primary that this node has just taken over from, unchanged.
+    private static boolean hasJustLeft(Transition t, Message.Known known) {
+        return known.sameDisk()
+                && known.record()
+                        .filter(it -> it.standing() == Standing.PAIRED
+                                && !it.open()
+                                && it.epoch() + 1 == t.record().epoch())
+                        .filter(it -> it.identity()
+                                .generation()
+                                .equals(t.record().identity().ancestors().getFirst()))
                         .isPresent();
     }
 
-    /// Whether this is the secondary that was last known to be whole, or half a copy made since. A
-    /// former primary that stopped cleanly is one too.
-    private static boolean followed(Turn turn, Nonce wholeIn, DurableRecord theirs) {
-        boolean ended = theirs.standing() == Standing.PAIRED && !theirs.open();
-        return (theirs.role() == Role.SECONDARY || ended)
-                && turn.ours()
+    private static void learn(Transition t, Message.Known known) {
+        t.peer.tracksOwner = known.details().isPresent();
+        t.peer.heartbeatTimeoutNanos =
+                known.details().map(Message.Details::heartbeatTimeoutNanos).orElse(Timing.HEARTBEAT_TIMEOUT_NANOS);
+        t.node.owner = Ownership.newer(t.node.owner, known.details().flatMap(Message.Details::owner));
+        if (t.settings.mode().source() == ModeChoice.Source.PEER) {
+            t.node.mode = known.details()
+                    .map(Message.Details::mode)
+                    .orElse(t.settings.mode())
+                    .mode();
+        }
+    }
+
+    private static Identity nextIdentity(Transition t, JoinDecision decision, SyncMode sync, Message.Known known) {
+        // A resync that begins again keeps its epoch, so that failed joins do not make the primary seem behind.
+        long theirs = known.record()
+                .map(it -> it.epoch() - (sync == SyncMode.FULL && it.standing() == Standing.INCONSISTENT ? 1 : 0))
+                .orElse(0L);
+        Identity identity = decision instanceof JoinDecision.Resume ? t.record().identity() : t.branch(t.random());
+        return identity.at(1 + Math.max(t.node.epoch(), theirs));
+    }
+
+    /// Whether a third disk could still claim the history that this node would give up by joining. A peer
+    /// that is resynchronised gives up its own claim to that history, but no other disk does.
+    private static boolean leavesAnotherClaim(Transition t, SyncMode sync, Optional<DurableRecord> theirs) {
+        if (!t.settings.arbitrated() || t.node.record.isEmpty()) {
+            return false;
+        }
+        // After a switchover whose join failed, the generation is new and no other disk has it.
+        boolean isOwnPeer = theirs.map(DurableRecord::identity)
+                .filter(it ->
+                        it.contains(t.record().identity()) || t.peer.lastSynced.equals(Optional.of(it.generation())))
+                .isPresent();
+        return sync == SyncMode.NONE || (t.sharesHistory() && !isOwnPeer);
+    }
+
+    /// Whether the disks differ only in what the write-intent bitmaps of the two nodes record.
+    private static boolean differsOnlyInBitmap(Transition t, Message.Known known) {
+        if (!known.sameDisk() || t.peer.lastSynced.isEmpty() || known.record().isEmpty()) {
+            return false;
+        }
+        DurableRecord theirs = known.record().get();
+        return wasSecondary(t, t.peer.lastSynced.get(), theirs)
+                || known.diverged()
+                        .filter(it -> wasPrimary(t, it.lastSynced(), theirs))
+                        .isPresent();
+    }
+
+    /// Whether the peer is the secondary that was last in sync, an unfinished resync of it, or a former
+    /// primary that stopped cleanly. A host that was restored to an older state has a lower epoch.
+    private static boolean wasSecondary(Transition t, Nonce lastSynced, DurableRecord theirs) {
+        boolean left = theirs.standing() == Standing.PAIRED && !theirs.open();
+        // The outdated peer of a promoted node is its former primary, which has writes of its own.
+        boolean demoted = theirs.standing() == Standing.STALE
+                && theirs.open()
+                && t.record().standing() == Standing.PROMOTED;
+        return ((theirs.role() == Role.SECONDARY && !demoted) || left)
+                && t.record()
                         .identity()
-                        .containsSince(wholeIn, theirs.identity().generation())
-                && theirs.epoch() >= turn.ours().epoch();
+                        .containsSince(lastSynced, theirs.identity().generation())
+                && theirs.epoch() >= t.record().epoch();
     }
 
-    /// Whether this is the primary that this side followed until it was promoted.
-    private static boolean led(Turn turn, Nonce weWereWholeIn, DurableRecord theirs) {
-        return theirs.role() == Role.PRIMARY
-                && theirs.identity().containsSince(weWereWholeIn, turn.wholeIn.orElseThrow())
-                && turn.ours().epoch() >= theirs.epoch();
+    /// Whether the peer is the primary that this node replicated until it was promoted.
+    private static boolean wasPrimary(Transition t, Nonce theirLastSynced, DurableRecord theirs) {
+        return (theirs.role() == Role.PRIMARY || theirs.standing() == Standing.STALE)
+                && theirs.identity().containsSince(theirLastSynced, t.peer.lastSynced.orElseThrow())
+                && t.record().epoch() >= theirs.epoch()
+                && (theirs.role() == Role.PRIMARY || t.record().epoch() <= theirs.epoch() + 1);
     }
 
-    private static Identity branch(Turn turn) {
-        Nonce generation = turn.fresh();
-        return turn.record()
-                .map(record -> record.identity().branch(generation))
-                .orElseGet(() -> Identity.first(generation));
+    private static void attach(Transition t, Operation.Joining operation, Nonce session) {
+        if (t.node.role == Role.SECONDARY) {
+            t.changeRole(Role.PRIMARY, RoleChange.START, "this node was the primary when the pair was stopped");
+            t.act(new Action.DropBuffers());
+            t.act(new Action.ShutGuest());
+        }
+        t.peer.session = Optional.of(session);
+        t.peer.lastSynced = operation.lastSynced();
+        t.peer.splitBrain = false;
+        t.node.diskIdentity = DiskIdentity.SAME;
+        t.node.error = Optional.empty();
+        t.heard();
+        t.node.operation = operation.at(Stage.ATTACHING, t.start(ticket -> new Action.Attach(ticket, session)));
     }
 
-    static void advance(Turn turn, Job.Joining job) {
-        boolean full = job.sync() == SyncMode.FULL;
-        switch (job.stage()) {
+    private static void advance(Transition t, Operation.Joining operation) {
+        boolean full = operation.join().orElseThrow().sync() == SyncMode.FULL;
+        switch (operation.stage()) {
             case ATTACHING -> {
                 long ticket = full
-                        ? turn.store(record(turn, job, Standing.ALONE))
-                        : turn.storeWhole(record(turn, job, Standing.PAIRED));
-                advance(turn, job, Stage.STORING, ticket, job.join());
+                        ? t.store(record(t, operation, Standing.ALONE))
+                        : t.storeInSync(record(t, operation, Standing.PAIRED));
+                t.node.operation = operation.at(Stage.STORING, ticket);
             }
             case STORING -> {
-                turn.become(full ? State.SYNCING : State.RUNNING, full ? "joined; the copy begins" : "joined");
-                turn.act(new Action.OpenGuest());
-                if (full) {
-                    turn.act(new Action.StartCopy(turn.wholeIn.isPresent()));
+                if (full && t.node.diskFailure.isPresent()) {
+                    abandon(t, operation, t.node.error().orElseThrow());
+                    return;
                 }
-                ready(turn, job);
+                boolean partial = t.peer.lastSynced.isPresent();
+                t.become(
+                        full ? State.SYNCING : State.RUNNING,
+                        !full ? "connected" : partial ? "partial resync" : "full resync");
+                t.act(new Action.OpenGuest());
+                if (full) {
+                    t.act(new Action.StartCopy(partial));
+                }
+                t.idle();
+                t.accept(operation.requester());
+                if (operation.plan().purpose() == Purpose.START) {
+                    t.act(new Action.Ready());
+                }
             }
-            case DOUBTING -> abandon(turn, job, turn.error.orElseThrow());
-            case ASKING, JOINING -> {}
+            case DOUBTING -> abandon(t, operation, t.node.error.orElseThrow());
+            case QUERYING, JOINING -> {}
         }
     }
 
-    private static DurableRecord record(Turn turn, Job.Joining job, Standing standing) {
-        Identity identity = job.join().orElseThrow().identity();
-        return new DurableRecord(standing, identity, true, turn.settings.volatileBuffers());
+    private static DurableRecord record(Transition t, Operation.Joining operation, Standing standing) {
+        return new DurableRecord(
+                standing, operation.join().orElseThrow().identity(), true, t.settings.volatileBuffers());
     }
 
-    private static void ready(Turn turn, Job.Joining job) {
-        turn.idle();
-        if (job.request().isPresent()) {
-            turn.accept(job.request().get());
-        } else {
-            turn.act(new Action.Ready());
+    private static void refused(Transition t, Operation.Joining operation, Refusal refusal) {
+        if (operation.plan().purpose() != Purpose.RESYNC || !PrimarySide.yieldsTo(t, refusal)) {
+            abandon(t, operation, refusal.reason());
         }
     }
 
-    /// The secondary cannot be reached: a side that leads in its own right may serve without it.
-    static void unreachable(Turn turn, Job.Joining job, String reason) {
-        boolean atStart = job.request().isEmpty() && job.stage() == Stage.ASKING;
-        if (atStart
-                && job.sync() == SyncMode.UNSPECIFIED
-                && StartDecision.decide(turn.record(), Role.PRIMARY, job.force())
-                        instanceof StartDecision.Join(boolean alone)
-                && alone) {
-            turn.act(new Action.Ready());
+    private static void unreachable(Transition t, Operation.Joining operation, String reason) {
+        Plan plan = operation.plan();
+        boolean starting = plan.purpose() == Purpose.START;
+        if (starting
+                && operation.stage() == Stage.QUERYING
+                && plan.sync() == SyncMode.UNSPECIFIED
+                && mayServeAlone(t, plan.force())) {
+            t.act(new Action.Ready());
             PrimarySide.goAlone(
-                    turn, "serving alone: " + reason, job.force() ? Claim.Terms.IN_ANY_CASE : Claim.Terms.UNLESS_TAKEN);
-        } else if (job.stage() == Stage.JOINING && job.sync() == SyncMode.NONE) {
-            // The secondary may follow this history by now, and would seem the newer side to a
-            // primary that has no record of it. Half a copy never does.
-            turn.error = Optional.of(reason);
-            turn.wholeIn = job.wholeIn();
-            long ticket = turn.store(record(turn, job, Standing.PAIRED));
-            advance(turn, job, Stage.DOUBTING, ticket, job.join());
+                    t, "serving alone: " + reason, plan.force() ? Claim.Terms.IN_ANY_CASE : Claim.Terms.UNLESS_TAKEN);
+        } else if (starting && operation.stage() == Stage.JOINING && plan.sync() == SyncMode.NONE) {
+            // The secondary may hold the new history by now, and would seem newer to a primary without a record of it.
+            t.node.error = Optional.of(reason);
+            t.peer.lastSynced = operation.lastSynced();
+            t.node.operation = operation.at(Stage.DOUBTING, t.store(record(t, operation, Standing.PAIRED)));
         } else {
-            abandon(turn, job, reason);
+            abandon(t, operation, reason);
         }
     }
 
-    /// The attempt is over. A process that has nothing else to do ends; a running side goes back to
-    /// what it was, alone.
-    static void abandon(Turn turn, Job.Joining job, String reason) {
-        boolean agreed = turn.session.isPresent();
-        if (agreed) {
-            PrimarySide.dropRemote(turn, reason);
-        }
-        turn.idle();
-        if (job.request().isEmpty()) {
-            turn.act(new Action.Exit(Optional.of(reason)));
-            return;
-        }
-        if (job.request().get() == Job.OWN_REQUEST) {
-            turn.report(reason);
-        } else {
-            turn.refuse(job.request().get(), reason);
-        }
-        if ((turn.ours().standing() == Standing.ALONE || turn.settings.rejoins()) && !agreed) {
-            turn.telling = Optional.of(new Node.Telling(0, turn.nanos, false));
-        }
+    private static boolean mayServeAlone(Transition t, boolean force) {
+        StoredState stored = new StoredState(t.node.record, t.node.diskIdentity, t.peer.lastSynced);
+        return StartDecision.decide(stored, Optional.of(Role.PRIMARY), force).equals(new StartDecision.Join(true));
     }
 
-    private static void advance(Turn turn, Job.Joining job, Stage stage, long ticket, Optional<Message.Join> join) {
-        turn.job = new Job.Joining(
-                stage, ticket, job.request(), job.sync(), job.force(), job.session(), join, job.wholeIn());
+    /// Ends a join that has failed.
+    static void abandon(Transition t, Operation.Joining operation, String reason) {
+        boolean accepted = t.peer.session.isPresent();
+        if (accepted) {
+            PrimarySide.dropRemote(t, reason);
+        }
+        t.abort(reason);
+        switch (operation.plan().purpose()) {
+            case START -> t.act(new Action.Exit(Optional.of(reason)));
+            case RESYNC -> {
+                if (operation.requester().equals(Requester.SELF)) {
+                    t.report(reason);
+                }
+                if ((t.record().standing() == Standing.ALONE || t.settings.rejoins()) && !accepted) {
+                    t.peer.outdateNotice = Optional.of(PeerState.Attempt.waiting(t.nanos));
+                }
+            }
+            case RESUME, TAKEOVER, RESIZE -> {
+                t.peer.resumeFailed = true;
+                if (t.node.role == Role.PRIMARY) {
+                    t.node.error = Optional.of(reason);
+                    PrimarySide.continueOrHold(t, reason);
+                }
+            }
+        }
     }
 }

@@ -1,129 +1,148 @@
 package dev.lockstep.colo.machine;
 
-import java.util.List;
 import java.util.Optional;
 
-/// Starts and steps a side. Functions only.
+/// The entry points of the state machine. All are pure functions.
 public final class Machine {
     private Machine() {}
 
-    /// The first step of a primary that may ask its secondary to join.
-    public static Step startPrimary(
+    /// Returns the first step of a node.
+    ///
+    /// @param decision the outcome of [StartDecision#decide], which is not a refusal
+    /// @param sync what `colo primary` was told about the two disks
+    /// @param incarnation a random number that identifies the process
+    public static Step start(
+            StartDecision decision,
             Settings settings,
-            Optional<DurableRecord> stored,
+            StoredState stored,
             SyncMode sync,
             boolean force,
             Nonce incarnation,
-            Moment now) {
-        Node node = blank(Role.PRIMARY, State.WAITING, settings, stored, incarnation, now);
-        Turn turn = new Turn(node, now);
-        PrimarySide.join(turn, Optional.empty(), sync, force);
-        return turn.end();
+            StepInput input) {
+        Role role = decision instanceof StartDecision.Follow ? Role.SECONDARY : Role.PRIMARY;
+        State state = switch (decision) {
+            case StartDecision.Follow follow -> follow.state();
+            case StartDecision.ServeOn serveOn -> serveOn.state();
+            case StartDecision.Join _ -> State.WAITING;
+            case StartDecision.Refuse refuse -> throw new IllegalArgumentException(refuse.reason());
+        };
+        Transition t =
+                new Transition(new ReplicaState(settings, incarnation, role, state, stored, input.nanos()), input);
+        switch (decision) {
+            case StartDecision.Follow _ -> startSecondary(t, force);
+            case StartDecision.ServeOn _ -> startPromoted(t);
+            default -> Joining.begin(t, Operation.Joining.Purpose.START, Requester.SELF, sync, force);
+        }
+        return t.end();
     }
 
-    /// The first step of a secondary that waits for a primary.
-    public static Step startSecondary(
-            StartDecision.Follow decision,
-            Settings settings,
-            Optional<DurableRecord> stored,
-            boolean force,
-            Nonce incarnation,
-            Moment now) {
-        Node node = blank(Role.SECONDARY, decision.state(), settings, stored, incarnation, now);
-        Turn turn = new Turn(node, now);
-        turn.yields = force;
-        turn.restarted = stored.map(DurableRecord::open).orElse(false);
-        turn.keepsState = stored.filter(record -> record.standing() == Standing.INCONSISTENT)
-                .filter(record -> !record.volatileBuffers())
+    private static void startSecondary(Transition t, boolean force) {
+        Optional<DurableRecord> stored = t.node.record;
+        t.node.allowOverwrite = force;
+        t.node.restarted = stored.map(DurableRecord::open).orElse(false);
+        t.node.hasPreSyncSnapshot = stored.filter(it -> it.standing() == Standing.INCONSISTENT && !it.volatileBuffers())
                 .isPresent();
-        if (stored.isPresent() && stored.get().role() == Role.PRIMARY && !force && !settings.rejoins()) {
-            turn.act(new Action.Warn(Advice.LED));
-        }
-        turn.act(new Action.OpenGuest());
-        turn.act(new Action.Ready());
-        return turn.end();
-    }
-
-    /// The first step of a side that a failover made the primary before this process started.
-    public static Step startPromoted(
-            StartDecision.ServeOn decision, Settings settings, DurableRecord stored, Nonce incarnation, Moment now) {
-        Node node = blank(Role.PRIMARY, decision.state(), settings, Optional.of(stored), incarnation, now);
-        Turn turn = new Turn(node, now);
-        if (decision.state() == State.FAILING_OVER) {
-            Promotion.commit(turn);
-        } else {
-            // A crash may have come between the record and the end of the buffers.
-            turn.act(new Action.DropBuffers());
-            if (settings.rejoins()) {
-                PrimarySide.seekPeer(turn);
+        if (stored.filter(it -> it.role() == Role.PRIMARY).isPresent()) {
+            t.node.guestsBarred = t.settings.negotiates();
+            if (!force && !t.settings.negotiates()) {
+                t.warn(Advice.WAS_PRIMARY);
             }
         }
-        turn.act(new Action.OpenGuest());
-        turn.act(new Action.Ready());
-        return turn.end();
+        t.act(new Action.OpenGuest());
+        t.act(new Action.Ready());
+        RoleNegotiation.probe(t);
     }
 
-    /// What becomes of a node when something happens.
-    public static Step step(Node node, Event event, Moment now) {
-        Turn turn = new Turn(node, now);
-        handle(turn, event);
-        // Each once: a stop that waits for the primary to leave is deferred again.
-        for (int left = turn.deferred.size(); left > 0 && turn.isIdle(); left--) {
-            handle(turn, turn.deferred.removeFirst());
+    private static void startPromoted(Transition t) {
+        if (t.node.state == State.FAILING_OVER) {
+            Promotion.commit(t);
+        } else {
+            // A crash may have come between the record and the release of the buffers.
+            t.act(new Action.DropBuffers());
+            if (t.settings.negotiates()) {
+                RoleNegotiation.confirmSolePrimary(t);
+                return;
+            }
+            if (t.settings.rejoins()) {
+                PrimarySide.seekPeer(t);
+            }
         }
-        return turn.end();
+        t.act(new Action.OpenGuest());
+        t.act(new Action.Ready());
     }
 
-    private static void handle(Turn turn, Event event) {
+    /// Returns the next state and the actions for an event.
+    public static Step step(ReplicaState node, Event event, StepInput input) {
+        Transition t = new Transition(node, input);
+        handle(t, event);
+        // Each deferred event is handled once: a stop that waits for the primary to leave is deferred again.
+        for (int left = t.node.deferred.size(); left > 0 && t.node.isIdle(); left--) {
+            handle(t, t.takeDeferred());
+        }
+        VolumeOwnership.replicate(t);
+        return t.end();
+    }
+
+    private static void handle(Transition t, Event event) {
         if (event instanceof Event.Stored stored) {
-            turn.stored(stored.record());
+            t.node.durable = Optional.of(stored.record());
         }
-        if (turn.state() == State.FAILED) {
-            refuseFailed(turn, event);
-        } else if (turn.job instanceof Job.Promoting job && Promotion.concerns(job, event)) {
-            Promotion.advance(turn, job, event);
-        } else if (turn.role == Role.PRIMARY) {
-            PrimarySide.handle(turn, event);
-        } else {
-            SecondarySide.handle(turn, event);
+        if (event instanceof Event.Clients(boolean present)) {
+            t.node.hasClients = present;
+            t.node.hadGuest |= present && t.node.role == Role.SECONDARY;
+        } else if (t.node.state == State.FAILED) {
+            rejectAsFailed(t, event);
+        } else if (event instanceof Event.Failed failed && failed.source() == Event.FailureSource.STATE_FILE) {
+            LocalFailure.stateFileFailed(t, failed.reason());
+        } else if (!LocalFailure.handle(t, event)
+                && !VolumeOwnership.handle(t, event)
+                && !RoleNegotiation.handle(t, event)
+                && !Demotion.handle(t, event)
+                && !Promotion.handle(t, event)
+                && !Joining.handle(t, event)
+                && !Leaving.handle(t, event)) {
+            switch (t.node.role) {
+                case PRIMARY -> PrimarySide.handle(t, event);
+                case SECONDARY -> SecondarySide.handle(t, event);
+            }
         }
     }
 
-    private static void refuseFailed(Turn turn, Event event) {
-        String reason = "this side has failed: " + turn.error.orElse("unknown");
+    private static void rejectAsFailed(Transition t, Event event) {
+        String reason = "this node has failed: " + t.node.error.orElseThrow();
         switch (event) {
-            case Event.Asks(long request, Order.Quit quit) -> {
-                turn.accept(request);
-                turn.act(new Action.Exit(Optional.of(reason)));
+            case Event.OperatorCommand(long request, Order.Quit _) -> {
+                t.accept(new Requester.Operator(request));
+                t.act(new Action.Exit(Optional.of(reason)));
             }
-            case Event.Asks asks -> turn.refuse(asks.request(), reason);
-            case Event.Asked asked -> turn.act(new Action.Refuse(asked.call(), reason));
+            case Event.OperatorCommand command -> t.reject(new Requester.Operator(command.request()), reason);
+            case Event.PeerRequest request ->
+                t.reject(new Requester.Peer(request.call()), new Refusal(Refusal.Code.DISK_FAILED, reason));
             default -> {}
         }
     }
 
-    private static Node blank(
-            Role role, State state, Settings settings, Optional<DurableRecord> stored, Nonce incarnation, Moment now) {
-        return new Node(
-                role,
-                state,
-                settings,
-                incarnation,
-                stored,
-                stored,
-                Optional.empty(),
-                new Node.Liveness(false, false, now.nanos(), now.nanos()),
-                false,
-                false,
-                false,
-                false,
-                stored.flatMap(_ -> settings.wholeIn()).filter(_ -> settings.sameDisk()),
-                now.nanos(),
-                Optional.empty(),
-                new Job.Idle(),
-                List.of(),
-                Optional.empty(),
-                Optional.empty(),
-                0);
+    /// Whether an event is the outcome of the long action or the call with this ticket.
+    static boolean ends(long ticket, Event event) {
+        return ticket != 0
+                && switch (event) {
+                    case Event.Done done -> done.ticket() == ticket;
+                    case Event.Stored stored -> stored.ticket() == ticket;
+                    case Event.Failed failed -> failed.ticket() == ticket;
+                    case Event.Replied replied -> replied.call() == ticket;
+                    case Event.Refused refused -> refused.call() == ticket;
+                    case Event.Unreachable unreachable -> unreachable.call() == ticket;
+                    default -> false;
+                };
+    }
+
+    /// Returns why a long action or a call failed; empty if the event reports success.
+    static Optional<String> failure(Event outcome) {
+        return switch (outcome) {
+            case Event.Failed failed -> Optional.of(failed.reason());
+            case Event.Refused refused -> Optional.of(refused.refusal().reason());
+            case Event.Unreachable unreachable -> Optional.of(unreachable.reason());
+            default -> Optional.empty();
+        };
     }
 }

@@ -2,40 +2,54 @@ package dev.lockstep.colo.machine;
 
 import java.util.Optional;
 
-/// What a primary asks of its secondary over the link, and what it is told.
+/// The requests and replies between the two nodes.
 ///
-/// Each request is one monitor command of the secondary, `colo-*`. It may arrive late, twice, or
-/// never; what makes that harmless is the session or generation that it carries.
+/// Each request is one command of the peer's monitor. It may arrive late, twice or never; the session,
+/// generation or epoch that it carries makes that harmless.
 public sealed interface Message {
-    /// Asked by the primary.
+    /// A request.
     sealed interface Request extends Message {}
 
-    /// Answered by the secondary. A refusal is no reply: see [Action.Refuse] and [Event.Refused].
+    /// A successful reply. A rejection is a [Refusal].
     sealed interface Reply extends Message {}
 
-    /// Who are you? (`colo-query-identity`)
-    record Query() implements Request {}
+    /// Asks for a secondary's record, answered by [Known].
+    ///
+    /// @param joining whether a [Join] is to follow, so that the link first checks sizes and addresses
+    record Query(boolean joining) implements Request {}
 
-    /// Answers [Query]. `yields` says that this side was started with `--force`, and gives up what
-    /// it holds; `sameDisk` that the record is known to be about the very disk that it has. Who
-    /// asks has taken note of `diverged` before it handles this.
+    /// A secondary's record.
+    ///
+    /// @param allowOverwrite whether the secondary was started with `--force`
+    /// @param sameDisk whether the record is known to describe the secondary's disk
+    /// @param diverged the secondary's write-intent bitmap, which the runtime of the asking node has merged
+    ///     into its own before the reply reaches the machine
+    /// @param details empty if the secondary runs a release without modes
     record Known(
             Optional<DurableRecord> record,
             Nonce incarnation,
-            boolean yields,
+            boolean allowOverwrite,
             boolean sameDisk,
-            Optional<Diverged> diverged)
+            Optional<Diverged> diverged,
+            Optional<Details> details)
             implements Reply {
-        /// The same with what the log of the disk says.
-        public Known with(Optional<Diverged> logged) {
-            return new Known(record, incarnation, yields, sameDisk, logged);
+        /// Returns this reply with the content of the write-intent bitmap.
+        public Known with(Optional<Diverged> bitmap) {
+            return new Known(record, incarnation, allowOverwrite, sameDisk, bitmap, details);
         }
     }
 
-    /// Begin this session. (`colo-join`)
+    /// The part of [Known] that releases with modes add.
     ///
-    /// `before` is the primary's record that the decision was made on, `incarnation` the process
-    /// that it was made with; `identity` and its epoch are what both sides store now.
+    /// @param wantsRole whether the secondary is up to date and has clients, so that a primary that has
+    ///     crashed should hand over to it
+    record Details(ModeChoice mode, long heartbeatTimeoutNanos, Optional<Ownership> owner, boolean wantsRole) {}
+
+    /// Begins a session, answered by [Joined].
+    ///
+    /// @param incarnation the process of the secondary that the decision was made for
+    /// @param before the primary's record that the decision was made on
+    /// @param identity what both nodes store
     record Join(
             Nonce session,
             Nonce incarnation,
@@ -45,25 +59,33 @@ public sealed interface Message {
             Identity identity)
             implements Request {}
 
-    /// Answers [Join]: the target is open for this session.
+    /// The target is open for the session.
     record Joined(Nonce session) implements Reply {}
 
-    /// Make everything written so far the checkpoint `epoch`; end a full sync if one is under way.
-    /// (`colo-checkpoint`)
+    /// Makes everything written so far the checkpoint `epoch`, and ends a resync. Answered by [Checkpointed].
     record Checkpoint(Nonce session, Nonce generation, long epoch) implements Request {}
 
-    /// Answers [Checkpoint].
+    /// The checkpoint is durable.
     record Checkpointed(long epoch) implements Reply {}
 
-    /// I went on without you: this is my history now. (`colo-peer-stale`)
-    record PeerStale(Identity identity) implements Request {}
-
-    /// Answers [PeerStale].
-    record Noted() implements Reply {}
-
-    /// I stop, and everything is flushed: a last checkpoint. (`colo-leave`)
+    /// Ends the session with a last checkpoint, answered by [Checkpointed].
     record Leave(Nonce session, Nonce generation, long epoch) implements Request {}
 
-    /// Answers [Leave].
-    record Left(long epoch) implements Reply {}
+    /// Notifies the peer that the sender has continued without it, under this identity.
+    record PeerStale(Identity identity) implements Request {}
+
+    /// Asks the secondary to become the primary. The sender has stopped serving this generation.
+    ///
+    /// @param epoch the highest epoch that the secondary can have from the sender's last session
+    /// @param clean whether the sender has left cleanly and waits to be joined as the secondary
+    record TakeOver(Nonce generation, long epoch, boolean clean) implements Request {}
+
+    /// Grows a disk of a secondary that is not connected.
+    record Grow(String disk, long bytes) implements Request {}
+
+    /// Replicates the ownership of the volume.
+    record SetOwner(Nonce session, Ownership owner) implements Request {}
+
+    /// The reply to a request that has no result.
+    record Acknowledged() implements Reply {}
 }

@@ -1,22 +1,36 @@
 package dev.lockstep.colo.machine;
 
-/// What an operator or a manager can ask of a side.
+/// A command of an operator, a manager or a client.
 public sealed interface Order {
-    /// Take a checkpoint now.
+    /// Takes a checkpoint.
     record Checkpoint() implements Order {}
 
-    /// The primary is fenced, the caller states: be the primary.
+    /// Promotes a secondary. The caller confirms that the primary is fenced.
     record Failover(FailoverTo to, boolean force) implements Order {}
 
-    /// The secondary is gone, the caller states: a primary goes on alone, even if told to stop.
+    /// Lets a primary continue without its peer. The caller confirms that the peer is gone.
     record GoAlone() implements Order {}
 
-    /// Copy everything to a new secondary while the guest runs. The link already points at it.
+    /// Resynchronises the secondary that the link points at, while the guest runs.
     record Resync(boolean force) implements Order {}
 
-    /// Stop cleanly.
+    /// Swaps the roles of a running pair.
+    record Switchover() implements Order {}
+
+    /// Grows a disk on both nodes.
     ///
-    /// @param latestNanos until when a secondary in a running pair waits for its primary to stop
-    ///     too: only a primary that leaves spares the two a copy
+    /// @param disk the disk's name; empty for the only one
+    /// @param zeroed whether the added range reads as zeroes; otherwise it is copied to the secondary
+    record Resize(String disk, long bytes, boolean zeroed) implements Order {}
+
+    /// Makes a client group the owner of the volume.
+    ///
+    /// @param heldTerm the term in which the group has been the owner; 0 if it never was
+    record Acquire(Nonce group, long heldTerm) implements Order {}
+
+    /// Stops the node cleanly.
+    ///
+    /// @param latestNanos until when the secondary of a running pair waits for its primary to stop too,
+    ///     which avoids a resync
     record Quit(long latestNanos) implements Order {}
 }

@@ -1,421 +1,312 @@
 package dev.lockstep.colo.machine;
 
-import dev.lockstep.colo.machine.Event.Culprit;
-import dev.lockstep.colo.machine.Job.Quitting;
+import dev.lockstep.colo.machine.Operation.Joining.Purpose;
 import java.util.Optional;
 
-/// The side that leads: it serves its guest, drives the secondary, and goes on alone without it.
+/// The primary's events: it serves its guest, drives the secondary, and continues alone when that is lost.
 final class PrimarySide {
     private PrimarySide() {}
 
-    static void handle(Turn turn, Event event) {
+    static void handle(Transition t, Event event) {
+        if (t.peer.outdateNotice
+                .filter(notice -> Machine.ends(notice.call(), event))
+                .isPresent()) {
+            notified(t, event);
+            return;
+        }
+        if (Machine.ends(t.node.operation.ticket(), event)) {
+            advance(t, event);
+            return;
+        }
         switch (event) {
-            case Event.Clock clock -> clock(turn);
-            case Event.Heard heard -> {
-                if (turn.session.equals(Optional.of(heard.session()))) {
-                    turn.heard();
-                }
-            }
-            case Event.Buffered(Nonce session, BufferUse use) -> {
-                if (turn.session.equals(Optional.of(session))) {
-                    Checkpoint.buffered(turn, use);
-                }
-            }
-            case Event.LinkLost lost -> lost(turn, lost.reason());
-            case Event.RemoteFailed failed -> lost(turn, failed.reason());
-            case Event.Stored stored -> done(turn, stored.ticket());
-            case Event.Done done -> done(turn, done.ticket());
-            case Event.Failed failed -> failed(turn, failed);
-            case Event.Replied replied -> replied(turn, replied);
-            case Event.Refused refused -> refused(turn, refused);
-            case Event.Unreachable unreachable -> unreachable(turn, unreachable);
-            case Event.Copied copied -> Checkpoint.endSync(turn);
-            case Event.Asked asked -> asked(turn, asked);
-            case Event.Asks asks -> asks(turn, asks);
-            case Event.GuestWrote ignored -> {}
-            case Event.Filling ignored -> {}
+            case Event.Clock _ -> clock(t);
+            case Event.Heard(Nonce session) when isCurrent(t, session) -> t.heard();
+            case Event.Confirmed(Nonce session, long sentNanos)
+            when isCurrent(t, session) -> t.peer.confirmedNanos = sentNanos;
+            case Event.Buffered(Nonce session, BufferUse use) when isCurrent(t, session) -> Checkpoint.buffered(t, use);
+            case Event.LinkLost(String reason) -> lost(t, reason);
+            // A secondary closes the target's connection before it answers the request to leave.
+            case Event.RemoteFailed(String reason) when !isLeaving(t) -> lost(t, reason);
+            case Event.Copied _ -> Checkpoint.endResync(t);
+            case Event.PeerRequest request -> answer(t, new Requester.Peer(request.call()), request);
+            case Event.OperatorCommand command -> obey(t, command);
+            default -> {}
         }
     }
 
-    static void join(Turn turn, Optional<Long> request, SyncMode sync, boolean force) {
-        Joining.begin(turn, request, sync, force);
+    private static boolean isCurrent(Transition t, Nonce session) {
+        return t.peer.session.equals(Optional.of(session));
     }
 
-    /// The secondary is lost. Nothing that it lacks is acknowledged until its staleness is stored.
-    static void lost(Turn turn, String reason) {
-        if (turn.job instanceof Job.Joining job) {
-            Joining.abandon(turn, job, reason);
+    private static boolean isLeaving(Transition t) {
+        return t.node.operation instanceof Operation.Leaving leaving && leaving.stage() == Operation.Leaving.Stage.SENT;
+    }
+
+    private static void advance(Transition t, Event outcome) {
+        switch (t.node.operation) {
+            case Operation.Checkpointing operation -> Checkpoint.advance(t, operation, outcome);
+            case Operation.Claiming(long _, boolean forced)
+            when outcome instanceof Event.Failed failed && !forced -> unclaimed(t, failed);
+            case Operation.Claiming _ -> branch(t);
+            case Operation.Degrading _ -> {
+                t.act(new Action.OpenGuest());
+                seekPeer(t);
+                t.idle();
+            }
+            default -> {}
+        }
+    }
+
+    /// Handles the loss of the secondary. Nothing that it lacks is acknowledged until that is stored.
+    static void lost(Transition t, String reason) {
+        if (t.peer.session.isEmpty()) {
             return;
         }
-        if (turn.session.isEmpty()) {
-            return;
+        if (t.node.operation instanceof Operation.Joining operation) {
+            Joining.abandon(t, operation, reason);
+        } else if (endOperation(t, reason)) {
+            continueOrHold(t, reason);
         }
-        boolean hold = turn.ours().standing() != Standing.ALONE && turn.settings.onPeerLoss() == OnPeerLoss.STOP;
-        lose(turn, reason, hold || turn.settings.waitsForPeer());
     }
 
-    private static void lose(Turn turn, String reason, boolean hold) {
-        dropRemote(turn, reason);
-        switch (turn.job) {
-            case Quitting job
-            when job.stage() == Quitting.Stage.DRAINING -> {
-                // What the drain waits for must be decided first; then the stop begins anew.
-                turn.deferred.addFirst(new Event.Asks(job.request(), new Order.Quit(turn.nanos)));
+    /// Drops the secondary and ends the operation. Returns false if the node is stopping instead.
+    private static boolean endOperation(Transition t, String reason) {
+        dropRemote(t, reason);
+        if (t.node.operation instanceof Operation.Leaving operation && Leaving.continuesAlone(t, operation, reason)) {
+            return false;
+        }
+        if (t.node.operation instanceof Operation.Checkpointing operation) {
+            Checkpoint.abandon(t, operation, reason);
+        }
+        t.idle();
+        return true;
+    }
+
+    /// Continues without the peer, or holds the guest's writes where the policy or a failed disk requires that.
+    static void continueOrHold(Transition t, String reason) {
+        boolean stops = t.settings.waitsForPeer()
+                || (t.record().standing() != Standing.ALONE && t.settings.onPeerLoss() == OnPeerLoss.STOP);
+        // With a failed disk the secondary has the better copy, which must stay eligible for promotion.
+        if (stops || (t.node.diskFailure.isPresent() && t.sharesHistory())) {
+            t.degradeTo(State.DEGRADED, "the guest's writes are held: " + reason);
+            t.act(new Action.OpenGuest());
+        } else {
+            goAlone(t, reason, Claim.Terms.UNLESS_TAKEN);
+        }
+    }
+
+    static void dropRemote(Transition t, String reason) {
+        t.node.error = Optional.of(reason);
+        endSession(t, reason);
+    }
+
+    static void endSession(Transition t, String reason) {
+        t.peer.session = Optional.empty();
+        t.peer.connected = false;
+        t.peer.buffers = Optional.empty();
+        t.act(new Action.FailRemote(reason));
+    }
+
+    /// Continues without the peer, after asking the arbiter if there is one.
+    static void goAlone(Transition t, String reason, Claim.Terms terms) {
+        t.degradeTo(State.DEGRADED, reason);
+        if (t.settings.arbitrated() && t.sharesHistory()) {
+            t.node.operation = new Operation.Claiming(t.claim(terms), terms == Claim.Terms.IN_ANY_CASE);
+        } else {
+            branch(t);
+        }
+    }
+
+    private static void unclaimed(Transition t, Event.Failed failed) {
+        if (failed.source() == Event.FailureSource.PEER_PROMOTED) {
+            Demotion.depose(t, failed.reason());
+        } else {
+            t.report("the guest's requests are held: " + failed.reason());
+            t.act(new Action.OpenGuest());
+            t.idle();
+        }
+    }
+
+    /// Begins a generation that the peer does not share. It is durable before any of its writes is acknowledged.
+    private static void branch(Transition t) {
+        // A node that waits for its peer continues alone only on an operator's order, as after a failover.
+        Standing standing = t.settings.waitsForPeer() ? Standing.PROMOTED : Standing.ALONE;
+        DurableRecord record = new DurableRecord(standing, t.branch(t.random()), true, t.settings.volatileBuffers());
+        t.node.operation = new Operation.Degrading(t.store(record));
+    }
+
+    private static void clock(Transition t) {
+        if (t.heartbeatExpires()) {
+            lost(t, t.silence("secondary"));
+        } else if (t.node.operation instanceof Operation.Checkpointing operation) {
+            Checkpoint.clock(t, operation);
+        } else if (!t.node.isIdle()) {
+            return;
+        } else if (t.node.state == State.FAILING_OVER) {
+            Promotion.commit(t);
+        } else if (t.node.state == State.RUNNING) {
+            Checkpoint.beginIfDue(t);
+        } else if (mayRejoin(t)) {
+            Joining.begin(t, Purpose.RESYNC, Requester.SELF, SyncMode.FULL, false);
+        } else if (t.settings.onPeerLoss() == OnPeerLoss.CONTINUE
+                && t.node.holdsWrites()
+                && t.node.diskFailure.isEmpty()) {
+            goAlone(t, "continuing without the peer", Claim.Terms.UNLESS_TAKEN);
+        } else {
+            notifyPeer(t);
+        }
+    }
+
+    /// Whether a lost peer is to be resynchronised automatically now. A disk that has failed, or may have
+    /// replaced another, is never the source. A peer that was just lost or rejected a join gets some time,
+    /// because its fault may recur.
+    private static boolean mayRejoin(Transition t) {
+        Optional<PeerState.Attempt> notice = t.peer.outdateNotice;
+        long lastNanos =
+                notice.map(it -> it.refused() ? it.triedNanos() : t.nanos).orElse(t.peer.heardNanos);
+        boolean reached = notice.map(PeerState.Attempt::refused).orElse(true);
+        return t.settings.rejoins()
+                && t.node.state == State.DEGRADED
+                && t.node.knowsDisk()
+                && t.node.diskFailure.isEmpty()
+                && ((reached && t.node.error.isEmpty()) || t.nanos - lastNanos >= Timing.REJOIN_NANOS);
+    }
+
+    /// Begins to notify the peer that it is outdated, as soon as it can be reached.
+    static void seekPeer(Transition t) {
+        t.peer.outdateNotice = Optional.of(PeerState.Attempt.waiting(t.nanos - Timing.RETRY_NANOS));
+    }
+
+    private static void notifyPeer(Transition t) {
+        boolean due = t.peer.outdateNotice
+                .filter(it -> !it.refused() && it.call() == 0 && t.nanos - it.triedNanos() >= Timing.RETRY_NANOS)
+                .isPresent();
+        if (due && t.node.state == State.DEGRADED) {
+            long call = t.send(new Message.PeerStale(t.record().identity()));
+            t.peer.outdateNotice = Optional.of(new PeerState.Attempt(call, t.nanos, false));
+        }
+    }
+
+    private static void notified(Transition t, Event outcome) {
+        if (outcome instanceof Event.Refused(long _, Refusal refusal)) {
+            t.peer.outdateNotice = Optional.of(new PeerState.Attempt(0, t.nanos, true));
+            t.peer.splitBrain |= refusal.code() == Refusal.Code.SPLIT_BRAIN;
+            // A node that reconnects automatically reports the outcome of its next join instead.
+            if (!yieldsTo(t, refusal) && (!t.settings.rejoins() || t.peer.splitBrain)) {
+                t.report(refusal.reason());
             }
-            case Quitting job -> {
-                // Both disks were flushed under a shut guest: still a clean stop of this side.
-                storeClean(turn, job);
+        } else {
+            t.peer.outdateNotice = outcome instanceof Event.Replied
+                    ? Optional.empty()
+                    : Optional.of(PeerState.Attempt.waiting(t.nanos));
+        }
+    }
+
+    /// Gives up the role if the peer is a primary and this node has acknowledged nothing that the peer
+    /// lacks. Returns whether it did.
+    static boolean yieldsTo(Transition t, Refusal refusal) {
+        boolean yields = refusal.code() == Refusal.Code.PEER_IS_PRIMARY
+                && t.settings.waitsForPeer()
+                && t.node.holdsWrites()
+                && t.sharesHistory();
+        if (yields) {
+            Demotion.depose(t, "the peer was promoted while this node waited for it");
+        }
+        return yields;
+    }
+
+    /// Answers another primary. This node reveals no record, so the other changes nothing for a join that
+    /// could only be rejected.
+    private static void answer(Transition t, Requester requester, Event.PeerRequest event) {
+        Optional<Identity> ours = t.node.record.map(DurableRecord::identity);
+        Refusal refusal = new Refusal(
+                Refusal.Code.PEER_IS_PRIMARY,
+                Refusal.PRIMARY_PREFIX + "; compare `lockstep colo status` on both"
+                        + " nodes, and restart the one whose data you do not need with `lockstep colo secondary --force`");
+        if (ours.isPresent()
+                && event.request() instanceof Message.PeerStale(Identity theirs)
+                && theirs.pair().equals(ours.get().pair())) {
+            if (theirs.descendsFrom(ours.get()) && t.sharesHistory() && t.node.state != State.SYNCING) {
+                Demotion.depose(t, "the peer has been promoted");
+                if (t.settings.negotiates()) {
+                    t.defer(event);
+                } else {
+                    t.reject(requester, "the former primary is exiting; start it as the secondary");
+                }
                 return;
             }
-            case Job.Checkpointing job -> Checkpoint.abandoned(turn, job, reason);
-            default -> {}
+            if (!ours.get().contains(theirs)) {
+                String reason =
+                        "split brain: both nodes have served as the primary, and each disk has writes that the other lacks";
+                t.peer.splitBrain = true;
+                t.report(reason);
+                refusal = new Refusal(Refusal.Code.SPLIT_BRAIN, Refusal.PRIMARY_PREFIX + "; " + reason);
+            }
         }
-        turn.idle();
-        if (hold) {
-            turn.sinkTo(State.DEGRADED, "the guest's writes are held: " + reason);
-            turn.act(new Action.OpenGuest());
+        t.reject(requester, refusal);
+    }
+
+    private static void obey(Transition t, Event.OperatorCommand command) {
+        Requester requester = new Requester.Operator(command.request());
+        if (command.order() instanceof Order.Quit
+                && t.node.operation instanceof Operation.Joining operation
+                && operation.plan().purpose().isOptional()) {
+            Joining.abandon(t, operation, "the node was asked to stop");
+        }
+        if (command.order() instanceof Order.Failover failover && !isRetry(t, failover)) {
+            t.reject(requester, "this node is already the primary");
+            return;
+        }
+        if (!t.node.isIdle()) {
+            t.defer(command);
+            return;
+        }
+        switch (command.order()) {
+            case Order.Checkpoint _ -> Checkpoint.order(t, requester);
+            case Order.Failover _ -> {
+                t.accept(requester);
+                Promotion.commit(t);
+            }
+            case Order.GoAlone _ -> goAlone(t, requester);
+            case Order.Resync(boolean force) -> resync(t, requester, force);
+            case Order.Switchover order -> Leaving.switchOver(t, requester, order);
+            case Order.Resize order -> Leaving.resize(t, requester, order);
+            case Order.Quit order -> Leaving.stop(t, requester, order);
+            case Order.Acquire _ -> throw new IllegalStateException("ownership is handled in every role");
+        }
+    }
+
+    /// Whether a failover repeats one whose commit has failed.
+    private static boolean isRetry(Transition t, Order.Failover order) {
+        return t.node.state == State.FAILING_OVER && t.node.isIdle() && order.to() == FailoverTo.CHECKPOINT;
+    }
+
+    private static void goAlone(Transition t, Requester requester) {
+        String reason = "ordered to continue without the peer";
+        if (t.node.diskFailure.isPresent() && t.sharesHistory()) {
+            t.reject(
+                    requester,
+                    "this node's disk has failed, so it does not continue alone; fail over to the secondary");
+            return;
+        }
+        t.accept(requester);
+        if (t.peer.session.isPresent()) {
+            dropRemote(t, reason);
+            goAlone(t, reason, Claim.Terms.UNLESS_TAKEN);
+        } else if (t.node.holdsWrites()) {
+            goAlone(t, reason, Claim.Terms.IN_ANY_CASE);
+        }
+    }
+
+    private static void resync(Transition t, Requester requester, boolean force) {
+        if (t.node.state != State.DEGRADED) {
+            t.reject(
+                    requester,
+                    "only a degraded primary can be paired with a secondary, and this node is " + t.node.state.label());
+        } else if (t.node.diskFailure.isPresent()) {
+            t.reject(requester, "this node's disk has failed, so it cannot be the source of a resync; repair it first");
         } else {
-            goAlone(turn, reason, Claim.Terms.UNLESS_TAKEN);
+            Joining.begin(t, Purpose.RESYNC, requester, SyncMode.FULL, force);
         }
-    }
-
-    static void dropRemote(Turn turn, String reason) {
-        turn.session = Optional.empty();
-        turn.connected = false;
-        turn.buffers = Optional.empty();
-        turn.error = Optional.of(reason);
-        turn.act(new Action.FailRemote(reason));
-    }
-
-    /// Where there is an arbiter, it decides first whether this side may.
-    static void goAlone(Turn turn, String reason, Claim.Terms terms) {
-        turn.sinkTo(State.DEGRADED, reason);
-        if (turn.settings.arbitrated()
-                && turn.record().filter(DurableRecord::isShared).isPresent()) {
-            claim(turn, terms);
-        } else {
-            branch(turn);
-        }
-    }
-
-    private static void claim(Turn turn, Claim.Terms terms) {
-        turn.job = new Job.Claiming(turn.claim(terms), terms == Claim.Terms.IN_ANY_CASE);
-    }
-
-    /// Until it is granted, nothing is acknowledged. Whoever was outranked ends, to follow.
-    private static void unclaimed(Turn turn, Job.Claiming job, Event.Failed failed) {
-        if (job.forced()) {
-            branch(turn);
-            return;
-        }
-        if (failed.culprit() == Culprit.RIVAL) {
-            turn.act(new Action.Exit(Optional.of(failed.reason())));
-            return;
-        }
-        turn.report("the guest's writes are held: " + failed.reason());
-        turn.act(new Action.OpenGuest());
-        turn.idle();
-    }
-
-    /// A history of our own begins; its name is durable before any write of it is acknowledged.
-    private static void branch(Turn turn) {
-        Nonce generation = turn.fresh();
-        Identity identity = turn.record()
-                .map(record -> record.identity().branch(generation))
-                .orElseGet(() -> Identity.first(generation));
-        // A side that waits for its peer goes on alone by an operator's word only, as after a failover.
-        Standing standing = turn.settings.waitsForPeer() ? Standing.PROMOTED : Standing.ALONE;
-        DurableRecord record = new DurableRecord(standing, identity, true, turn.settings.volatileBuffers());
-        turn.job = new Job.Degrading(turn.store(record));
-    }
-
-    private static void clock(Turn turn) {
-        if (turn.tickFindsPeerDead()) {
-            lost(turn, "no sign of life from the secondary for 1 s");
-            return;
-        }
-        switch (turn.job) {
-            case Job.Checkpointing job -> Checkpoint.clock(turn, job);
-            case Quitting job
-            when job.stage() == Quitting.Stage.LEAVING && turn.nanos - job.askedNanos() > turn.settings.answerNanos() ->
-                storeClean(turn, job);
-            case Job.Idle idle when turn.state() == State.FAILING_OVER -> Promotion.commit(turn);
-            case Job.Idle idle when turn.state() == State.RUNNING -> Checkpoint.idle(turn);
-            case Job.Idle idle
-            when mayRejoin(turn) -> Joining.begin(turn, Optional.of(Job.OWN_REQUEST), SyncMode.FULL, false);
-            case Job.Idle idle -> {
-                tell(turn);
-                if (awaitsArbiter(turn)) {
-                    claim(turn, Claim.Terms.UNLESS_TAKEN);
-                }
-            }
-            default -> {}
-        }
-    }
-
-    /// Whether writes are held for want of an arbiter alone.
-    private static boolean awaitsArbiter(Turn turn) {
-        return turn.settings.arbitrated()
-                && turn.settings.onPeerLoss() == OnPeerLoss.CONTINUE
-                && turn.node().holdsWrites();
-    }
-
-    /// Whether a peer that was lost can be reached, and is to be taken on again unasked. A disk
-    /// that may have replaced another one is copied over nothing, whatever its record says. A peer
-    /// that was just lost, or refused a join, is left alone for a while: what it failed of may fail again.
-    private static boolean mayRejoin(Turn turn) {
-        long lastNanos = turn.telling
-                .map(telling -> telling.refused() ? telling.triedNanos() : turn.nanos)
-                .orElse(turn.heardNanos);
-        boolean told = turn.telling.map(Node.Telling::refused).orElse(true);
-        return turn.settings.rejoins()
-                && turn.state() == State.DEGRADED
-                && turn.node().knowsDisk()
-                && ((told && turn.error.isEmpty()) || turn.nanos - lastNanos >= Timing.REJOIN_NANOS);
-    }
-
-    /// Begins to tell a peer that this side goes on without it, as soon as it can be reached.
-    static void seekPeer(Turn turn) {
-        turn.telling = Optional.of(new Node.Telling(0, turn.nanos - Timing.RETRY_NANOS, false));
-    }
-
-    /// Tells a peer that we lost that it is stale, as soon as it can be reached.
-    private static void tell(Turn turn) {
-        if (turn.telling.isEmpty() || turn.state() != State.DEGRADED) {
-            return;
-        }
-        Node.Telling telling = turn.telling.get();
-        if (!telling.refused() && telling.call() == 0 && turn.nanos - telling.triedNanos() >= Timing.RETRY_NANOS) {
-            long call = turn.ticket();
-            turn.act(new Action.Send(call, new Message.PeerStale(turn.ours().identity())));
-            turn.telling = Optional.of(new Node.Telling(call, turn.nanos, false));
-        }
-    }
-
-    private static boolean isTelling(Turn turn, long call) {
-        return turn.telling.isPresent() && turn.telling.get().call() == call;
-    }
-
-    private static void done(Turn turn, long ticket) {
-        if (ticket != turn.job.ticket()) {
-            return;
-        }
-        switch (turn.job) {
-            case Job.Joining job -> Joining.advance(turn, job);
-            case Job.Checkpointing job -> Checkpoint.advance(turn, job);
-            case Job.Claiming job -> branch(turn);
-            case Job.Degrading job -> {
-                turn.act(new Action.OpenGuest());
-                seekPeer(turn);
-                turn.idle();
-            }
-            case Quitting job -> quit(turn, job);
-            default -> {}
-        }
-    }
-
-    private static void replied(Turn turn, Event.Replied replied) {
-        if (isTelling(turn, replied.call())) {
-            turn.telling = Optional.empty();
-        }
-        if (replied.call() != turn.job.ticket()) {
-            return;
-        }
-        switch (turn.job) {
-            case Job.Joining job -> Joining.replied(turn, job, replied.reply());
-            case Job.Checkpointing job -> Checkpoint.replied(turn, job, replied.reply());
-            case Quitting job -> {
-                if (replied.reply() instanceof Message.Left(long epoch)) {
-                    DurableRecord record = turn.ours().at(epoch).closed();
-                    turn.job =
-                            new Quitting(Quitting.Stage.STORING, turn.store(record), job.request(), job.askedNanos());
-                }
-            }
-            default -> {}
-        }
-    }
-
-    private static void refused(Turn turn, Event.Refused refused) {
-        if (turn.settings.waitsForPeer()
-                && turn.node().holdsWrites()
-                && turn.ours().isShared()
-                && refused.reason().startsWith(StartDecision.LEADS)) {
-            // It has acknowledged nothing that the other side lacks, and ends to follow.
-            turn.act(new Action.Exit(Optional.of("the other side was promoted while this one waited for it")));
-            return;
-        }
-        if (isTelling(turn, refused.call())) {
-            turn.telling = Optional.of(new Node.Telling(0, turn.nanos, true));
-            // Whoever takes its peer on again hears soon enough whether that can be done.
-            if (!turn.settings.rejoins()) {
-                turn.report(refused.reason());
-            }
-        }
-        if (refused.call() != turn.job.ticket()) {
-            return;
-        }
-        switch (turn.job) {
-            case Job.Joining job -> Joining.abandon(turn, job, refused.reason());
-            case Job.Checkpointing job -> lost(turn, "the secondary refused a checkpoint: " + refused.reason());
-            case Quitting job -> storeClean(turn, job);
-            default -> {}
-        }
-    }
-
-    private static void unreachable(Turn turn, Event.Unreachable unreachable) {
-        if (isTelling(turn, unreachable.call())) {
-            turn.telling = Optional.of(new Node.Telling(0, turn.nanos, false));
-        }
-        if (unreachable.call() != turn.job.ticket()) {
-            return;
-        }
-        switch (turn.job) {
-            case Job.Joining job -> Joining.unreachable(turn, job, unreachable.reason());
-            case Quitting job -> storeClean(turn, job);
-            default -> {
-                // A checkpoint is asked for again by the clock.
-            }
-        }
-    }
-
-    private static void failed(Turn turn, Event.Failed failed) {
-        if (failed.culprit() == Culprit.STATE_FILE) {
-            if (turn.job instanceof Job.Joining job && job.request().isEmpty()) {
-                // The process has served nobody yet, and would never be ready.
-                Joining.abandon(turn, job, failed.reason());
-                return;
-            }
-            owe(turn, failed.reason());
-            turn.fail(failed.reason());
-            return;
-        }
-        if (failed.ticket() != turn.job.ticket()) {
-            return;
-        }
-        if (failed.culprit() == Culprit.REMOTE) {
-            lost(turn, failed.reason());
-            return;
-        }
-        switch (turn.job) {
-            case Job.Joining job -> {
-                turn.act(new Action.Warn(failed.reason()));
-                Joining.abandon(turn, job, failed.reason());
-            }
-            case Job.Checkpointing job -> Checkpoint.failedHere(turn, job, failed.reason());
-            case Job.Claiming job -> unclaimed(turn, job, failed);
-            case Quitting job -> {
-                turn.act(new Action.Warn(failed.reason()));
-                owe(turn, failed.reason());
-                turn.act(new Action.Exit(Optional.of(failed.reason())));
-            }
-            default -> {}
-        }
-    }
-
-    private static void owe(Turn turn, String reason) {
-        switch (turn.job) {
-            case Job.Joining job -> job.request().ifPresent(it -> turn.refuse(it, reason));
-            case Job.Checkpointing job -> job.request().ifPresent(it -> turn.refuse(it, reason));
-            case Quitting job -> turn.refuse(job.request(), reason);
-            default -> {}
-        }
-    }
-
-    /// A primary is asked by a primary: an old one that returns after a failover, most likely. It
-    /// is not even told who this side is, so that it changes nothing of its own on a join that
-    /// could only be refused.
-    private static void asked(Turn turn, Event.Asked asked) {
-        turn.act(new Action.Refuse(
-                asked.call(),
-                StartDecision.LEADS
-                        + "; to follow it, start this disk with"
-                        + " `lockstep colo secondary --force` and run `lockstep colo"
-                        + " resync` there; to overwrite it, stop it and start it again with"
-                        + " `lockstep colo secondary --force`"));
-    }
-
-    private static void asks(Turn turn, Event.Asks asks) {
-        long request = asks.request();
-        if (asks.order() instanceof Order.Quit && turn.job instanceof Job.Joining job) {
-            Joining.abandon(turn, job, "asked to stop");
-        }
-        if (asks.order() instanceof Order.Failover failover && !canRetry(turn, failover)) {
-            turn.refuse(request, "this side is the primary already");
-            return;
-        }
-        if (!turn.isIdle()) {
-            turn.defer(asks);
-            return;
-        }
-        switch (asks.order()) {
-            case Order.Checkpoint order -> Checkpoint.begin(turn, request);
-            case Order.Failover order -> {
-                turn.accept(request);
-                Promotion.commit(turn);
-            }
-            case Order.GoAlone order -> {
-                turn.accept(request);
-                if (turn.session.isPresent()) {
-                    lose(turn, "told to go on alone", false);
-                } else if (turn.node().holdsWrites()) {
-                    goAlone(turn, "told to go on alone", Claim.Terms.IN_ANY_CASE);
-                }
-            }
-            case Order.Resync order -> resync(turn, request, order.force());
-            case Order.Quit order -> stop(turn, request);
-        }
-    }
-
-    /// A failover whose commit failed can be asked for again; any other is a second one.
-    private static boolean canRetry(Turn turn, Order.Failover order) {
-        return turn.state() == State.FAILING_OVER && turn.isIdle() && order.to() == FailoverTo.CHECKPOINT;
-    }
-
-    private static void resync(Turn turn, long request, boolean force) {
-        if (turn.state() != State.DEGRADED) {
-            turn.refuse(
-                    request,
-                    "only a side without a peer is paired with a new secondary, and this one is "
-                            + turn.state().label());
-            return;
-        }
-        join(turn, Optional.of(request), SyncMode.FULL, force);
-    }
-
-    private static void stop(Turn turn, long request) {
-        if (turn.node().holdsWrites() || turn.record().isEmpty() || turn.state() == State.WAITING) {
-            // Held writes are never acknowledged, so there is nothing to flush; the record stays.
-            turn.accept(request);
-            turn.act(new Action.Exit(Optional.empty()));
-            return;
-        }
-        turn.act(new Action.ShutGuest());
-        long ticket = turn.ticket();
-        turn.act(new Action.Drain(ticket, Optional.empty()));
-        turn.job = new Quitting(Quitting.Stage.DRAINING, ticket, request, turn.nanos);
-    }
-
-    private static void quit(Turn turn, Quitting job) {
-        if (job.stage() == Quitting.Stage.STORING) {
-            turn.accept(job.request());
-            turn.act(new Action.Exit(Optional.empty()));
-        } else if (turn.state() == State.RUNNING && turn.session.isPresent()) {
-            long call = turn.ticket();
-            DurableRecord record = turn.ours();
-            turn.act(new Action.Send(
-                    call,
-                    new Message.Leave(turn.session.get(), record.identity().generation(), record.epoch() + 1)));
-            turn.job = new Quitting(Quitting.Stage.LEAVING, call, job.request(), turn.nanos);
-        } else {
-            storeClean(turn, job);
-        }
-    }
-
-    private static void storeClean(Turn turn, Quitting job) {
-        if (job.stage() == Quitting.Stage.STORING) {
-            return;
-        }
-        long ticket = turn.store(turn.ours().closed());
-        turn.job = new Quitting(Quitting.Stage.STORING, ticket, job.request(), job.askedNanos());
     }
 }

@@ -1,145 +1,215 @@
 package dev.lockstep.colo.machine;
 
-import dev.lockstep.colo.machine.Job.Promoting.Stage;
+import dev.lockstep.colo.machine.Operation.Promoting;
+import dev.lockstep.colo.machine.Operation.Promoting.Plan;
+import dev.lockstep.colo.machine.Operation.Promoting.Stage;
+import dev.lockstep.colo.machine.Operation.Promoting.Trigger;
 import java.util.Optional;
 
-/// A failover: how a secondary becomes the primary.
+/// Turns a secondary into the primary.
 ///
-/// The new generation is durable before the guest's first write goes to the disk, so the old
-/// primary is a stranger when it returns.
+/// The new generation is durable before the guest's first write reaches the disk, so the old primary
+/// cannot join with its history when it returns.
 final class Promotion {
-    private static final String FORCE_HELPS = "; a forced failover promotes it all the same";
+    static final String FORCE_HELPS = "; pass --force to promote it anyway";
 
     private Promotion() {}
 
-    static void begin(Turn turn, long request, Order.Failover order) {
-        Optional<String> refusal = refusal(turn.node(), order.to(), order.force());
+    /// Begins a failover that an operator has ordered.
+    static void begin(Transition t, Requester requester, Order.Failover order) {
+        if (t.node.record.isEmpty() && t.settings.negotiates() && !order.force()) {
+            RoleNegotiation.beginFirstPromotion(t, requester);
+            return;
+        }
+        Optional<String> refusal = refusal(t.node, order.to(), order.force());
         if (refusal.isPresent()) {
-            turn.refuse(request, refusal.get());
+            t.reject(requester, refusal.get());
             return;
         }
-        Claim.Terms terms = order.force() ? Claim.Terms.IN_ANY_CASE : Claim.Terms.UNLESS_TAKEN;
-        if (turn.settings.arbitrated() && turn.record().isPresent()) {
-            claim(turn, request, order, terms);
+        // Without an arbiter, a primary that lost this node may have continued alone. Its clients detect that by the
+        // generation.
+        boolean loses = order.to() == FailoverTo.CHECKPOINT
+                || (t.node.record.isPresent()
+                        && dataObstacle(t.node, order.to()).isPresent());
+        Plan plan = new Plan(order.to(), Trigger.OPERATOR, order.force(), loses);
+        start(t, requester, plan, order.force() ? Claim.Terms.IN_ANY_CASE : Claim.Terms.UNLESS_TAKEN);
+    }
+
+    /// Promotes a disk that was never in a pair, and whose peer was not either.
+    static void promoteFirst(Transition t, Requester requester) {
+        start(t, requester, new Plan(FailoverTo.LATEST, Trigger.NEGOTIATION, false, false), Claim.Terms.UNLESS_TAKEN);
+    }
+
+    /// Promotes a former primary whose peer can no longer be promoted from their shared history.
+    static void resumeRole(Transition t) {
+        start(
+                t,
+                Requester.SELF,
+                new Plan(FailoverTo.LATEST, Trigger.NEGOTIATION, true, false),
+                Claim.Terms.IN_ANY_CASE);
+    }
+
+    /// Promotes a former primary whose peer is unreachable, if the arbiter agrees.
+    static void claimRole(Transition t) {
+        if (refusal(t.node, FailoverTo.LATEST, false).isEmpty()) {
+            start(
+                    t,
+                    Requester.SELF,
+                    new Plan(FailoverTo.LATEST, Trigger.NEGOTIATION, false, false),
+                    Claim.Terms.UNLESS_TAKEN);
+        }
+    }
+
+    /// Asks the arbiter for the primary role if the primary is silent and this node has every acknowledged write.
+    static void stepIn(Transition t) {
+        // A primary that left cleanly hands over itself. This covers its death before it has done so.
+        boolean left = t.node.state == State.WAITING
+                && t.settings.negotiates()
+                && t.peer.everHeard
+                && t.record().standing() == Standing.FOLLOWING;
+        if (!t.settings.arbitrated()
+                || !t.node.isIdle()
+                || !(t.node.state == State.DEGRADED || left)
+                || t.node.restarted
+                || t.silentNanos() <= t.settings.heartbeatTimeoutNanos()) {
+            return;
+        }
+        Plan plan = automatic(t, Trigger.SILENCE);
+        if (refusal(t.node, plan.to(), false).isPresent()) {
+            return;
+        }
+        // A primary that is alive and continues without its peer has claimed by now, so its lease need not expire.
+        boolean overdue = !left
+                && t.settings.negotiates()
+                && t.settings.onPeerLoss() == OnPeerLoss.CONTINUE
+                && t.silentNanos() > t.settings.heartbeatTimeoutNanos() + Timing.CLAIM_HEAD_START_NANOS;
+        start(t, Requester.SELF, plan, overdue ? Claim.Terms.IF_PRIMARY_IS_SILENT : Claim.Terms.IF_PRIMARY_IS_GONE);
+    }
+
+    /// Takes the role from a primary that has stopped serving.
+    static void takeOver(Transition t, Requester requester, Message.TakeOver request) {
+        boolean current = t.node.record
+                .filter(it -> it.standing() == Standing.FOLLOWING && it.epoch() <= request.epoch())
+                .filter(it -> it.identity().generation().equals(request.generation()))
+                .isPresent();
+        if (!current) {
+            t.reject(requester, "the secondary's disk is not up to date");
+            return;
+        }
+        boolean clean = request.clean() && !t.record().open() && t.settings.negotiates();
+        Plan plan = automatic(t, clean ? Trigger.SWITCHOVER : Trigger.HANDOVER);
+        Optional<String> obstacle = dataObstacle(t.node, plan.to()).or(() -> checkpointObstacle(t.node, plan.to()));
+        if (obstacle.isPresent()) {
+            t.reject(requester, obstacle.get());
+            return;
+        }
+        start(t, requester, plan, Claim.Terms.UNLESS_TAKEN);
+    }
+
+    private static Plan automatic(Transition t, Trigger trigger) {
+        // After a clean end of the session the checkpoint is the latest write.
+        FailoverTo to = t.record().open() || t.node.guestWrote ? t.node.automaticTarget() : FailoverTo.LATEST;
+        Trigger actual = trigger == Trigger.SWITCHOVER && to == FailoverTo.CHECKPOINT ? Trigger.HANDOVER : trigger;
+        return new Plan(to, actual, false, to == FailoverTo.CHECKPOINT);
+    }
+
+    private static void start(Transition t, Requester requester, Plan plan, Claim.Terms terms) {
+        Promoting operation = new Promoting(Stage.CLAIMING, 0, requester, plan);
+        if (t.settings.arbitrated() && t.node.record.isPresent()) {
+            t.node.operation = operation.at(Stage.CLAIMING, t.claim(terms));
         } else {
-            fence(turn, new Job.Promoting(Stage.CLAIMING, 0, request, order.to(), order.force()));
+            fence(t, operation);
         }
-    }
-
-    private static void claim(Turn turn, long request, Order.Failover order, Claim.Terms terms) {
-        turn.job = new Job.Promoting(Stage.CLAIMING, turn.claim(terms), request, order.to(), order.force());
-    }
-
-    /// Has a side that does not hear its primary ask the arbiter whether it may lead, if it holds
-    /// every write that was acknowledged.
-    static void stepIn(Turn turn) {
-        if (!turn.settings.arbitrated() || !turn.isIdle() || turn.connected || turn.state() != State.DEGRADED) {
-            return;
-        }
-        FailoverTo to = turn.guestWrote ? FailoverTo.CHECKPOINT : FailoverTo.LATEST;
-        if (!turn.restarted && refusal(turn.node(), to, false).isEmpty()) {
-            claim(turn, Job.OWN_REQUEST, new Order.Failover(to, false), Claim.Terms.IF_PRIMARY_IS_GONE);
-        }
-    }
-
-    private static void unclaimed(Turn turn, Job.Promoting job, Event.Failed failed) {
-        if (job.force()) {
-            fence(turn, job);
-            return;
-        }
-        turn.idle();
-        if (job.request() != Job.OWN_REQUEST) {
-            turn.refuse(job.request(), failed.reason() + FORCE_HELPS);
-        } else if (failed.culprit() == Event.Culprit.RIVAL) {
-            SecondarySide.note(turn, Job.OWN_REQUEST);
-        }
-    }
-
-    private static void fence(Turn turn, Job.Promoting job) {
-        SecondarySide.endSession(turn, "failover");
-        long ticket = turn.ticket();
-        turn.act(new Action.Fence(ticket));
-        advance(turn, job, Stage.FENCING, ticket);
     }
 
     /// Begins, or begins again, to commit the buffers of a failover whose record is stored.
-    static void commit(Turn turn) {
-        long ticket = turn.ticket();
-        turn.act(new Action.Commit(ticket));
-        turn.job = new Job.Promoting(Stage.COMMITTING, ticket, 0, FailoverTo.CHECKPOINT, false);
+    static void commit(Transition t) {
+        Plan plan = new Plan(FailoverTo.CHECKPOINT, Trigger.OPERATOR, false, true);
+        t.node.operation = new Promoting(Stage.COMMITTING, t.start(Action.Commit::new), Requester.SELF, plan);
     }
 
-    /// Whether this event is the one that the failover waits for.
-    static boolean concerns(Job.Promoting job, Event event) {
-        return switch (event) {
-            case Event.Done done -> done.ticket() == job.ticket();
-            case Event.Stored stored -> stored.ticket() == job.ticket();
-            case Event.Failed failed -> failed.ticket() == job.ticket();
-            default -> false;
-        };
-    }
-
-    static void advance(Turn turn, Job.Promoting job, Event event) {
-        if (event instanceof Event.Failed failed && !isHarmless(job, failed)) {
-            failed(turn, job, failed);
-            return;
+    /// Advances a promotion, and returns whether the event belonged to it.
+    static boolean handle(Transition t, Event event) {
+        if (!(t.node.operation instanceof Promoting operation)) {
+            return false;
         }
-        switch (job.stage()) {
-            case CLAIMING -> {
-                if (job.request() == Job.OWN_REQUEST) {
-                    turn.act(new Action.Warn("this side leads: the arbiter agrees that its primary is gone"));
-                }
-                fence(turn, job);
-            }
-            case FENCING -> fenced(turn, job);
-            case DRAINING -> drained(turn, job);
-            case STORING -> promoted(turn, job);
+        if (operation.stage() == Stage.WAITING_FOR_LEASE && event instanceof Event.Clock) {
+            fenced(t, operation);
+            return false;
+        }
+        if (!Machine.ends(operation.ticket(), event)) {
+            return false;
+        }
+        if (event instanceof Event.Failed failed && !isHarmless(operation)) {
+            failed(t, operation, failed);
+            return true;
+        }
+        switch (operation.stage()) {
+            case CLAIMING -> fence(t, operation);
+            case FENCING, WAITING_FOR_LEASE -> fenced(t, operation);
+            case DRAINING -> drained(t, operation);
+            case STORING -> promoted(t, operation);
             case COMMITTING -> {
-                DurableRecord record = turn.ours().as(Standing.PROMOTED);
-                advance(turn, job, Stage.SETTLING, turn.store(record));
+                t.node.diskFailure = Optional.empty();
+                t.node.operation =
+                        operation.at(Stage.SETTLING, t.store(t.record().as(Standing.PROMOTED)));
             }
             case SETTLING -> {
-                turn.act(new Action.DropBuffers());
-                turn.error = Optional.empty();
-                lead(turn, "buffers committed");
+                t.act(new Action.DropBuffers());
+                t.node.error = Optional.empty();
+                serveAlone(t, "buffers committed");
             }
         }
+        return true;
     }
 
-    /// A session that is closed and quiet, whose writes could not be flushed: a failover to the
-    /// checkpoint drops them.
-    private static boolean isHarmless(Job.Promoting job, Event.Failed failed) {
-        return job.stage() == Stage.FENCING
-                && job.to() == FailoverTo.CHECKPOINT
-                && failed.culprit() == Event.Culprit.LOCAL;
+    /// Whether a failure can be ignored: the session's writes could not be flushed, and a failover to
+    /// the checkpoint drops them anyway.
+    private static boolean isHarmless(Promoting operation) {
+        return operation.stage() == Stage.FENCING && operation.plan().to() == FailoverTo.CHECKPOINT;
     }
 
-    private static void fenced(Turn turn, Job.Promoting job) {
-        if (job.to() == FailoverTo.CHECKPOINT) {
-            branch(turn, job, Standing.FAILING_OVER);
+    private static void fence(Transition t, Promoting operation) {
+        t.node.operation = operation.at(Stage.FENCING, SecondarySide.fence(t, "promotion"));
+    }
+
+    private static void fenced(Transition t, Promoting operation) {
+        Plan plan = operation.plan();
+        boolean primaryMayRead = t.settings.arbitrated()
+                && !plan.force()
+                && (plan.trigger() == Trigger.OPERATOR || plan.trigger() == Trigger.SILENCE)
+                && t.peer.everHeard
+                && t.record().open()
+                && t.silentNanos() <= t.settings.heartbeatTimeoutNanos();
+        if (primaryMayRead) {
+            t.node.operation = operation.at(Stage.WAITING_FOR_LEASE, 0);
+        } else if (plan.to() == FailoverTo.CHECKPOINT) {
+            branch(t, operation, Standing.FAILING_OVER);
+        } else {
+            t.node.operation = operation.at(Stage.DRAINING, t.drain(Optional.empty()));
+        }
+    }
+
+    private static void drained(Transition t, Promoting operation) {
+        if (t.node.guestWrote && !operation.plan().force()) {
+            t.act(new Action.OpenGuest());
+            t.abort("this node's guest has written since the checkpoint, and a failover to the latest write would drop"
+                    + " those writes; fail over to the checkpoint, or pass --force");
             return;
         }
-        turn.act(new Action.ShutGuest());
-        long ticket = turn.ticket();
-        turn.act(new Action.Drain(ticket, Optional.empty()));
-        advance(turn, job, Stage.DRAINING, ticket);
+        branch(
+                t,
+                operation,
+                switch (operation.plan().trigger()) {
+                    // The node stays paired, so that no write is acknowledged without the old primary.
+                    case SWITCHOVER -> Standing.PAIRED;
+                    case NEGOTIATION -> Standing.ALONE;
+                    case OPERATOR, SILENCE, HANDOVER -> Standing.PROMOTED;
+                });
     }
 
-    private static void drained(Turn turn, Job.Promoting job) {
-        if (turn.guestWrote && !job.force()) {
-            turn.act(new Action.OpenGuest());
-            turn.refuse(
-                    job.request(),
-                    "this side's guest has written since the checkpoint, and a failover to the"
-                            + " latest would drop it; fail over to the checkpoint, or force it");
-            turn.idle();
-            return;
-        }
-        branch(turn, job, Standing.PROMOTED);
-    }
-
-    /// Whether the two disks differ in nothing but what each side notes of its own writes.
-    private static boolean wasPeersCopy(DurableRecord record) {
+    /// Whether the two disks differ only in what each node's write-intent bitmap records.
+    private static boolean wasInSyncWithPeer(DurableRecord record) {
         return switch (record.standing()) {
             case FOLLOWING, STALE -> true;
             case PAIRED -> !record.open();
@@ -147,119 +217,145 @@ final class Promotion {
         };
     }
 
-    private static void branch(Turn turn, Job.Promoting job, Standing standing) {
-        turn.record()
-                .filter(_ -> turn.node().knowsDisk())
-                .filter(Promotion::wasPeersCopy)
-                .ifPresent(
-                        record -> turn.wholeIn = Optional.of(record.identity().generation()));
-        Nonce generation = turn.fresh();
-        Identity identity = turn.record()
-                .map(record -> record.identity().branch(generation))
-                .orElseGet(() -> Identity.first(generation));
-        DurableRecord next = new DurableRecord(standing, identity, true, turn.settings.volatileBuffers());
-        advance(turn, job, Stage.STORING, turn.store(next));
+    private static void branch(Transition t, Promoting operation, Standing standing) {
+        if (t.node.knowsDisk()
+                && t.node.record.filter(Promotion::wasInSyncWithPeer).isPresent()) {
+            t.peer.lastSynced = Optional.of(t.record().identity().generation());
+        }
+        if (t.node.diskIdentity == DiskIdentity.CHANGED && operation.plan().force()) {
+            t.node.diskIdentity = DiskIdentity.SAME;
+        }
+        Identity identity = t.branch(operation.plan().losesWrites() ? t.random().markedAsRollback() : t.random());
+        if (standing == Standing.PAIRED) {
+            identity = identity.at(identity.epoch() + 1);
+        }
+        DurableRecord next = new DurableRecord(standing, identity, true, t.settings.volatileBuffers());
+        t.node.operation = operation.at(Stage.STORING, t.store(next));
     }
 
-    private static void promoted(Turn turn, Job.Promoting job) {
-        turn.role = Role.PRIMARY;
-        turn.restarted = false;
-        turn.yields = false;
-        turn.error = Optional.empty();
-        if (job.to() == FailoverTo.CHECKPOINT) {
-            turn.become(State.FAILING_OVER, "failover to the checkpoint");
-            commit(turn);
+    private static void promoted(Transition t, Promoting operation) {
+        Plan plan = operation.plan();
+        String target =
+                plan.to() == FailoverTo.CHECKPOINT ? "failover to the checkpoint" : "failover to the latest write";
+        switch (plan.trigger()) {
+            case OPERATOR -> t.changeRole(Role.PRIMARY, RoleChange.FAILOVER, target + ", ordered by an operator");
+            case SILENCE ->
+                t.changeRole(
+                        Role.PRIMARY,
+                        RoleChange.FAILOVER,
+                        target + ", because the primary is silent and the arbiter agrees");
+            case HANDOVER ->
+                t.changeRole(Role.PRIMARY, RoleChange.FAILOVER, target + ", because the primary has stopped serving");
+            case SWITCHOVER -> t.changeRole(Role.PRIMARY, RoleChange.SWITCHOVER, "switchover");
+            case NEGOTIATION -> t.changeRole(Role.PRIMARY, RoleChange.START, "no other node can have newer writes");
+        }
+        t.node.restarted = false;
+        t.node.lostUnflushedWrites = false;
+        t.node.error = Optional.empty();
+
+        t.accept(operation.requester());
+        if (plan.to() == FailoverTo.CHECKPOINT) {
+            t.become(State.FAILING_OVER, target);
+            commit(t);
+        } else if (plan.trigger() == Trigger.SWITCHOVER) {
+            t.act(new Action.DropBuffers());
+            t.act(new Action.ShutGuest());
+            Joining.begin(t, Operation.Joining.Purpose.TAKEOVER, Requester.SELF, SyncMode.NONE, false);
         } else {
-            turn.act(new Action.DropBuffers());
-            turn.act(new Action.OpenGuest());
-            turn.become(State.FAILING_OVER, "failover to the latest");
-            lead(turn, "there are no buffers to commit");
-        }
-        turn.accept(job.request());
-    }
-
-    private static void lead(Turn turn, String reason) {
-        turn.become(State.DEGRADED, reason);
-        turn.idle();
-        if (turn.settings.rejoins()) {
-            PrimarySide.seekPeer(turn);
+            t.act(new Action.DropBuffers());
+            t.act(new Action.OpenGuest());
+            t.become(State.FAILING_OVER, target);
+            serveAlone(t, "there are no buffers to commit");
         }
     }
 
-    private static void failed(Turn turn, Job.Promoting job, Event.Failed failed) {
-        if (job.stage() == Stage.CLAIMING) {
-            unclaimed(turn, job, failed);
+    private static void serveAlone(Transition t, String reason) {
+        t.become(State.DEGRADED, reason);
+        t.idle();
+        if (t.settings.rejoins()) {
+            PrimarySide.seekPeer(t);
+        }
+    }
+
+    private static void failed(Transition t, Promoting operation, Event.Failed failed) {
+        if (operation.stage() == Stage.CLAIMING) {
+            unclaimed(t, operation, failed);
+        } else if (operation.stage() == Stage.COMMITTING) {
+            t.warnOnce("failover: " + failed.reason());
+            t.idle();
+        } else {
+            t.report("failover: " + failed.reason());
+            t.act(new Action.OpenGuest());
+            t.abort(failed.reason());
+        }
+    }
+
+    private static void unclaimed(Transition t, Promoting operation, Event.Failed failed) {
+        if (operation.plan().force()) {
+            fence(t, operation);
             return;
         }
-        if (failed.culprit() == Event.Culprit.STATE_FILE) {
-            turn.refuse(job.request(), failed.reason());
-            turn.fail(failed.reason());
-            return;
-        }
-        boolean committing = job.stage() == Stage.COMMITTING;
-        String reason = "failover: " + failed.reason();
-        if (committing) {
-            turn.complain(reason);
-        } else {
-            turn.act(new Action.Warn(reason));
-            turn.error = Optional.of(reason);
-        }
-        turn.idle();
-        if (!committing) {
-            turn.act(new Action.OpenGuest());
-            turn.refuse(job.request(), failed.reason());
+        t.abort(failed.reason() + (operation.plan().trigger() == Trigger.OPERATOR ? FORCE_HELPS : ""));
+        if (failed.source() == Event.FailureSource.PEER_PROMOTED
+                && operation.plan().trigger() == Trigger.SILENCE) {
+            SecondarySide.outdate(t, Requester.SELF);
         }
     }
 
-    private static void advance(Turn turn, Job.Promoting job, Stage stage, long ticket) {
-        turn.job = new Job.Promoting(stage, ticket, job.request(), job.to(), job.force());
+    /// Returns why a secondary rejects a failover.
+    static Optional<String> refusal(ReplicaState node, FailoverTo to, boolean force) {
+        Optional<String> obstacle =
+                node.isConnected() ? Optional.of("the primary is still connected") : dataObstacle(node, to);
+        return obstacle.filter(_ -> !force).map(reason -> reason + FORCE_HELPS).or(() -> checkpointObstacle(node, to));
     }
 
-    /// Why this side does not become the primary, or nothing.
-    static Optional<String> refusal(Node node, FailoverTo to, boolean force) {
-        if (!force) {
-            String obstacle = obstacle(node, to);
-            if (!obstacle.isEmpty()) {
-                return Optional.of(obstacle + FORCE_HELPS);
-            }
+    private static Optional<String> checkpointObstacle(ReplicaState node, FailoverTo to) {
+        if (to == FailoverTo.LATEST || node.hasCheckpoint()) {
+            return Optional.empty();
         }
-        if (to == FailoverTo.CHECKPOINT && !node.hasCheckpoint()) {
-            return Optional.of(
-                    "this side has no checkpoint; a forced failover to the latest write serves" + " its disk as it is");
-        }
-        return Optional.empty();
+        return Optional.of(
+                node.mode == Mode.SYNC
+                        ? "there is no checkpoint in sync mode; pass --to latest"
+                        : "this node has no checkpoint; `--to latest --force` serves its disk as it is");
     }
 
-    /// Whether this side led a pair, and the arbiter knows whether the other one has led since.
-    private static boolean mayHaveLedLast(Node node) {
-        return node.settings().arbitrated()
-                && node.knowsDisk()
-                && node.record().filter(DurableRecord::isShared).isPresent();
-    }
-
-    private static String obstacle(Node node, FailoverTo to) {
-        if (node.record().isEmpty()) {
-            return "this side was never in sync with a primary";
+    /// Returns why the node's disk may not hold what a failover promises.
+    static Optional<String> dataObstacle(ReplicaState node, FailoverTo to) {
+        if (node.record.isEmpty()) {
+            return Optional.of("this node was never in sync with a primary");
         }
-        if (node.hearsPeer()) {
-            return "this side still hears its primary";
+        if (node.diskIdentity == DiskIdentity.CHANGED) {
+            return Optional.of("this node's disk was replaced or modified since it was last in sync");
         }
-        return switch (node.record().get().standing()) {
-            // What buffers on disk have kept is the checkpoint, however often this side restarted.
-            case FOLLOWING ->
-                node.restarted() && !(to == FailoverTo.CHECKPOINT && node.hasCheckpoint())
-                        ? "this side restarted while its session was open, so it may lack"
-                                + " writes that its primary acknowledged"
-                        : "";
-            case STALE -> "this side was told that its primary went on without it, so it lacks writes";
-            case INCONSISTENT ->
-                to == FailoverTo.CHECKPOINT && node.hasCheckpoint()
-                        ? "this side holds half a copy, and before that it lacked writes"
-                        : "this side holds half a copy";
-            case PAIRED, CHECKPOINTING, ALONE, PROMOTED, FAILING_OVER ->
-                mayHaveLedLast(node) && to == FailoverTo.LATEST
-                        ? ""
-                        : "this side has not followed a primary since it led itself";
-        };
+        boolean latest = to == FailoverTo.LATEST;
+        if (node.diskFailure.isPresent() && (latest || node.settings.arbitrated())) {
+            return Optional.of("this node's disk has failed");
+        }
+        boolean fromCheckpoint = !latest && node.hasCheckpoint();
+        return Optional.ofNullable(
+                switch (node.record.get().standing()) {
+                    // Durable buffers hold the checkpoint, however often the node has restarted.
+                    case FOLLOWING ->
+                        fromCheckpoint
+                                ? null
+                                : node.restarted
+                                        ? "this node restarted during a session, so it may lack writes that the primary acknowledged"
+                                        : node.lostUnflushedWrites
+                                                ? "this node's disk failed a flush, so it may lack writes that the primary acknowledged"
+                                                : null;
+                    case STALE -> "this node is outdated: the primary has continued without it";
+                    case INCONSISTENT ->
+                        fromCheckpoint
+                                ? "this node's disk is inconsistent, and it was outdated before the resync began"
+                                : "this node's disk is inconsistent";
+                    // The arbiter knows whether the peer has been promoted since.
+                    case PAIRED, CHECKPOINTING, ALONE, PROMOTED, FAILING_OVER ->
+                        latest
+                                        && node.settings.arbitrated()
+                                        && node.knowsDisk()
+                                        && node.record.get().isShared()
+                                ? null
+                                : "this node was last used as the primary, and its peer may have been promoted since";
+                });
     }
 }

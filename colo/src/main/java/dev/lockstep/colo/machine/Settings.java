@@ -1,39 +1,45 @@
 package dev.lockstep.colo.machine;
 
-import java.util.Optional;
-
-/// What is fixed for the life of a process.
+/// The configuration of a node, fixed for the life of its process.
 ///
-/// @param rejoins whether this side, when it leads, takes a peer on again by itself that it lost
-/// @param answerNanos how long an unanswered request to the peer may stay so while the peer is
-///     alive: slow I/O is not death
-/// @param volatileBuffers whether the secondary's buffers do not survive the process
-/// @param sameDisk whether what was stored before the process began is about the disk that it has
-/// @param wholeIn what [Node#wholeIn] begins with
-/// @param arbitrated whether an arbiter decides which side goes on without the other
+/// @param rejoins whether the node, as primary, reconnects and resynchronises a lost peer automatically
+/// @param negotiates whether the node chooses its role itself and can change it without a restart (`colo node`)
+/// @param ioTimeoutNanos how long a request may stay unanswered by a peer that is alive
+/// @param heartbeatTimeoutNanos how long the peer may be silent before it counts as lost
+/// @param arbitrated whether an arbiter decides which node continues without the other
 public record Settings(
+        ModeChoice mode,
         OnPeerLoss onPeerLoss,
         boolean rejoins,
-        long answerNanos,
-        boolean volatileBuffers,
-        boolean sameDisk,
-        Optional<Nonce> wholeIn,
+        boolean negotiates,
+        long ioTimeoutNanos,
+        long heartbeatTimeoutNanos,
+        Buffers buffers,
         Checkpoints checkpoints,
         boolean arbitrated) {
-    /// Whether writes wait for a peer that is taken on again unasked. They need it while it is copied
-    /// to as well: otherwise one that comes and fails again would release them.
+    /// The checkpoint buffers that the node has as a secondary.
+    public enum Buffers {
+        /// There are none.
+        NONE,
+        /// They are lost when the process ends.
+        VOLATILE,
+        /// They survive a restart and a power cut.
+        DURABLE
+    }
+
+    /// Whether a restart loses the checkpoint.
+    boolean volatileBuffers() {
+        return buffers != Buffers.DURABLE;
+    }
+
+    /// Whether writes wait for a peer that is reconnected automatically. They then need the peer during
+    /// its resync too; otherwise a peer that returns and fails again would release them.
     boolean waitsForPeer() {
         return rejoins && onPeerLoss == OnPeerLoss.STOP;
     }
 
-    /// The same for a process that finds the log of another one.
-    Settings after(Optional<Nonce> whole) {
-        return new Settings(
-                onPeerLoss, rejoins, answerNanos, volatileBuffers, sameDisk, whole, checkpoints, arbitrated);
-    }
-
-    /// Those of a side that only does what it is asked.
-    public Settings(OnPeerLoss onPeerLoss, long answerNanos, boolean volatileBuffers) {
-        this(onPeerLoss, false, answerNanos, volatileBuffers, true, Optional.empty(), Checkpoints.WHEN_ASKED, false);
+    /// Whether the primary role may move to the peer without an operator.
+    boolean handsOver() {
+        return negotiates || arbitrated;
     }
 }

@@ -2,53 +2,63 @@ package dev.lockstep.colo.machine;
 
 import java.util.Optional;
 
-/// What a start command does with the state that it finds stored: the table of
-/// `docs/replication-states.md`.
+/// What a start command does with the stored state. `docs/replication-states.md` has the table.
 public sealed interface StartDecision {
-    /// Ask the secondary, and let [JoinDecision] decide. `alone` says that the disk may be served
-    /// without a peer if the secondary cannot be reached. Durable buffers of an earlier life as a
-    /// secondary stay untouched until the record says that this side leads: the join may be
-    /// refused.
+    /// Asks the secondary, and lets [JoinDecision] decide. Durable buffers from an earlier time as a
+    /// secondary stay untouched until the record says that this node is the primary.
+    ///
+    /// @param alone whether the disk may be served without a peer if the secondary is unreachable
     record Join(boolean alone) implements StartDecision {}
 
-    /// Wait for a primary, in this state.
+    /// Waits for a primary, in this state.
     record Follow(State state) implements StartDecision {}
 
-    /// Go on as the primary that a failover made of this side: in the state `degraded`, or
-    /// `failing-over` while buffers remain to be committed.
+    /// Continues as a primary without a peer: `degraded`, or `failing-over` while buffers remain to be committed.
     record ServeOn(State state) implements StartDecision {}
 
-    /// Do not start; a sentence with the reason and the choices.
+    /// Does not start.
     record Refuse(String reason) implements StartDecision {}
 
-    /// Decides for a side that is told to be `role`.
-    static StartDecision decide(Optional<DurableRecord> stored, Role role, boolean force) {
-        return role == Role.PRIMARY ? asPrimary(stored, force) : asSecondary(stored, force);
+    /// Decides on a start.
+    ///
+    /// @param role the role that the command names; empty for a node that chooses its role itself
+    static StartDecision decide(StoredState stored, Optional<Role> role, boolean force) {
+        Optional<DurableRecord> record = stored.record();
+        StartDecision decision;
+        if (role.equals(Optional.of(Role.PRIMARY))) {
+            decision = asPrimary(record, force);
+        } else if (role.isEmpty()
+                && !force
+                && record.filter(it -> it.standing() == Standing.ALONE).isPresent()) {
+            decision = new ServeOn(State.DEGRADED);
+        } else {
+            decision = asSecondary(record, force);
+        }
+        if (force || stored.disk() != DiskIdentity.CHANGED) {
+            return decision;
+        }
+        // Serving a replaced disk would show other data than the clients wrote.
+        return switch (decision) {
+            case Join _ -> new Join(false);
+            case ServeOn _ -> new Follow(State.WAITING);
+            case Follow _, Refuse _ -> decision;
+        };
     }
 
-    /// Decides for a side that leads or follows as the stored records of both say.
-    static StartDecision decide(Optional<DurableRecord> stored, boolean force) {
-        boolean alone =
-                stored.filter(record -> record.standing() == Standing.ALONE).isPresent();
-        return alone && !force ? new ServeOn(State.DEGRADED) : asSecondary(stored, force);
-    }
-
-    /// How a side that leads begins its refusal to say what it has stored.
-    String LEADS = "the other side is a primary itself";
-
-    /// Whether a side that led a pair leads again: nobody else does, and the other followed it.
-    static boolean leadsAgain(DurableRecord ours, Optional<DurableRecord> theirs) {
+    /// Whether a former primary takes the role again, because its peer has no newer history.
+    static boolean isPrimaryAgain(DurableRecord ours, Optional<DurableRecord> theirs) {
         return ours.role() == Role.PRIMARY
                 && !isBehind(ours, theirs)
                 && theirs.filter(other -> other.standing() == Standing.INCONSISTENT
                                 || (other.role() == Role.SECONDARY
-                                        && ours.identity().contains(other.identity())))
+                                        && ours.identity().contains(other.identity()))
+                                || (other.isShared() && ours.identity().descendsFrom(other.identity())))
                         .isPresent();
     }
 
-    /// Whether the other side has been through checkpoints that this one knows nothing of, as after
-    /// this one was put back to an older state. One may be ahead whose answer was lost, and another
-    /// if it then agreed to a copy that this side did not live to store.
+    /// Whether the peer has been through checkpoints that this node does not know of, as after this node was
+    /// restored to an older state. The peer may be one ahead because a reply was lost, and another one if
+    /// it then accepted a resync that this node did not store.
     static boolean isBehind(DurableRecord ours, Optional<DurableRecord> theirs) {
         return theirs.filter(
                         other -> other.epoch() > ours.epoch() + (other.standing() == Standing.INCONSISTENT ? 2 : 1))
@@ -65,12 +75,18 @@ public sealed interface StartDecision {
             case ALONE, PROMOTED -> new Join(true);
             case FAILING_OVER ->
                 record.volatileBuffers()
-                        ? forced(force, new Join(true), LOST_BUFFERS)
-                        : new Refuse("this disk is in the middle of a failover; start it again with"
-                                + " `lockstep colo secondary`, which completes it");
-            case FOLLOWING -> record.open() ? forced(force, new Join(true), A_SECONDARY) : new Join(force);
-            case STALE -> forced(force, new Join(true), "this disk is a copy that is known to be behind");
-            case INCONSISTENT -> forced(force, new Join(true), "this disk holds half a copy");
+                        ? ifForced(force, new Join(true), lostBuffers())
+                        : new Refuse(
+                                "this disk is in the middle of a failover; start it with `lockstep colo secondary`, which completes the failover");
+            case FOLLOWING ->
+                record.open()
+                        ? ifForced(
+                                force,
+                                new Join(true),
+                                "this disk is a secondary whose session was open, so its primary may be ahead of it")
+                        : new Join(force);
+            case STALE -> ifForced(force, new Join(true), "this disk is outdated");
+            case INCONSISTENT -> ifForced(force, new Join(true), "this disk is inconsistent");
         };
     }
 
@@ -81,11 +97,11 @@ public sealed interface StartDecision {
         DurableRecord record = stored.get();
         return switch (record.standing()) {
             case PAIRED, CHECKPOINTING -> new Follow(State.WAITING);
-            case ALONE -> forced(force, new Follow(State.WAITING), "this disk is newer than its peer");
+            case ALONE -> ifForced(force, new Follow(State.WAITING), "this disk is newer than its peer");
             case PROMOTED -> force ? new Follow(State.WAITING) : new ServeOn(State.DEGRADED);
             case FAILING_OVER ->
                 record.volatileBuffers()
-                        ? forced(force, new Follow(State.INCONSISTENT), LOST_BUFFERS)
+                        ? ifForced(force, new Follow(State.INCONSISTENT), lostBuffers())
                         : new ServeOn(State.FAILING_OVER);
             case FOLLOWING -> new Follow(record.open() ? State.DEGRADED : State.WAITING);
             case STALE -> new Follow(State.STALE);
@@ -93,14 +109,11 @@ public sealed interface StartDecision {
         };
     }
 
-    private static StartDecision forced(boolean force, StartDecision outcome, String reason) {
-        return force ? outcome : new Refuse(reason + "; start it in its own role, or overrule with --force");
+    private static StartDecision ifForced(boolean force, StartDecision outcome, String reason) {
+        return force ? outcome : new Refuse(reason + "; start it in its own role, or pass --force");
     }
 
-    /// Why a disk whose failover was interrupted is worth nothing when its buffers were in memory.
-    String LOST_BUFFERS = "a failover was interrupted while the buffers it was committing were in memory, so this"
-            + " disk holds neither the checkpoint nor the latest writes";
-
-    /// Why a copy that was in a session does not simply lead.
-    String A_SECONDARY = "this disk is a secondary whose session was open, so its primary may be ahead of it";
+    private static String lostBuffers() {
+        return "a failover was interrupted while it was committing volatile buffers, so this disk holds neither the checkpoint nor the latest writes";
+    }
 }

@@ -2,8 +2,8 @@ package dev.lockstep.colo.machine;
 
 import java.util.List;
 
-/// What a step came to: install the node, then carry out the actions in order.
-public record Step(Node node, List<Action> actions) {
+/// The result of one step: the next state, and the actions to carry out in order after installing it.
+public record Step(ReplicaState node, List<Action> actions) {
     public Step {
         actions = List.copyOf(actions);
     }

@@ -1,23 +1,31 @@
 package dev.lockstep.colo.machine;
 
-/// When a peer counts as dead, in nanoseconds of a monotonic clock.
+/// The intervals of the state machine, in nanoseconds of a monotonic clock.
 public final class Timing {
     private static final long MILLI = 1_000_000;
 
-    /// Both sides tick this often: five ticks must be missed in a row.
+    /// The interval between heartbeats, and between two [Event.Clock]s.
     public static final long TICK_NANOS = 200 * MILLI;
 
-    /// Silence of this length is death.
-    public static final long DEAD_NANOS = 1000 * MILLI;
+    /// The default heartbeat time-out.
+    public static final long HEARTBEAT_TIMEOUT_NANOS = 1000 * MILLI;
 
-    /// Our own tick was late by another whole one: we slept, so the peer's silence proves nothing.
-    public static final long LATE_NANOS = 2 * TICK_NANOS;
+    /// A clock event that comes this long after the last shows that the process itself was paused, so
+    /// the peer's silence proves nothing.
+    static final long LATE_NANOS = 2 * TICK_NANOS;
 
-    /// An unanswered checkpoint is asked for again, and a lost peer looked for, this often.
-    public static final long RETRY_NANOS = 1000 * MILLI;
+    /// The interval at which an unanswered checkpoint, an outdate notice or a disk test is repeated.
+    static final long RETRY_NANOS = 1000 * MILLI;
 
-    /// A lost peer is taken on again no sooner than this after it was last heard.
-    public static final long REJOIN_NANOS = 5 * RETRY_NANOS;
+    /// The interval at which a node without a role asks for its peer's record.
+    static final long PROBE_NANOS = 400 * MILLI;
+
+    /// The time that a primary has to claim at the arbiter, after the heartbeat time-out, before the
+    /// secondary claims.
+    static final long CLAIM_HEAD_START_NANOS = 1000 * MILLI;
+
+    /// The time between the loss of a peer and the first automatic resync.
+    static final long REJOIN_NANOS = 5 * RETRY_NANOS;
 
     private Timing() {}
 }

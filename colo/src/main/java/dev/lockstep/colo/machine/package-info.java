@@ -1,23 +1,21 @@
-/// What a side of a replicated pair believes and decides, with no input or output of its own.
+/// The state machine of a replicated pair: every replication decision, as pure functions without I/O.
 ///
-/// A side is a [Node]: one immutable value. [Machine#step] takes a node, something that happened
-/// ([Event]) and the moment it happened, and returns the next node and what to do about it
-/// ([Action]s, in order). The daemon around it only carries actions out and reports what came of
-/// them; two nodes in a simulated world are stepped the same way in the tests, a hundred thousand
-/// times, with every safety rule asserted after every step.
+/// [Machine#step] takes a [ReplicaState], an [Event] and a [StepInput], and returns the next state and
+/// a list of [Action]s. The runtime carries the actions out and reports their outcomes as events. The
+/// simulation steps two machines in the same way and checks the safety rules after every step.
 ///
 /// Read in this order:
 ///
-/// - [State]: where a side can be, a sentence each, and which changes are legal;
-/// - [DurableRecord] and [Standing]: what survives a restart, and nothing more;
-/// - [StartDecision]: stored state and start command, to what the process does;
-/// - [JoinDecision]: two stored states, to whether and how a pair goes on;
-/// - [Acknowledgement]: what must have happened before a guest hears "done";
-/// - [Machine], and the two halves behind it: `PrimarySide` drives, `SecondarySide` follows.
+/// - [State], [DiskState] and [Role]: where a node can be;
+/// - [DurableRecord] and [Standing]: what survives a restart;
+/// - [StartDecision] and [JoinDecision]: what follows from one stored record, and from two;
+/// - [Acknowledgement]: when a write may be acknowledged;
+/// - [Machine], which passes each event to the class of one operation, such as `Joining`, `Checkpoint`,
+///   `Leaving`, `Promotion`, `Demotion` and `RoleNegotiation`, or else to `PrimarySide` or `SecondarySide`.
 ///
-/// Three rules carry everything else. A record is durable before anyone acts on it. A generation is
-/// drawn whenever a disk begins a history that its peer may not share. And everything a primary
-/// asks carries a session or a generation, so that what arrives late is refused.
+/// Three rules carry the rest. A record is durable before a node acts on it. A new generation begins
+/// whenever a disk starts a history that its peer may not share. Every request to the peer carries a
+/// session, a generation or an epoch, so that a late one is rejected.
 @NullMarked
 package dev.lockstep.colo.machine;
 

@@ -17,6 +17,9 @@ final class Decisions {
     private volatile Policy policy = new Policy(Acknowledgement.LOCAL_ONLY, null);
     private volatile @Nullable BlockException aborted;
 
+    /// How long a request waits for a decision before it fails.
+    volatile long timeoutNanos = Long.MAX_VALUE;
+
     /// What requests look at, once each.
     ///
     /// @param replica the peer that is attached, or null
@@ -73,17 +76,32 @@ final class Decisions {
     }
 
     private void awaitUntil(Predicate<Policy> decision) throws BlockException {
+        long begin = System.nanoTime();
+        boolean interrupted = false;
         lock.lock();
         try {
             while (!decision.test(policy)) {
                 BlockException cause = aborted;
                 if (cause != null) {
-                    throw new BlockException(cause.kind(), String.valueOf(cause.getMessage()), cause);
+                    throw cause.again();
                 }
-                decided.awaitUninterruptibly();
+                long left = timeoutNanos - (System.nanoTime() - begin);
+                if (left <= 0) {
+                    throw new BlockException(
+                            BlockException.Kind.TIMEOUT,
+                            "the write was held because this node may not continue without its peer");
+                }
+                try {
+                    long _ = decided.awaitNanos(left);
+                } catch (InterruptedException _) {
+                    interrupted = true;
+                }
             }
         } finally {
             lock.unlock();
+            if (interrupted) {
+                Thread.currentThread().interrupt();
+            }
         }
     }
 

@@ -4,13 +4,10 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.bitmap.RegionLog;
-import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.machine.Diverged;
-import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Nonce;
-import dev.lockstep.colo.store.StateFile;
 import dev.lockstep.nbd.MarkedBytes;
 import java.io.IOException;
 import java.nio.file.Path;
@@ -88,27 +85,26 @@ public final class Lacking implements MarkedBytes, AutoCloseable {
         return log == null ? Optional.empty() : log.wholeIn();
     }
 
-    /// Where the records of the disk are stored: before each the log, which speaks of the
-    /// generation in which the peer was whole. After it the log forgets from time to time what the
-    /// peer has by now.
-    public Actor.RecordStore storeWith(StateFile state) {
-        return new Actor.RecordStore() {
-            private boolean all;
+    /// Makes the log refer to the generation in which the peer was last in sync, or to none. It is called
+    /// before each store of a record.
+    ///
+    /// @return whether that changed, so that everything is marked until the next [#compact]
+    public boolean rebase(Optional<Nonce> lastSynced) throws BlockException {
+        return log != null && log.follow(lastSynced);
+    }
 
-            @Override
-            public void store(DurableRecord record, Optional<Nonce> wholeIn) throws IOException {
-                all = (log != null && log.follow(wholeIn)) || !record.open();
-                state.store(record);
-            }
+    /// Clears the marks of regions that the peer has, at most once a minute unless `all` is set. It is called
+    /// after each store of a record.
+    public void compact(boolean all) throws BlockException {
+        if (log != null && (all || System.nanoTime() - tidiedNanos > TIDY_NANOS)) {
+            log.tidy(all, this::holdIfOnPeer);
+            tidiedNanos = System.nanoTime();
+        }
+    }
 
-            @Override
-            public void tidy() throws IOException {
-                if (log != null && (all || System.nanoTime() - tidiedNanos > TIDY_NANOS)) {
-                    log.tidy(all, Lacking.this::holdIfOnPeer);
-                    tidiedNanos = System.nanoTime();
-                }
-            }
-        };
+    /// Forgets all ranges, on a secondary whose primary has taken note of them.
+    public void clear() {
+        endFlush(beginFlush(), true);
     }
 
     private RangeLock.@Nullable Hold holdIfOnPeer(long region) {
@@ -140,7 +136,7 @@ public final class Lacking implements MarkedBytes, AutoCloseable {
 
     /// Adds what only a former primary holds, if this is one's reply. It is overwritten there if
     /// the two are paired.
-    void heed(Message.Reply reply) throws BlockException {
+    public void heed(Message.Reply reply) throws BlockException {
         if (!(reply instanceof Message.Known known) || known.diverged().isEmpty()) {
             return;
         }
@@ -271,7 +267,7 @@ public final class Lacking implements MarkedBytes, AutoCloseable {
     }
 
     /// How many bytes the peer may lack.
-    long bytes() {
+    public long bytes() {
         return bytes(all(), diskBytes);
     }
 

@@ -306,6 +306,11 @@ public final class PairDevice implements BlockDevice, Abortable {
         decisions.need(needed);
     }
 
+    /// Limits how long a request waits for a decision before it fails.
+    public void limitHold(long nanos) {
+        decisions.timeoutNanos = nanos;
+    }
+
     /// Gives the attached peer up, as a request does that fails on it. The listener is not told.
     public void losePeer(BlockException cause) {
         AttachedPeer replica = decisions.policy().replica();

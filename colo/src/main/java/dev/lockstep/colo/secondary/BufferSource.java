@@ -11,6 +11,11 @@ import dev.lockstep.colo.machine.Identity;
 /// Buffers are made empty, named after the checkpoint that they are for, used, and released. At
 /// most two pairs of them are in use at once: those of a checkpoint and those for the next.
 interface BufferSource extends AutoCloseable {
+    /// The source of a node without buffers, which is never asked for any.
+    BufferSource NONE = of((_, _) -> {
+        throw new IllegalStateException("this node has no buffers");
+    });
+
     /// Empty buffers over a disk, for no checkpoint yet.
     Layers fresh(Gate disk, ByteBudget budget) throws BlockException;
 

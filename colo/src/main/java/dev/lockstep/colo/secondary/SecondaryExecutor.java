@@ -2,352 +2,224 @@ package dev.lockstep.colo.secondary;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.ColoMonitor;
-import dev.lockstep.colo.ColoMonitor.ExitReason;
 import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.SecondaryOptions;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.BufferUse;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Event;
-import dev.lockstep.colo.machine.Event.Culprit;
 import dev.lockstep.colo.machine.Identity;
-import dev.lockstep.colo.machine.Node;
 import dev.lockstep.colo.machine.Nonce;
-import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.State;
-import dev.lockstep.colo.machine.Step;
 import dev.lockstep.colo.primary.Lacking;
-import dev.lockstep.colo.primary.Leader;
-import dev.lockstep.colo.primary.Peer;
-import dev.lockstep.colo.store.StateFile;
-import dev.lockstep.control.Daemon;
-import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.server.NbdServer;
-import dev.lockstep.qmp.Caller;
 import java.io.IOException;
-import java.time.Duration;
+import java.nio.file.Path;
 import java.util.Optional;
-import java.util.Set;
-import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Consumer;
+import java.util.function.Supplier;
+import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Carries out what the machine of a secondary decides: the actor that runs it, the devices, and
-/// the listener that the joined primary writes to. After a failover it leaves to a [Leader] what is
-/// a primary's.
-final class SecondaryExecutor implements Actor.Executor, SecondaryStack.Listener, AutoCloseable {
+/// Carries out a secondary's actions on its buffers, its [SecondaryStack] and its replication target.
+///
+/// After a promotion the stack stays above the primary's device, so that a guest keeps its edge.
+///
+/// @hidden
+public final class SecondaryExecutor implements SecondaryStack.Listener, AutoCloseable {
+    /// The parts of the node that outlive an executor.
+    ///
+    /// @param server the `--listen` server, which serves `target`
+    /// @param post queues an event for the state machine
+    public record Host(
+            PairNodes nodes,
+            ColoMonitor monitor,
+            TargetExports target,
+            Supplier<NbdServer> server,
+            Consumer<Event> post) {}
+
+    /// Where a secondary keeps its buffers.
+    ///
+    /// @param place null if there are none
+    /// @param decorator wraps the store of volatile buffers, for fault injection
+    public record BufferSettings(
+            SecondaryOptions.@Nullable Buffers place, long limitBytes, UnaryOperator<BufferStore> decorator) {}
+
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 
-    private final PairNodes nodes;
+    private final Host host;
+    private final BufferSettings settings;
+    private final BufferSource buffers;
     private final SecondaryStack stack;
-    private final ColoMonitor monitor;
-    private final Daemon daemon;
-    private final TargetExports target;
-    private final NbdServer server;
-    private final Actor actor;
-    private final Set<Caller> heartbeats = ConcurrentHashMap.newKeySet();
     private final AtomicBoolean targetFailed = new AtomicBoolean();
-    private volatile Optional<String> failure = Optional.empty();
-    private volatile @Nullable String primaryAddress;
-    private volatile @Nullable Leader leader;
-    private volatile long droppedBytes;
-    private final @Nullable Peer partner;
-    private final Lacking lacking;
-    private final long bufferLimitBytes;
-    private final SecondaryOptions.Buffers place;
 
-    /// Whether the disk could not be flushed, and so never will be until it is opened anew. A
-    /// commit may do that: it writes everything again that changed since the last flush that
-    /// succeeded, which was the checkpoint's.
-    private volatile boolean diskFailed;
+    /// Whether a flush of the disk has failed, so that every later one fails until the disk is reopened. A
+    /// commit may reopen it, because it rewrites everything that has changed since the checkpoint's flush.
+    private volatile boolean flushFailed;
 
-    /// One that begins with what a start decided. Nothing is listened on yet.
-    ///
-    /// @param disk the way to the disk of `nodes`
-    /// @param lacking what a secondary may lack once this side leads
-    /// @param partner who is to follow once this side leads; null if nobody is known
-    SecondaryExecutor(
-            SecondaryOptions options,
-            PairNodes nodes,
-            Gate disk,
-            BufferSource buffers,
-            Step first,
-            StateFile state,
-            Lacking lacking,
-            @Nullable Peer partner,
-            ColoMonitor monitor)
-            throws IOException {
-        this.partner = partner;
-        this.lacking = lacking;
-        this.bufferLimitBytes = options.bufferLimitBytes();
-        this.place = options.buffers();
-        this.nodes = nodes;
-        this.monitor = monitor;
-        this.daemon = monitor.daemon();
-        this.target = new TargetExports(options.name());
-        this.server = NbdServer.start(target, options.tls().serverOptions(options.listen()));
-        this.actor = new Actor(options.name(), first, lacking.storeWith(state), options.arbiter(), this);
-        this.stack = new SecondaryStack(disk, buffers, bufferLimitBytes, this);
-        begin(first.node(), buffers);
+    /// Opens the buffers. The guest is refused until [#restore] or a session gives it a checkpoint.
+    public SecondaryExecutor(Host host, Gate disk, BufferSettings settings) throws BlockException {
+        this.host = host;
+        this.settings = settings;
+        this.buffers = switch (settings.place()) {
+            case null -> BufferSource.NONE;
+            case SecondaryOptions.Buffers.Ram _ ->
+                BufferSource.of(settings.decorator().apply(BufferStore.inMemory()));
+            case SecondaryOptions.Buffers.Folder(Path path) ->
+                BufferSource.of(settings.decorator().apply(BufferStore.inFolder(path)));
+            case SecondaryOptions.Buffers.Durable(Path path) -> DurableBuffers.open(new BufferFolder(path));
+        };
+        this.stack = new SecondaryStack(disk, buffers, settings.limitBytes(), this);
     }
 
-    private void begin(Node node, BufferSource buffers) throws BlockException {
-        boolean committing = node.state() == State.FAILING_OVER;
-        if (node.role() == Role.PRIMARY && !committing) {
-            lead(false);
-            return;
+    /// Empties durable buffers that are not open, because the disk is about to get another size.
+    public static void discardBuffers(SecondaryOptions.@Nullable Buffers place) throws IOException {
+        if (place instanceof SecondaryOptions.Buffers.Durable(Path directory)) {
+            BufferFolder.forget(directory);
         }
-        DurableRecord record = node.record().orElse(null);
-        if (record != null
-                && (committing || node.servesGuest())
-                && buffers instanceof DurableBuffers kept
-                && stack.adopt(kept, record)) {
-            if (stack.holdsGuestsWrites()) {
-                actor.post(new Event.GuestWrote());
+    }
+
+    /// Returns a stored record, corrected by whether its buffers are there.
+    public DurableRecord verified(DurableRecord stored) {
+        boolean found = buffers instanceof DurableBuffers kept && kept.has(stored);
+        boolean expected = switch (stored.standing()) {
+            case FOLLOWING, STALE, FAILING_OVER -> stored.open() && !stored.volatileBuffers();
+            case PAIRED, CHECKPOINTING, ALONE, PROMOTED, INCONSISTENT -> false;
+        };
+        if (expected && !found) {
+            LOG.warn("the buffers of checkpoint {} are missing", stored.epoch());
+        }
+        return stored.found(found, buffers.isDurable());
+    }
+
+    /// Shows the checkpoint that a state has, from durable buffers or from the disk itself.
+    public void restore(ReplicaState node) throws BlockException {
+        boolean committing = node.state() == State.FAILING_OVER;
+        if (committing || node.hasCheckpoint()) {
+            DurableRecord record = node.record().orElseThrow();
+            if (!(buffers instanceof DurableBuffers kept && stack.adopt(kept, record))) {
+                stack.begin(record.identity());
+            } else if (stack.holdsGuestsWrites()) {
+                guestWrites();
             }
-        } else if (record != null && node.servesGuest()) {
-            stack.begin(record.identity());
         }
         if (!committing) {
-            // The next swap uses them; that they can be made at all is better known now.
+            // The next checkpoint uses them, and a failure to create them is better known now.
             stack.prepare();
         }
     }
 
-    Actor actor() {
-        return actor;
-    }
-
-    SecondaryStack stack() {
+    public SecondaryStack stack() {
         return stack;
     }
 
-    /// Listens for the primary.
-    Address listen(Address address) throws IOException {
-        return server.listen(address);
+    /// Returns how full the buffers are; empty if there are none.
+    public Optional<BufferUse> bufferUse() {
+        return Optional.ofNullable(settings.place())
+                .map(_ -> new BufferUse(stack.bufferedBytes(), settings.limitBytes()));
     }
 
-    Lacking lacking() {
-        return lacking;
-    }
-
-    /// The leader of a promoted side; null before.
-    @Nullable
-    Leader leader() {
-        return leader;
-    }
-
-    /// Where the heartbeat comes from; null if there has been none.
-    @Nullable
-    String primaryAddress() {
-        return primaryAddress;
-    }
-
-    /// How much of what the primary wrote the last failover dropped.
-    long droppedBytes() {
-        return droppedBytes;
-    }
-
-    /// The primary of a session ticked. When the connection it came by ends, the primary is gone or
-    /// cut off, and there is no need to wait for the silence.
-    void heard(Nonce session, Caller caller) {
-        primaryAddress = caller.description();
-        if (heartbeats.add(caller)) {
-            caller.whenGone(() -> heartbeatLost(session, caller));
+    /// Carries out an action, and returns false if it is not a secondary's.
+    public boolean carryOut(Action action, Actor actor) {
+        switch (action) {
+            case Action.ShutGuest _ -> stack.shutGuest();
+            case Action.OpenGuest _ -> stack.openGuest();
+            case Action.Drain(long ticket, Optional<Identity> next) -> actor.begin(ticket, () -> stack.drain(next));
+            case Action.Fence(long ticket) -> fence(ticket, actor);
+            case Action.OpenTarget(Nonce session, boolean saving) -> openTarget(session, saving);
+            case Action.SwapBuffers _ -> stack.swapBuffers();
+            case Action.StopSaving _ -> stack.forgetState();
+            default -> {
+                return false;
+            }
         }
-        actor.post(new Event.Heard(session));
+        return true;
     }
 
-    private void heartbeatLost(Nonce session, Caller caller) {
-        heartbeats.remove(caller);
-        if (actor.node().session().equals(Optional.of(session))) {
-            actor.post(new Event.LinkLost("the primary's heartbeat connection ended"));
+    private void openTarget(Nonce session, boolean saving) {
+        targetFailed.set(false);
+        Export export = host.target().open(session, stack.openTarget(saving));
+        host.monitor().daemon().list(targetId(), host.nodes().disk(), export);
+        // Buffers report only when they become full, and these may be full already.
+        SecondaryOptions.Buffers place = settings.place();
+        if (place != null && (bufferUse().orElseThrow().filling() || place.lackRoom())) {
+            host.post().accept(new Event.Filling());
         }
+    }
+
+    private void fence(long ticket, Actor actor) {
+        Export gone = closeTarget();
+        Gate edge = stack.closeTarget("this session is over");
+        actor.begin(ticket, () -> {
+            if (gone != null) {
+                host.server().get().closeConnections(gone);
+            }
+            try {
+                stack.fence(edge);
+            } catch (BlockException e) {
+                flushFailed = true;
+                throw e;
+            }
+        });
+    }
+
+    /// Commits the buffers to the disk after a failover to the checkpoint.
+    ///
+    /// @param outOfSync records each range before it is written
+    public void commit(Lacking outOfSync) throws BlockException {
+        if (flushFailed) {
+            stack.renewDisk(host.nodes()::renewDisk);
+            flushFailed = false;
+        }
+        stack.commit(outOfSync::change);
     }
 
     @Override
     public void guestWrites() {
-        actor.post(new Event.GuestWrote());
+        host.post().accept(new Event.GuestWrote());
     }
 
-    /// The first failure of a session is told; its primary goes on alone after it.
+    /// Reports the first failure of a session. The primary drops the session after it.
     @Override
     public void targetFailed(BlockException cause) {
         if (targetFailed.compareAndSet(false, true)) {
-            actor.post(new Event.RemoteFailed(String.valueOf(cause.getMessage())));
+            host.post().accept(new Event.RemoteFailed(cause.getMessage()));
         }
     }
 
     @Override
     public void buffersFilling(long bufferedBytes, long limitBytes) {
         LOG.warn("the buffers hold {} of {} bytes; a checkpoint empties them", bufferedBytes, limitBytes);
-        monitor.buffersFilling(bufferedBytes, limitBytes);
-        actor.post(new Event.Filling());
-    }
-
-    /// Waits until this side is told to stop, or can do nothing more.
-    ///
-    /// @return why it cannot go on, or empty if it was asked to stop
-    Optional<String> awaitEnd() throws InterruptedException {
-        daemon.awaitQuit();
-        return failure;
-    }
-
-    @Override
-    public void installed(Node node) {
-        Leader leading = leader;
-        if (leading != null) {
-            leading.installed(node);
-        }
-        if (node.state() == State.FAILED) {
-            stack.refuseGuest(node.error().orElse("this side has failed"));
-        }
-    }
-
-    @Override
-    public void carryOut(Action action) {
-        Leader leading = leader;
-        if (leading != null && leading.carryOut(action)) {
-            return;
-        }
-        switch (action) {
-            case Action.ShutGuest _ -> stack.shutGuest();
-            case Action.OpenGuest _ -> stack.openGuest();
-            case Action.Drain(long ticket, Optional<Identity> next) ->
-                actor.begin(ticket, Culprit.LOCAL, () -> stack.drain(next));
-            case Action.Fence(long ticket) -> fence(ticket);
-            case Action.OpenTarget(Nonce session, boolean saving) -> {
-                targetFailed.set(false);
-                Export export = target.open(session, stack.openTarget(saving));
-                daemon.list(targetId(), nodes.disk(), export);
-                if (new BufferUse(stack.bufferedBytes(), bufferLimitBytes).filling() || place.lackRoom()) {
-                    // They were so before, and warn only when they become it.
-                    actor.post(new Event.Filling());
-                }
-            }
-            case Action.SwapBuffers _ -> stack.swapBuffers();
-            case Action.ForgetState _ -> stack.forgetState();
-            case Action.Commit(long ticket) -> commit(ticket);
-            case Action.DropBuffers _ -> {
-                lead(false);
-                Thread.ofVirtual().name("colo-settle").start(stack::settle);
-            }
-            case Action.Exit(Optional<String> reason) -> {
-                if (!daemon.isEnding()) {
-                    failure = reason;
-                    daemon.quit();
-                }
-            }
-            case Action.Changed changed -> changed(changed);
-            case Action.Ready _ -> LOG.debug("the guest's export is served");
-            default -> throw new IllegalStateException("no action of this side: " + action);
-        }
-    }
-
-    /// Makes a promoted side of this one, unless it is: the guest is served by a pair device that
-    /// has no peer yet.
-    ///
-    /// @param toCheckpoint whether what the buffers hold is kept
-    void lead(boolean toCheckpoint) {
-        if (leader != null) {
-            return;
-        }
-        droppedBytes = toCheckpoint ? stack.hiddenBytes() : 0;
-        Leader leading = leaderOver(stack.promote(toCheckpoint));
-        leading.installed(actor.node());
-        leader = leading;
-        if (!toCheckpoint) {
-            stack.serve(leading.pair());
-        }
-        nodes.lead();
-    }
-
-    @Override
-    public void close() {
-        actor.close();
-        Leader leading = leader;
-        if (leading != null) {
-            leading.close();
-        }
-        fenceNow();
-        server.closeNow();
-        stack.close();
-    }
-
-    private Leader leaderOver(Gate below) {
-        return new Leader(
-                nodes,
-                below,
-                lacking,
-                _ -> stack.guest(),
-                partner,
-                Duration.ofNanos(actor.node().settings().answerNanos()),
-                actor::post,
-                monitor::report);
+        host.monitor().buffersFilling(bufferedBytes, limitBytes);
+        host.post().accept(new Event.Filling());
     }
 
     private String targetId() {
-        return nodes.pair() + "-target";
+        return host.nodes().pair() + "-target";
     }
 
     private @Nullable Export closeTarget() {
-        daemon.unlist(targetId());
-        return target.close();
+        host.monitor().daemon().unlist(targetId());
+        return host.target().close();
     }
 
-    private void fenceNow() {
-        if (closeTarget() != null) {
-            Gate _ = stack.closeTarget("this side has stopped");
+    /// Closes the target, waits for its requests, and closes the buffers. The guest is drained.
+    @Override
+    public void close() {
+        Export _ = closeTarget();
+        Gate session = stack.closeTarget("this node has stopped");
+        if (session != null) {
+            boolean _ = session.awaitQuiet();
         }
-    }
-
-    private void fence(long ticket) {
-        Export gone = closeTarget();
-        Gate edge = stack.closeTarget("this session is over");
-        actor.begin(ticket, Culprit.LOCAL, () -> {
-            if (gone != null) {
-                server.closeConnections(gone);
-            }
-            try {
-                stack.fence(edge);
-            } catch (BlockException e) {
-                diskFailed = true;
-                throw e;
-            }
-        });
-    }
-
-    /// From here on every request of the guest is answered by the promoted side: it waits at its
-    /// shut gate until those before it are over.
-    private void commit(long ticket) {
-        Leader before = leader;
-        if (before == null) {
-            stack.shutGuest();
-            lead(true);
-        }
-        Leader leading = leader;
-        actor.begin(ticket, Culprit.LOCAL, () -> {
-            if (before == null && leading != null) {
-                stack.serve(leading.pair());
-            }
-            if (diskFailed) {
-                stack.renewDisk(nodes::renewDisk);
-                diskFailed = false;
-            }
-            stack.commit(lacking::change);
-        });
-    }
-
-    private void changed(Action.Changed changed) {
-        boolean ends = changed.from() == State.RUNNING || changed.from() == State.SYNCING;
-        boolean promoted = changed.to() == State.FAILING_OVER;
-        if (promoted || (ends && changed.to() != State.RUNNING && changed.to() != State.SYNCING)) {
-            monitor.coloExit(Role.SECONDARY, promoted ? ExitReason.REQUEST : ExitReason.ERROR);
-        }
+        stack.close();
+        buffers.close();
     }
 }

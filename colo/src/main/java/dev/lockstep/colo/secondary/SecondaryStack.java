@@ -430,7 +430,7 @@ public final class SecondaryStack implements AutoCloseable {
     private boolean needsFresh() {
         lock.lock();
         try {
-            return fresh == null && !over;
+            return fresh == null && !over && !buffers.equals(BufferSource.NONE);
         } finally {
             lock.unlock();
         }

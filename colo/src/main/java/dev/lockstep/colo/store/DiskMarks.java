@@ -2,39 +2,182 @@ package dev.lockstep.colo.store;
 
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.Disks.Disk;
+import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.image.StoredFile;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.BasicFileAttributes;
+import java.nio.file.attribute.FileTime;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.regex.Pattern;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
 
-/// What a disk is known by.
-final class DiskMarks {
+/// The facts by which a node recognises its disks, as lines of its lock file.
+///
+/// A file is recognised by its inode number and its time of birth, and a block device by its serial number.
+/// Device numbers are ignored, because they may change at a reboot. When a node stops, it also records each
+/// file's modification time, which shows a change of content in place.
+///
+/// @hidden
+public final class DiskMarks {
+    /// The start of a line with a modification time and a virtual size. These lines come last.
+    static final String STOPPED = "stopped ";
+
+    private static final Pattern DEVICE_NUMBER = Pattern.compile("\\(dev=\\p{XDigit}+,");
+
+    /// The marks of one disk.
+    ///
+    /// @param prefix the disk's name and a colon, if it has a name
+    /// @param place where the disk is
+    /// @param proofs which disk it is; empty if nothing identifies it
+    /// @param modified a regular file's modification time
+    /// @param hasBirthTime whether the file system reports a time of birth. Otherwise Java reports the
+    ///     modification time in its place
+    private record Marks(
+            Disk disk,
+            String prefix,
+            String place,
+            List<String> proofs,
+            @Nullable FileTime modified,
+            boolean hasBirthTime) {}
+
     /// Where the kernel tells which device this is: a logical volume, a SCSI or NVMe disk, a
     /// virtual one.
     private static final List<String> SERIALS = List.of("dm/uuid", "wwid", "device/wwid", "serial", "device/serial");
 
-    private DiskMarks() {}
+    private final List<Marks> disks;
 
-    /// The marks of each disk.
-    static List<List<String>> of(Disks disks) throws IOException {
-        List<List<String>> marks = new ArrayList<>();
-        for (Disk disk : disks.all()) {
-            marks.add(of(disk));
-        }
-        return marks;
+    private DiskMarks(List<Marks> disks) {
+        this.disks = disks;
     }
 
-    /// Where a disk is and, after that, which one it is, unless nothing tells. A copy has other
-    /// marks, and so has another disk in its place: numbers of files are used again, so the time
-    /// when it was made belongs to a file. One of several is marked by its name too.
-    private static List<String> of(Disk disk) throws IOException {
-        String prefix = disk.name().isEmpty() ? "" : disk.name() + ": ";
+    /// Reads the marks of disks. They should not be open yet, because opening an image may modify it.
+    public static DiskMarks read(Disks disks) throws IOException {
+        List<Marks> all = new ArrayList<>();
+        for (Disk disk : disks.all()) {
+            String prefix = disk.name().isEmpty() ? "" : disk.name() + ": ";
+            Path file = disk.file();
+            List<String> lines = (file == null ? elsewhere(disk) : of(file))
+                    .stream().map(prefix::concat).toList();
+            boolean regular = file != null && Files.isRegularFile(file);
+            all.add(new Marks(
+                    disk,
+                    prefix,
+                    lines.getFirst(),
+                    lines.subList(1, lines.size()),
+                    modified(disk),
+                    regular
+                            && file != null
+                            && (hasBirthTime(file)
+                                    || hasBirthTime(file.toRealPath().resolve("..")))));
+        }
+        return new DiskMarks(all);
+    }
+
+    private static @Nullable FileTime modified(Disk disk) throws IOException {
         Path file = disk.file();
-        List<String> marks = file == null ? elsewhere(disk) : of(file);
-        return marks.stream().map(prefix::concat).toList();
+        return file != null && Files.isRegularFile(file) ? Files.getLastModifiedTime(file) : null;
+    }
+
+    private static boolean hasBirthTime(Path path) throws IOException {
+        BasicFileAttributes attributes = Files.readAttributes(path.normalize(), BasicFileAttributes.class);
+        return !attributes.creationTime().equals(attributes.lastModifiedTime());
+    }
+
+    /// Returns the lines that identify the disks.
+    String text() {
+        return disks.stream()
+                .flatMap(disk -> Stream.concat(Stream.of(disk.place()), disk.proofs().stream()))
+                .map(line -> line + "\n")
+                .collect(Collectors.joining());
+    }
+
+    /// Returns a line with the present modification time and the virtual size of each regular file.
+    String modificationTimes(List<Long> sizes) throws IOException {
+        StringBuilder lines = new StringBuilder();
+        for (int index = 0; index < disks.size(); index++) {
+            FileTime modified = modified(disks.get(index).disk());
+            if (modified != null) {
+                lines.append(STOPPED)
+                        .append(index)
+                        .append(' ')
+                        .append(sizes.get(index))
+                        .append(' ')
+                        .append(modified)
+                        .append('\n');
+            }
+        }
+        return lines.toString();
+    }
+
+    /// Compares the disks with the lines of a lock file.
+    ///
+    /// @param sizes the virtual size of each disk. A disk that has grown may have been modified
+    DiskIdentity compare(List<String> lockFile, List<Long> sizes) {
+        List<String> stored =
+                lockFile.stream().map(DiskMarks::withoutDeviceNumber).toList();
+        DiskIdentity worst = DiskIdentity.SAME;
+        int previous = -1;
+        for (int index = 0; index < disks.size(); index++) {
+            Marks disk = disks.get(index);
+            DiskIdentity identity = compare(disk, stored);
+            if (identity == DiskIdentity.CHANGED
+                    || wasModified(disk, STOPPED + index + " ", stored, sizes.get(index))) {
+                return DiskIdentity.CHANGED;
+            }
+            // The write-intent bitmap depends on the order of the disks.
+            int position = stored.indexOf(
+                    identity == DiskIdentity.SAME
+                            ? withoutDeviceNumber(disk.proofs().getFirst())
+                            : disk.place());
+            if (identity == DiskIdentity.UNKNOWN || position < previous) {
+                worst = DiskIdentity.UNKNOWN;
+            }
+            previous = position;
+        }
+        return worst;
+    }
+
+    private static DiskIdentity compare(Marks disk, List<String> stored) {
+        List<String> missing = disk.proofs().stream()
+                .map(DiskMarks::withoutDeviceNumber)
+                .filter(proof -> !stored.contains(proof))
+                .toList();
+        if (!disk.proofs().isEmpty() && missing.isEmpty()) {
+            return DiskIdentity.SAME;
+        }
+        boolean contradicted = missing.stream()
+                .map(proof ->
+                        proof.substring(0, proof.indexOf(' ', disk.prefix().length()) + 1))
+                .filter(kind -> disk.hasBirthTime() || !kind.equals(disk.prefix() + "made "))
+                .anyMatch(kind -> stored.stream().anyMatch(line -> line.startsWith(kind)));
+        return contradicted || !stored.contains(disk.place()) ? DiskIdentity.CHANGED : DiskIdentity.UNKNOWN;
+    }
+
+    private static boolean wasModified(Marks disk, String start, List<String> stored, long size) {
+        return stored.stream()
+                .filter(line -> line.startsWith(start))
+                .map(line -> line.substring(start.length()).split(" ", 2))
+                .anyMatch(fields -> fields.length == 2
+                        && !fields[1].equals(String.valueOf(disk.modified()))
+                        && !hasGrown(fields[0], size));
+    }
+
+    private static boolean hasGrown(String storedSize, long size) {
+        return storedSize.matches("\\d{1,18}") && Long.parseLong(storedSize) < size;
+    }
+
+    private static String withoutDeviceNumber(String line) {
+        return DEVICE_NUMBER.matcher(line).replaceFirst("(");
+    }
+
+    @Override
+    public String toString() {
+        return disks.stream().map(marks -> marks.disk().image()).collect(Collectors.joining(", "));
     }
 
     private static List<String> elsewhere(Disk disk) throws IOException {

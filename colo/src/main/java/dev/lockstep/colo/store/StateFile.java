@@ -2,6 +2,7 @@ package dev.lockstep.colo.store;
 
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.colo.Disks;
+import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DurableRecord;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -15,27 +16,26 @@ import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
 import java.nio.file.StandardOpenOption;
+import java.util.Collections;
 import java.util.List;
 import java.util.Optional;
-import java.util.stream.Collectors;
+import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// The durable record of one side, and the lock that keeps a second process away from it.
+/// The durable record of one node, and the lock that keeps a second process away from it.
 ///
-/// When one slot is damaged or missing the other may be older than what was stored last. So what it
-/// says counts as `open`: a pair does not go on without a sync on the strength of it.
+/// A store overwrites the older of two slots in place and syncs only its data: a guest may be held until
+/// that is done, and a node whose file system is full must still be able to record the loss of its peer.
+/// With up to eight ancestors a slot's text fits in one sector, so a power cut does not tear it.
 ///
-/// A store overwrites the older slot in place and syncs its data alone: a guest may be held until
-/// that is done, and a side whose file system is full must still be able to say that it lost its
-/// peer. With up to eight ancestors a slot is one sector and empty lines, so no power cut tears it.
+/// If a slot is damaged or missing, the other may be older than the last store. Its record then counts as
+/// `open`, so that the pair does not resume without a resync. The same holds if the disk is not the one
+/// that the lock file describes; see [DiskMarks].
 ///
-/// The lock file names the disk that the state was stored for. With another one, which is neither
-/// that file nor called so, what the state says counts as `open` too, until the next store.
-///
-/// One thread at a time: the actor's stores are in order anyway. After a failed store nothing can
-/// be stored any more, for what the disk holds is then unknown until the next start reads it.
+/// One thread at a time may use it. After a failed store every later one fails, because the file's content
+/// is unknown until the next start reads it.
 public final class StateFile implements AutoCloseable {
     private static final int SLOTS = 2;
 
@@ -53,42 +53,54 @@ public final class StateFile implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 
     private final Path path;
-    private final Disks disks;
+    private final DiskMarks marks;
+    private final Supplier<List<Long>> sizes;
     private final FileChannel lockChannel;
     private final FileLock lock;
     private long sequence;
     private Optional<DurableRecord> record;
     private @Nullable IOException broken;
 
-    /// Whether the lock file says all that is known of the disk.
+    /// Whether the record describes the present disks, so that [#close] notes their modification times.
+    private boolean recordsTimes;
+
+    /// Whether the lock file describes the present disks.
     private boolean claimed;
 
-    private final boolean sameDisk;
+    private final DiskIdentity identity;
 
     private StateFile(
             Path path,
-            Disks disks,
-            FileChannel lockChannel,
+            DiskMarks marks,
+            Supplier<List<Long>> sizes,
             FileLock lock,
-            boolean claimed,
-            boolean sameDisk,
+            DiskIdentity identity,
             Optional<Slot> newest) {
         this.path = path;
-        this.disks = disks;
-        this.claimed = claimed;
-        this.sameDisk = sameDisk;
-        this.lockChannel = lockChannel;
+        this.marks = marks;
+        this.sizes = sizes;
+        this.identity = identity;
+        this.lockChannel = lock.channel();
         this.lock = lock;
         this.sequence = newest.map(Slot::sequence).orElse(0L);
         this.record = newest.map(Slot::record);
     }
 
-    /// Locks and reads the state file at a path, which need not exist yet.
-    ///
-    /// @param disks the disks that the state is about
-    /// @throws IOException with one sentence if another process has it, if it cannot be read or
-    ///     written, or if it exists and both its slots are damaged.
+    /// Locks and reads a state file for disks that are not open. Their sizes are taken as unchanged.
     public static StateFile open(Path path, Disks disks) throws IOException {
+        return open(
+                path,
+                DiskMarks.read(disks),
+                () -> Collections.nCopies(disks.all().size(), 0L));
+    }
+
+    /// Locks and reads a state file, which need not exist yet.
+    ///
+    /// @param marks the marks of the disks, read before they were opened
+    /// @param sizes supplies the virtual size of each disk
+    /// @throws IOException if another process has locked it, if it cannot be read or written, or if both its
+    ///     slots are damaged
+    public static StateFile open(Path path, DiskMarks marks, Supplier<List<Long>> sizes) throws IOException {
         if (Files.exists(path) && !Files.isRegularFile(path)) {
             throw new IOException(FOREIGN.formatted(path));
         }
@@ -106,22 +118,21 @@ public final class StateFile implements AutoCloseable {
             if (!text.startsWith(NOTE) && !NOTE.startsWith(text)) {
                 throw new IOException(FOREIGN.formatted(path));
             }
-            List<String> lines = text.lines().toList();
-            List<List<String>> marks = DiskMarks.of(disks);
-            boolean known = marks.stream().allMatch(disk -> disk.stream().anyMatch(lines::contains));
-            if (!known && newest.isPresent()) {
+            DiskIdentity identity = newest.isEmpty()
+                    ? DiskIdentity.SAME
+                    : marks.compare(text.lines().toList(), sizes.get());
+            if (identity == DiskIdentity.CHANGED) {
                 LOG.warn(
-                        "state file {} was kept for another disk than {}: it is no proof of what" + " this one holds",
-                        path,
-                        disks);
+                        "{} is not the disk that the state file {} describes: it was replaced, or modified while this node was stopped",
+                        marks,
+                        path);
                 newest = newest.map(Slot::opened);
             }
-            boolean claimed = lines.equals(claim(marks).lines().toList());
-            boolean told = marks.stream().allMatch(disk -> disk.size() > 1);
-            boolean same = newest.isEmpty() || (claimed && told);
-            StateFile file = new StateFile(path, disks, channel, lock, claimed, same, newest);
+            StateFile file = new StateFile(path, marks, sizes, lock, identity, newest);
             if (newest.isEmpty()) {
                 file.prepare();
+            } else if (identity != DiskIdentity.CHANGED) {
+                file.forgetModificationTimes(text);
             }
             return file;
         } catch (IOException e) {
@@ -130,27 +141,48 @@ public final class StateFile implements AutoCloseable {
         }
     }
 
+    /// Removes the modification times from the lock file, before the disks are written to.
+    private void forgetModificationTimes(String text) throws IOException {
+        int times = text.indexOf("\n" + DiskMarks.STOPPED);
+        String rest = times < 0 ? text : text.substring(0, times + 1);
+        if (times >= 0) {
+            lockChannel.truncate(rest.getBytes(StandardCharsets.UTF_8).length);
+            lockChannel.force(true);
+        }
+        claimed = rest.equals(NOTE + marks.text());
+        recordsTimes = true;
+    }
+
     /// The record as it was found, or as it was last stored.
     public Optional<DurableRecord> record() {
         return record;
     }
 
-    /// Whether the record was found to be about this very disk, and not about one that has taken
-    /// its place or was copied from it; true where none was found.
-    public boolean isOfSameDisk() {
-        return sameDisk;
+    /// Returns whether the record that was found describes the present disks; `SAME` if there was none.
+    public DiskIdentity diskIdentity() {
+        return identity;
     }
 
-    /// Makes a record durable. When this returns it survives a power cut.
-    ///
-    /// @throws IOException with one sentence if that cannot be promised.
+    /// Makes a record durable that describes the present disks.
     public void store(DurableRecord next) throws IOException {
+        store(next, DiskIdentity.SAME);
+    }
+
+    /// Makes a record durable.
+    ///
+    /// @param disk whether the record describes the present disks. A replaced disk is not described until
+    ///     it has been resynchronised, or an operator has promoted it
+    public void store(DurableRecord next, DiskIdentity disk) throws IOException {
         if (broken != null) {
             throw new IOException("state file %s failed before and is not written again".formatted(path), broken);
         }
         try {
-            if (!claimed) {
+            if (disk == DiskIdentity.SAME && !claimed) {
                 claim();
+            } else if (disk == DiskIdentity.CHANGED && recordsTimes) {
+                describe("");
+                claimed = false;
+                recordsTimes = false;
             }
             // The first record goes into every slot, so that no later one takes more space.
             do {
@@ -192,21 +224,35 @@ public final class StateFile implements AutoCloseable {
             Files.deleteIfExists(temporary());
         }
         try (lockChannel) {
+            if (recordsTimes && record.isPresent()) {
+                recordModificationTimes();
+            }
             lock.release();
         }
     }
 
-    /// Names the disk. Whoever finds half of that finds another disk.
-    private void claim() throws IOException {
-        String text = claim(DiskMarks.of(disks));
-        lockChannel.truncate(0);
-        writeFully(lockChannel, text.getBytes(StandardCharsets.UTF_8));
-        lockChannel.force(true);
-        claimed = true;
+    private void recordModificationTimes() {
+        try {
+            ByteBuffer lines = StandardCharsets.UTF_8.encode(marks.modificationTimes(sizes.get()));
+            int _ = lockChannel.write(lines, lockChannel.size());
+            lockChannel.force(true);
+        } catch (IOException e) {
+            LOG.debug("state file {}: the disks' modification times were not recorded: {}", path, e.getMessage());
+        }
     }
 
-    private static String claim(List<List<String>> marks) {
-        return marks.stream().flatMap(List::stream).map("%s%n"::formatted).collect(Collectors.joining("", NOTE, ""));
+    private void claim() throws IOException {
+        describe(marks.text());
+        claimed = true;
+        recordsTimes = true;
+    }
+
+    /// Rewrites the lock file. After a crash in the middle of that, the disks count as changed.
+    private void describe(String disks) throws IOException {
+        byte[] text = (NOTE + disks).getBytes(StandardCharsets.UTF_8);
+        writeFully(lockChannel, text);
+        lockChannel.truncate(text.length);
+        lockChannel.force(true);
     }
 
     /// The beginning of a lock file: all of it, if it is one.

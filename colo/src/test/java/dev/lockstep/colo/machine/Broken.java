@@ -9,13 +9,13 @@ import java.util.function.UnaryOperator;
 enum Broken implements Twist {
     ACKNOWLEDGES_BEFORE_STALE_IS_STORED {
         @Override
-        public Acknowledgement rule(Node node) {
+        public Acknowledgement rule(ReplicaState node) {
             return node.state() == State.DEGRADED ? Acknowledgement.LOCAL_ONLY : Acknowledgement.of(node);
         }
     },
     ACKNOWLEDGES_WHAT_ONLY_THE_LOCAL_DISK_DID {
         @Override
-        public Acknowledgement rule(Node node) {
+        public Acknowledgement rule(ReplicaState node) {
             return node.state() == State.RUNNING ? Acknowledgement.LOCAL_ONLY : Acknowledgement.of(node);
         }
     },
@@ -39,13 +39,13 @@ enum Broken implements Twist {
     },
     RESUMES_AFTER_A_CRASH_WITHOUT_A_SYNC {
         @Override
-        public Step after(Node before, Step step) {
+        public Step after(ReplicaState before, Step step) {
             return stores(step, DurableRecord::closed);
         }
     },
     KEEPS_ITS_GENERATION_WHEN_IT_IS_PROMOTED {
         @Override
-        public Step after(Node before, Step step) {
+        public Step after(ReplicaState before, Step step) {
             return stores(
                     step,
                     next -> before.record().isPresent()
@@ -57,21 +57,21 @@ enum Broken implements Twist {
     },
     FORGETS_THAT_IT_WAS_TOLD_IT_IS_STALE {
         @Override
-        public Step after(Node before, Step step) {
+        public Step after(ReplicaState before, Step step) {
             return stores(step, next -> next.standing() == Standing.STALE ? next.as(Standing.FOLLOWING) : next);
         }
     },
     FORGETS_THAT_IT_HOLDS_HALF_A_COPY {
         @Override
-        public Step after(Node before, Step step) {
+        public Step after(ReplicaState before, Step step) {
             return stores(step, next -> next.standing() == Standing.INCONSISTENT ? next.as(Standing.FOLLOWING) : next);
         }
     },
     PROMOTES_WHOEVER_ASKS {
         @Override
-        public Event before(Node node, Event event) {
-            return event instanceof Event.Asks(long request, Order.Failover order)
-                    ? new Event.Asks(request, new Order.Failover(order.to(), true))
+        public Event before(ReplicaState node, Event event) {
+            return event instanceof Event.OperatorCommand(long request, Order.Failover order)
+                    ? new Event.OperatorCommand(request, new Order.Failover(order.to(), true))
                     : event;
         }
     },
@@ -83,9 +83,9 @@ enum Broken implements Twist {
     },
     TAKES_AN_UNANSWERED_CHECKPOINT_FOR_ANSWERED {
         @Override
-        public Event before(Node node, Event event) {
+        public Event before(ReplicaState node, Event event) {
             return event instanceof Event.Unreachable unreachable
-                            && node.job() instanceof Job.Checkpointing job
+                            && node.operation instanceof Operation.Checkpointing job
                             && job.ticket() == unreachable.call()
                     ? new Event.Replied(
                             unreachable.call(),
@@ -95,7 +95,7 @@ enum Broken implements Twist {
     },
     LETS_THE_GUEST_WRITE_BEFORE_A_CHECKPOINT_IS_ANSWERED {
         @Override
-        public Step after(Node before, Step step) {
+        public Step after(ReplicaState before, Step step) {
             List<Action> actions = new ArrayList<>(step.actions());
             for (Action action : step.actions()) {
                 if (action instanceof Action.Send send && send.request() instanceof Message.Checkpoint) {
@@ -109,37 +109,38 @@ enum Broken implements Twist {
         @Override
         public Settings settings(Settings told) {
             return new Settings(
+                    told.mode(),
                     told.onPeerLoss(),
                     told.rejoins(),
-                    told.answerNanos(),
-                    told.volatileBuffers(),
-                    true,
-                    told.wholeIn(),
+                    told.negotiates(),
+                    told.ioTimeoutNanos(),
+                    told.heartbeatTimeoutNanos(),
+                    told.buffers(),
                     World.OWN_CHECKPOINTS,
                     told.arbitrated());
         }
     },
     GOES_ALONE_BEFORE_THE_ARBITER_AGREES {
         @Override
-        public Event before(Node node, Event event) {
-            return event instanceof Event.Failed failed && node.job() instanceof Job.Claiming
+        public Event before(ReplicaState node, Event event) {
+            return event instanceof Event.Failed failed && node.operation instanceof Operation.Claiming
                     ? new Event.Done(failed.ticket())
                     : event;
         }
     },
     LEADS_AS_SOON_AS_ITS_PRIMARY_IS_SILENT {
         @Override
-        public Event before(Node node, Event event) {
+        public Event before(ReplicaState node, Event event) {
             return event instanceof Event.Failed failed
-                            && node.job() instanceof Job.Promoting job
-                            && job.stage() == Job.Promoting.Stage.CLAIMING
+                            && node.operation instanceof Operation.Promoting job
+                            && job.stage() == Operation.Promoting.Stage.CLAIMING
                     ? new Event.Done(failed.ticket())
                     : event;
         }
     },
     TAKES_EVERY_PEER_FOR_THE_ONE_IT_LOST {
         @Override
-        public Step after(Node before, Step step) {
+        public Step after(ReplicaState before, Step step) {
             return replaces(step, action -> action instanceof Action.StartCopy ? new Action.StartCopy(true) : action);
         }
     },
@@ -151,7 +152,7 @@ enum Broken implements Twist {
     },
     DOES_NOT_NAME_ITS_BUFFERS {
         @Override
-        public Step after(Node before, Step step) {
+        public Step after(ReplicaState before, Step step) {
             return replaces(
                     step,
                     action -> action instanceof Action.Drain drain
@@ -159,9 +160,22 @@ enum Broken implements Twist {
                             : action);
         }
     },
+    IGNORES_A_DISK_FAILURE {
+        @Override
+        public Event before(ReplicaState node, Event event) {
+            return event instanceof Event.DiskFailed ? new Event.Filling() : event;
+        }
+    },
+    DOES_NOT_NOTICE_A_SECONDARY_GUEST {
+        @Override
+        public Step after(ReplicaState before, Step step) {
+            return replaces(
+                    step, action -> action instanceof Action.DisconnectClients ? new Action.Warn("skip") : action);
+        }
+    },
     ANSWERS_A_CHECKPOINT_WITHOUT_SWAPPING {
         @Override
-        public Step after(Node before, Step step) {
+        public Step after(ReplicaState before, Step step) {
             return replaces(step, action -> action instanceof Action.SwapBuffers ? new Action.Warn("skip") : action);
         }
     };
@@ -170,31 +184,11 @@ enum Broken implements Twist {
     private static Step stores(Step step, UnaryOperator<DurableRecord> change) {
         Step changed = replaces(
                 step,
-                action -> action instanceof Action.Store(long ticket, var record, var whole)
-                        ? new Action.Store(ticket, change.apply(record), whole)
+                action -> action instanceof Action.Store(long ticket, var record, var lastSynced, var disk)
+                        ? new Action.Store(ticket, change.apply(record), lastSynced, disk)
                         : action);
-        Node node = step.node();
-        Node believer = new Node(
-                node.role(),
-                node.state(),
-                node.settings(),
-                node.incarnation(),
-                node.record().map(change),
-                node.durable(),
-                node.session(),
-                node.liveness(),
-                node.restarted(),
-                node.yields(),
-                node.guestWrote(),
-                node.keepsState(),
-                node.wholeIn(),
-                node.checkpointNanos(),
-                node.buffers(),
-                node.job(),
-                node.deferred(),
-                node.telling(),
-                node.error(),
-                node.tickets());
+        ReplicaState believer = step.node().copy();
+        believer.record = believer.record.map(change);
         return new Step(believer, changed.actions());
     }
 

@@ -58,19 +58,31 @@ final class Host {
     boolean asPrimary;
 
     /// The log of what a peer may lack that was whole in this generation.
-    Optional<Nonce> wholeIn = Optional.empty();
+    Optional<Nonce> lastSynced = Optional.empty();
 
     final boolean[] marked = new boolean[BLOCKS];
 
     // The process.
     @Nullable
-    Node node;
+    ReplicaState node;
 
     boolean volatileBuffers;
     boolean guestOpen;
     int[] heldDisk = new int[BLOCKS];
     int[] heldSynced = new int[BLOCKS];
     boolean saving;
+
+    /// Whether the disk has failed and not passed a test since.
+    boolean diskFailed;
+
+    /// Whether the state file no longer describes the disk.
+    boolean disowned;
+
+    /// Whether a secondary guest is connected, whose memory is at the checkpoint.
+    boolean guestAttached;
+
+    /// Counts the data paths, across restarts.
+    int pathNumber;
 
     @Nullable
     Nonce target;
@@ -93,8 +105,16 @@ final class Host {
     // What is true of this host, whatever its machine believes.
     final int[] expected = new int[BLOCKS];
     final int[] mustHave = new int[BLOCKS];
+    /// The command that advice without a warning has recommended.
+    @Nullable
+    Order advised;
+
     boolean everJoined;
     boolean toldStale;
+
+    /// Whether a manager or an operator has ordered the checkpoint that was stored last.
+    boolean swapIsOrdered;
+
     boolean inconsistent;
     boolean inSession;
     boolean restartedInSession;
@@ -123,12 +143,19 @@ final class Host {
         return blocks;
     }
 
+    /// Whether a new request reaches the disk. The real runtime holds it whenever nothing is acknowledged; the
+    /// simulation relies on that only after a clean end of the session, and so also covers the race with that check.
+    boolean admitsWrites() {
+        return guestOpen
+                && up().record().filter(it -> !it.open() && it.isShared()).isEmpty();
+    }
+
     boolean isUp() {
         return node != null;
     }
 
-    Node up() {
-        Node current = node;
+    ReplicaState up() {
+        ReplicaState current = node;
         if (current == null) {
             throw new IllegalStateException(name + " is down");
         }
@@ -164,8 +191,8 @@ final class Host {
 
     /// Has the log speak of another peer or generation, if it does not yet.
     void log(Optional<Nonce> whole) {
-        if (!whole.equals(wholeIn)) {
-            wholeIn = whole;
+        if (!whole.equals(lastSynced)) {
+            lastSynced = whole;
             Arrays.fill(marked, true);
         }
     }
@@ -180,9 +207,9 @@ final class Host {
     /// A process begins with what the one before it had in its log, if that is still there.
     void readLog(boolean lost) {
         if (lost) {
-            wholeIn = Optional.empty();
+            lastSynced = Optional.empty();
         }
-        knowsByItsLog = wholeIn.isPresent();
+        knowsByItsLog = lastSynced.isPresent();
         for (int block = 0; block < BLOCKS; block++) {
             lacking[block] = knowsByItsLog && marked[block];
         }
@@ -194,12 +221,16 @@ final class Host {
         for (int block = 0; block < BLOCKS; block++) {
             regions.set(block, marked[block]);
         }
-        return wholeIn.map(generation -> new Diverged(generation, regions));
+        return lastSynced.map(generation -> new Diverged(generation, regions));
     }
 
     /// Takes note of what a disk holds that led.
     void heed(Message.Reply reply) {
-        if (reply instanceof Message.Known known && known.diverged().isPresent()) {
+        if (reply instanceof Message.Known known
+                && known.diverged().isPresent()
+                && known.record()
+                        .filter(it -> it.standing() == Standing.PAIRED && !it.open())
+                        .isEmpty()) {
             known.diverged().get().regions().stream().forEach(this::note);
         }
     }
@@ -270,6 +301,9 @@ final class Host {
     /// The process is gone. After a power cut so is any part of what was not synced.
     void crash(boolean power, long coin) {
         node = null;
+        diskFailed = false;
+        guestAttached = false;
+        pathNumber++;
         guestOpen = false;
         target = null;
         remote = null;

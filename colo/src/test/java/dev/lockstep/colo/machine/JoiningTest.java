@@ -10,100 +10,110 @@ import org.junit.jupiter.api.Test;
 
 class JoiningTest {
     private static final Nonce THERE = new Nonce(0, 1);
+    private static final Settings REJOINING = TestSettings.of(Settings.Buffers.VOLATILE, true, false);
 
-    private long names = 1;
+    private long nonces = 1;
 
     @Test
     void a_start_that_cannot_store_its_join_ends_the_process() {
-        Settings settings = new Settings(OnPeerLoss.CONTINUE, 1, false);
-        Step step = Machine.startPrimary(settings, Optional.empty(), SyncMode.FULL, false, THERE, moment());
-        step = replied(step, new Message.Known(Optional.empty(), THERE, false, true, Optional.empty()));
+        Step step = start(new StartDecision.Join(false), StoredState.of(Optional.empty()), SyncMode.FULL);
+        step = replied(step, known(Optional.empty()));
         step = replied(step, new Message.Joined(THERE));
-        step = next(step, new Event.Done(step.node().job().ticket()));
-        long store = step.node().job().ticket();
-        step = next(step, new Event.Failed(store, Event.Culprit.STATE_FILE, "no space"));
+        step = next(step, new Event.Done(step.node().operation.ticket()));
+        step = next(step, new Event.Failed(step.node().operation.ticket(), Event.FailureSource.STATE_FILE, "no space"));
         assertEquals(new Action.Exit(Optional.of("no space")), step.actions().getLast());
     }
 
     @Test
-    void after_a_crash_only_a_disk_that_is_the_same_and_not_behind_is_copied_unasked() {
+    void after_a_crash_only_a_disk_that_is_the_same_and_not_behind_is_copied_automatically() {
         DurableRecord ours =
                 new DurableRecord(Standing.PAIRED, Identity.first(THERE).at(5), true, true);
         DurableRecord theirs = ours.as(Standing.FOLLOWING);
-        assertInstanceOf(Action.Send.class, restarted(true, ours, theirs.at(6)));
-        assertInstanceOf(Action.Exit.class, restarted(false, ours, theirs));
-        assertInstanceOf(Action.Exit.class, restarted(true, ours, theirs.at(7)));
-        assertTrue(StartDecision.leadsAgain(ours, Optional.of(theirs.at(6))));
-        assertFalse(StartDecision.leadsAgain(ours, Optional.of(theirs.at(7))));
+        assertInstanceOf(Action.Send.class, restarted(DiskIdentity.SAME, ours, theirs.at(6)));
+        assertInstanceOf(Action.Exit.class, restarted(DiskIdentity.UNKNOWN, ours, theirs));
+        assertInstanceOf(Action.Exit.class, restarted(DiskIdentity.SAME, ours, theirs.at(7)));
+        assertTrue(StartDecision.isPrimaryAgain(ours, Optional.of(theirs.at(6))));
+        assertFalse(StartDecision.isPrimaryAgain(ours, Optional.of(theirs.at(7))));
     }
 
     @Test
-    void a_disk_that_took_the_place_of_one_that_led_alone_is_copied_over_nothing_unasked() {
-        assertInstanceOf(Job.Joining.class, longAfterStart(true).job());
-        Node replaced = longAfterStart(false);
-        assertInstanceOf(Job.Idle.class, replaced.job());
-        assertTrue(Advice.of(replaced).orElseThrow().contains("copied by order only"));
+    void a_disk_that_may_have_replaced_one_that_served_alone_is_not_copied_automatically() {
+        assertInstanceOf(Operation.Joining.class, longAfterStart(DiskIdentity.SAME).operation);
+        ReplicaState replaced = longAfterStart(DiskIdentity.UNKNOWN);
+        assertTrue(replaced.isIdle());
+        assertTrue(Advice.of(replaced).orElseThrow().text().contains("not copied automatically"));
     }
 
-    /// A side that led alone, some time after it was started again and told its peer so.
-    private Node longAfterStart(boolean sameDisk) {
+    @Test
+    void a_replaced_disk_is_not_served_without_force() {
         DurableRecord alone = new DurableRecord(Standing.ALONE, Identity.first(THERE), true, true);
-        Step started = Machine.startPromoted(
-                new StartDecision.ServeOn(State.DEGRADED),
-                settings(sameDisk, Optional.empty()),
-                alone,
-                THERE,
-                moment());
-        Node telling = next(started, new Event.Clock()).node();
-        long call = telling.telling().orElseThrow().call();
-        Moment later = new Moment(2 * Timing.REJOIN_NANOS, new Nonce(1, 1));
-        Step told = Machine.step(telling, new Event.Replied(call, new Message.Noted()), later);
-        return Machine.step(told.node(), new Event.Clock(), later).node();
-    }
-
-    /// The last action of a primary that takes its peer on by itself and has just heard of it.
-    private Action restarted(boolean sameDisk, DurableRecord ours, DurableRecord theirs) {
-        Step step = Machine.startPrimary(
-                settings(sameDisk, Optional.empty()), Optional.of(ours), SyncMode.UNSPECIFIED, false, THERE, moment());
-        Message.Known known = new Message.Known(Optional.of(theirs), THERE, false, true, Optional.empty());
-        return replied(step, known).actions().getLast();
+        StoredState stored = new StoredState(Optional.of(alone), DiskIdentity.CHANGED, Optional.empty());
+        assertEquals(new StartDecision.Follow(State.WAITING), StartDecision.decide(stored, Optional.empty(), false));
+        assertEquals(new StartDecision.Join(false), StartDecision.decide(stored, Optional.of(Role.PRIMARY), false));
     }
 
     @Test
-    void only_a_crashed_primary_that_knows_what_it_wrote_alone_becomes_a_stale_copy() {
-        DurableRecord led = new DurableRecord(Standing.PAIRED, Identity.first(THERE), true, true);
-        assertEquals(Standing.STALE, told(led, Optional.of(THERE)));
-        assertEquals(Standing.PAIRED, told(led, Optional.empty()));
-        assertEquals(Standing.STALE, told(led.closed(), Optional.empty()));
+    void only_a_crashed_primary_that_knows_what_it_wrote_alone_becomes_an_outdated_copy() {
+        DurableRecord primary = new DurableRecord(Standing.PAIRED, Identity.first(THERE), true, true);
+        assertEquals(Standing.STALE, notified(primary, Optional.of(THERE)));
+        assertEquals(Standing.PAIRED, notified(primary, Optional.empty()));
+        assertEquals(Standing.STALE, notified(primary.closed(), Optional.empty()));
     }
 
-    /// What a former primary is once it has been told that its peer went on without it.
-    private Standing told(DurableRecord led, Optional<Nonce> wholeIn) {
-        Step step = following(led, settings(true, wholeIn));
-        Message.PeerStale stale = new Message.PeerStale(led.identity().branch(new Nonce(1, 1)));
-        step = next(step, new Event.Asked(1, stale));
-        step = next(step, new Event.Done(step.node().job().ticket()));
+    /// Returns a node that served alone, some time after it has restarted and notified its peer.
+    private ReplicaState longAfterStart(DiskIdentity disk) {
+        DurableRecord alone = new DurableRecord(Standing.ALONE, Identity.first(THERE), true, true);
+        Step started = start(
+                new StartDecision.ServeOn(State.DEGRADED),
+                new StoredState(Optional.of(alone), disk, Optional.empty()),
+                SyncMode.UNSPECIFIED);
+        ReplicaState notifying = next(started, new Event.Clock()).node();
+        long call = notifying.peer.outdateNotice.orElseThrow().call();
+        StepInput later = new StepInput(2 * Timing.REJOIN_NANOS, new Nonce(1, 1));
+        Step notified = Machine.step(notifying, new Event.Replied(call, new Message.Acknowledged()), later);
+        return Machine.step(notified.node(), new Event.Clock(), later).node();
+    }
+
+    /// Returns the last action of a restarted primary that has just received its peer's record.
+    private Action restarted(DiskIdentity disk, DurableRecord ours, DurableRecord theirs) {
+        Step step = start(
+                new StartDecision.Join(false),
+                new StoredState(Optional.of(ours), disk, Optional.empty()),
+                SyncMode.UNSPECIFIED);
+        return replied(step, known(Optional.of(theirs))).actions().getLast();
+    }
+
+    /// Returns the standing of a former primary after it has learned that its peer continued without it.
+    private Standing notified(DurableRecord primary, Optional<Nonce> lastSynced) {
+        Step step = start(
+                new StartDecision.Follow(State.WAITING),
+                new StoredState(Optional.of(primary), DiskIdentity.SAME, lastSynced),
+                SyncMode.UNSPECIFIED);
+        step = next(
+                step,
+                new Event.PeerRequest(
+                        1, new Message.PeerStale(primary.identity().branch(new Nonce(1, 1)))));
+        step = next(step, new Event.Done(step.node().operation.ticket()));
         return step.node().record().orElseThrow().standing();
     }
 
-    private Step following(DurableRecord stored, Settings settings) {
-        StartDecision.Follow follow = new StartDecision.Follow(State.WAITING);
-        return Machine.startSecondary(follow, settings, Optional.of(stored), false, THERE, moment());
+    private static Message.Known known(Optional<DurableRecord> record) {
+        return new Message.Known(record, THERE, false, true, Optional.empty(), Optional.empty());
     }
 
-    private static Settings settings(boolean sameDisk, Optional<Nonce> wholeIn) {
-        return new Settings(OnPeerLoss.CONTINUE, true, 1, true, sameDisk, wholeIn, Checkpoints.WHEN_ASKED, false);
+    private Step start(StartDecision decision, StoredState stored, SyncMode sync) {
+        return Machine.start(decision, REJOINING, stored, sync, false, THERE, input());
     }
 
     private Step replied(Step step, Message.Reply reply) {
-        return next(step, new Event.Replied(step.node().job().ticket(), reply));
+        return next(step, new Event.Replied(step.node().operation.ticket(), reply));
     }
 
     private Step next(Step step, Event event) {
-        return Machine.step(step.node(), event, moment());
+        return Machine.step(step.node(), event, input());
     }
 
-    private Moment moment() {
-        return new Moment(0, new Nonce(0, ++names));
+    private StepInput input() {
+        return new StepInput(0, new Nonce(0, ++nonces));
     }
 }

@@ -17,17 +17,27 @@ final class Moves {
 
     private static final long PATIENCE_NANOS = 5_000_000_000L;
     private final World world;
-    private final Actor actor;
+    private final SimulatedRuntime runtime;
     private final Settings settings;
 
-    Moves(World world, Actor actor, Settings settings) {
+    Moves(World world, SimulatedRuntime runtime, Settings settings) {
         this.world = world;
-        this.actor = actor;
+        this.runtime = runtime;
         this.settings = settings;
     }
 
     /// Most histories begin where it gets interesting: with a pair that runs, or copies.
     void pairUp() {
+        if (world.negotiates) {
+            start(world.b, Role.SECONDARY, SyncMode.UNSPECIFIED, false);
+            start(world.a, Role.SECONDARY, SyncMode.UNSPECIFIED, false);
+            order(world.a, new Order.Failover(FailoverTo.LATEST, false));
+            for (int round = 0; round < 10 && world.a.isUp() && world.b.isUp() && !bothAre(State.RUNNING); round++) {
+                calm();
+                pass();
+            }
+            return;
+        }
         start(world.b, Role.SECONDARY, SyncMode.UNSPECIFIED, false);
         boolean full = world.chance(30);
         start(world.a, Role.PRIMARY, full ? SyncMode.FULL : SyncMode.NONE, false);
@@ -66,8 +76,10 @@ final class Moves {
             crash(any());
         } else if (dice < 987) {
             restart(world.a.isUp() ? world.b : world.a);
-        } else if (dice < 994) {
+        } else if (dice < 993) {
             link();
+        } else if (dice < 995) {
+            failDisk(any());
         } else {
             fault(any());
         }
@@ -106,16 +118,19 @@ final class Moves {
 
     private void finish() {
         Host host = any();
-        if (!(host.isUp() && actor.finishOne(host))) {
+        if (!(host.isUp() && runtime.finishOne(host))) {
             Host other = world.peer(host);
             if (other.isUp()) {
-                actor.finishOne(other);
+                runtime.finishOne(other);
             }
         }
     }
 
     private void issue(Host host) {
-        if (!host.is(Role.PRIMARY) || !host.guestOpen || host.up().state() == State.FAILED) {
+        if (!host.is(Role.PRIMARY)
+                || !host.admitsWrites()
+                || host.up().state() == State.FAILED
+                || world.clients.areActive()) {
             return;
         }
         int block = world.random.nextInt(Host.BLOCKS);
@@ -124,15 +139,17 @@ final class Moves {
         }
     }
 
-    private void send(Host host, int block, int value, boolean copy) {
+    /// Begins a write, or one step of a resync, on a primary.
+    Write send(Host host, int block, int value, boolean copy) {
         Nonce session = host.remote;
         host.marked[block] |= !copy && world.twist.marks();
         Write write = new Write(block, value, copy, session == null ? Write.Remote.NONE : Write.Remote.PENDING);
         host.writes.add(write);
         world.say(() -> host.name + (copy ? " copies " : " writes ") + value + " to " + block);
         if (session != null) {
-            world.sent.add(new World.Sent(host, host.up().incarnation(), session, write));
+            world.sent.add(new World.Sent(host, host.up().incarnation, session, write));
         }
+        return write;
     }
 
     /// A write of a primary reaches its own disk, or is acknowledged if that is allowed.
@@ -164,8 +181,9 @@ final class Moves {
             world.say(() -> host.name + " acknowledges " + write.value);
             host.writes.remove(write);
             world.rules.acknowledged(host, write);
+            world.clients.acknowledged(write);
         } else if (rule == Acknowledgement.HOLD) {
-            boolean storing = host.up().job() instanceof Job.Degrading;
+            boolean storing = host.up().operation instanceof Operation.Degrading;
             world.hit(storing ? Probe.WRITE_HELD_UNTIL_STALE_WAS_STORED : Probe.WRITE_HELD_FOR_WANT_OF_A_PEER);
         }
     }
@@ -183,7 +201,14 @@ final class Moves {
         if (!world.unattended
                 && host.is(Role.SECONDARY)
                 && host.guestOpen
-                && host.up().servesGuest()) {
+                && host.up().runsGuestsAhead()
+                && host.up().hasCheckpoint()
+                && host.up().state() != State.FAILED
+                && (host.guestAttached || host.up().clientRefusal().isEmpty())) {
+            host.guestAttached = true;
+            if (world.chance(30)) {
+                return;
+            }
             int block = world.random.nextInt(Host.BLOCKS);
             int value = world.value();
             world.say(() -> host.name + "'s own guest writes " + value + " to " + block);
@@ -191,7 +216,7 @@ final class Moves {
             host.expected[block] = value;
             if (!host.guestWrote) {
                 host.guestWrote = true;
-                actor.step(host, new Event.GuestWrote());
+                runtime.step(host, new Event.GuestWrote());
             }
         }
     }
@@ -215,14 +240,14 @@ final class Moves {
         }
     }
 
-    private void pass() {
+    void pass() {
         int[] millis = {50, 200, 200, 300, 700, 1500};
         world.pass(millis[world.random.nextInt(millis.length)]);
         heartbeat(world.a, world.b);
         heartbeat(world.b, world.a);
         for (Host host : new Host[] {world.a, world.b}) {
             if (host.isUp() && world.chance(90)) {
-                actor.step(host, new Event.Clock());
+                runtime.step(host, new Event.Clock());
             }
         }
     }
@@ -234,12 +259,15 @@ final class Moves {
         }
         Optional<Nonce> session = from.up().session();
         if (session.isPresent() && session.equals(to.up().session())) {
-            actor.step(to, new Event.Heard(session.get()));
+            runtime.step(to, new Event.Heard(session.get()));
+            if (from.isUp() && to.isUp() && to.up().confirms(session.get())) {
+                runtime.step(from, new Event.Confirmed(session.get(), world.nanos()));
+            }
             if (from.isUp() && (world.calm || world.chance(90))) {
                 BufferUse use = to.bufferUse();
-                actor.step(from, new Event.Heard(session.get()));
-                if (from.isUp()) {
-                    actor.step(from, new Event.Buffered(session.get(), use));
+                runtime.step(from, new Event.Heard(session.get()));
+                if (from.isUp() && world.mode != Mode.SYNC) {
+                    runtime.step(from, new Event.Buffered(session.get(), use));
                 }
             }
         }
@@ -250,8 +278,31 @@ final class Moves {
             return;
         }
         boolean force = !world.arbitrated && world.chance(15);
-        Order order = choose(host, force);
-        host.forced |= force && order instanceof Order.Resync;
+        Optional<Advice> advice = Advice.of(host.up()).filter(it -> it.order().isPresent());
+        // With an arbiter, a forced command states that the peer is gone, which it is not here.
+        boolean overrules = advice.flatMap(Advice::order)
+                .filter(it ->
+                        it instanceof Order.GoAlone || (it instanceof Order.Failover failover && failover.force()))
+                .isPresent();
+        if (advice.isPresent() && host.up().isIdle() && !(world.arbitrated && overrules) && world.chance(30)) {
+            follow(host, advice.get());
+        } else {
+            order(host, choose(host, force));
+        }
+    }
+
+    /// Gives the command that a node's status recommends.
+    void follow(Host host, Advice advice) {
+        Order order = advice.order().orElseThrow();
+        host.advised = advice.warnsOfLoss() ? null : order;
+        order(host, order);
+    }
+
+    void order(Host host, Order order) {
+        if (!host.isUp()) {
+            return;
+        }
+        host.forced |= order.equals(new Order.Resync(true));
         host.repeated = host.up().state() == State.FAILING_OVER;
         long request = world.id();
         host.orders.put(request, order);
@@ -261,7 +312,7 @@ final class Moves {
                 world.hit(Probe.PROMOTED_SIDE_RESYNCHRONISED);
             }
         }
-        actor.step(host, new Event.Asks(request, order));
+        runtime.step(host, new Event.OperatorCommand(request, order));
     }
 
     /// Mostly what makes sense; at times anything.
@@ -275,6 +326,8 @@ final class Moves {
         }
         if (leads && host.up().state() == State.DEGRADED) {
             return dice < 8 ? new Order.Resync(force) : quit();
+        } else if (leads && world.negotiates && world.chance(50)) {
+            return world.chance(75) ? new Order.Switchover() : new Order.Resize("", 0, world.chance(70));
         } else if (leads) {
             return dice < 5 ? new Order.Checkpoint() : dice < 6 && !world.arbitrated ? new Order.GoAlone() : quit();
         }
@@ -283,7 +336,7 @@ final class Moves {
 
     /// A secondary waits for its primary to stop too; how long is the operator's patience.
     private Order quit() {
-        return new Order.Quit(world.moment().nanos() + world.random.nextLong(PATIENCE_NANOS));
+        return new Order.Quit(world.input().nanos() + world.random.nextLong(PATIENCE_NANOS));
     }
 
     /// Both sides of a pair that runs are told to stop, one soon after the other, and do.
@@ -322,8 +375,8 @@ final class Moves {
             }
             world.pass(TICK_MILLIS);
             heartbeat(world.a, world.b);
-            actor.step(world.a, new Event.Clock());
-            actor.step(world.b, new Event.Clock());
+            runtime.step(world.a, new Event.Clock());
+            runtime.step(world.b, new Event.Clock());
             filling = world.a.guestOpen && world.b.bufferUse().filling() ? filling + 1 : 0;
             Rules.require(filling * TICK_MILLIS < ROOM_MILLIS, "a checkpoint comes before the buffers are full");
             world.rules.check();
@@ -336,14 +389,14 @@ final class Moves {
 
     private void stop(Host host) {
         if (host.isUp()) {
-            long latest = world.moment().nanos() + PATIENCE_NANOS;
-            actor.step(host, new Event.Asks(world.id(), new Order.Quit(latest)));
+            long latest = world.input().nanos() + PATIENCE_NANOS;
+            runtime.step(host, new Event.OperatorCommand(world.id(), new Order.Quit(latest)));
         }
     }
 
     private void crash(Host host) {
         if (host.isUp()) {
-            if (!host.pending.isEmpty() && host.up().job() instanceof Job.Swapping) {
+            if (!host.pending.isEmpty() && host.up().operation instanceof Operation.Swapping) {
                 world.hit(Probe.CRASH_BETWEEN_STORE_AND_SWAP);
             }
             world.crash(host, world.chance(40));
@@ -364,13 +417,17 @@ final class Moves {
         start(host, primary ? Role.PRIMARY : Role.SECONDARY, sync, force);
     }
 
-    void start(Host host, Role role, SyncMode sync, boolean force) {
+    void start(Host host, Role asked, SyncMode sync, boolean force) {
         Optional<Identity> buffers = findBuffers(host);
-        Optional<DurableRecord> stored = role == Role.PRIMARY
+        Role role = world.negotiates ? Role.SECONDARY : asked;
+        Optional<DurableRecord> record = role == Role.PRIMARY
                 ? host.stored
                 : host.stored.map(it -> it.found(buffers.isPresent(), !settings.volatileBuffers()));
-        StartDecision decision =
-                world.unattended ? StartDecision.decide(stored, force) : StartDecision.decide(stored, role, force);
+        DiskIdentity disk = host.disowned ? DiskIdentity.CHANGED : DiskIdentity.SAME;
+        StartDecision decision = StartDecision.decide(
+                new StoredState(record, disk, Optional.empty()),
+                Optional.of(role).filter(_ -> !world.negotiates),
+                force);
         world.say(() -> host.name + " starts as " + role + ", sync " + sync + ", " + decision);
         host.asPrimary = role == Role.PRIMARY;
         host.forced = force;
@@ -380,27 +437,24 @@ final class Moves {
             recover(host, buffers, role);
         }
         host.readLog(world.chance(10));
-        Settings settings = this.settings.after(host.wholeIn);
-        Nonce incarnation = world.nonce();
-        Moment now = world.moment();
-        Step step = switch (decision) {
-            case StartDecision.Refuse refuse -> null;
-            case StartDecision.Join join -> Machine.startPrimary(settings, host.stored, sync, force, incarnation, now);
-            case StartDecision.Follow follow ->
-                Machine.startSecondary(follow, settings, stored, force, incarnation, now);
-            case StartDecision.ServeOn on ->
-                Machine.startPromoted(on, settings, stored.orElseThrow(), incarnation, now);
-        };
-        if (step == null) {
+        if (decision instanceof StartDecision.Refuse) {
             return;
         }
+        Step step = Machine.start(
+                decision,
+                settings,
+                new StoredState(record, disk, host.lastSynced),
+                sync,
+                force,
+                world.nonce(),
+                world.input());
         if (decision instanceof StartDecision.ServeOn(State state) && state == State.FAILING_OVER) {
             world.hit(Probe.COMMIT_RESUMED_AFTER_A_RESTART);
         }
         host.restartedInSession = host.inSession;
-        actor.run(host, step.node(), step);
+        runtime.run(host, step.node(), step);
         if (host.guestWrote && host.is(Role.SECONDARY)) {
-            actor.step(host, new Event.GuestWrote());
+            runtime.step(host, new Event.GuestWrote());
         }
     }
 
@@ -441,6 +495,23 @@ final class Moves {
         host.nextBuffersOf = Optional.empty();
     }
 
+    private void failDisk(Host host) {
+        if (!host.isUp() || host.up().state() == State.FAILED) {
+            return;
+        }
+        world.say(() -> "the disk of " + host.name + " fails");
+        world.hadDiskFailure = true;
+        host.diskFailed = true;
+        boolean hasSuccessor = host.is(Role.PRIMARY) && host.up().state() == State.RUNNING && settings.handsOver();
+        runtime.step(host, new Event.DiskFailed("a fault", world.chance(30)));
+        if (hasSuccessor && host.isUp()) {
+            Rules.require(
+                    Acknowledgement.of(host.up()) == Acknowledgement.HOLD,
+                    "a primary whose disk fails gives up its role");
+            world.hit(Probe.HANDED_OVER_AFTER_A_DISK_FAILURE);
+        }
+    }
+
     private void link() {
         if (world.linkUp) {
             world.say(() -> "the network is cut");
@@ -458,17 +529,17 @@ final class Moves {
         }
         if (host.remote != null && world.chance(70)) {
             world.failWrites(host);
-            actor.step(host, new Event.RemoteFailed("a fault"));
+            runtime.step(host, new Event.RemoteFailed("a fault"));
             return;
         }
         if (host.pending.isEmpty()) {
             return;
         }
         Action first = host.pending.getFirst();
-        Event.Culprit culprit = Event.Culprit.LOCAL;
+        Event.FailureSource source = Event.FailureSource.LOCAL;
         long ticket = switch (first) {
-            case Action.Store(long own, var _, var _) -> {
-                culprit = Event.Culprit.STATE_FILE;
+            case Action.Store(long own, var _, var _, var _) -> {
+                source = Event.FailureSource.STATE_FILE;
                 yield own;
             }
             case Action.Flush(long own) -> own;
@@ -479,7 +550,7 @@ final class Moves {
         };
         if (ticket != 0) {
             host.pending.removeFirst();
-            actor.step(host, new Event.Failed(ticket, culprit, "a fault"));
+            runtime.step(host, new Event.Failed(ticket, source, "a fault"));
         }
     }
 }

@@ -37,7 +37,7 @@ final class Rules {
         if (!host.isUp()) {
             return;
         }
-        Node node = host.up();
+        ReplicaState node = host.up();
         boolean serves = node.role() == Role.PRIMARY ? host.guestOpen : node.hasCheckpoint();
         if (!serves) {
             return;
@@ -94,12 +94,17 @@ final class Rules {
         if (host.stored.isEmpty() && record.role() == Role.SECONDARY) {
             checkpoints.put(name(record), host.disk.clone());
         }
-        if (record.role() == Role.PRIMARY) {
+        // A store that was in progress at a demotion promotes nothing.
+        if (record.role() == Role.PRIMARY
+                && (host.is(Role.PRIMARY) || host.up().operation instanceof Operation.Promoting)) {
             leads(host, record);
         }
+        host.swapIsOrdered = host.up().operation instanceof Operation.Swapping swapping
+                && !host.inconsistent
+                && swapping.kind() != Operation.Swapping.Kind.LAST;
         host.givenUp = !record.isShared()
                 && (host.givenUp
-                        || (host.up().job() instanceof Job.Accepting job
+                        || (host.up().operation instanceof Operation.Accepting job
                                 && job.join().force()));
         host.stored = Optional.of(record);
         if (record.role() == Role.SECONDARY && !record.open()) {
@@ -124,7 +129,7 @@ final class Rules {
         Standing before = host.stored.map(DurableRecord::standing).orElse(Standing.FOLLOWING);
         // A side that waits for its peer stores a forced start as it stores a failover.
         boolean alone = record.standing() == Standing.ALONE
-                || (record.standing() == Standing.PROMOTED && host.up().job() instanceof Job.Degrading);
+                || (record.standing() == Standing.PROMOTED && host.up().operation instanceof Operation.Degrading);
         boolean gaveUp = before == Standing.FAILING_OVER && (alone || record.standing() != Standing.PROMOTED);
         if (before.role() == Role.PRIMARY && host.is(Role.PRIMARY) && !gaveUp) {
             return;
@@ -149,6 +154,10 @@ final class Rules {
 
     /// A secondary's disk is its checkpoint from now on.
     void swapped(Host host) {
+        boolean ordered = host.swapIsOrdered;
+        require(
+                ordered || !host.guestAttached || world.mode != Mode.COLO,
+                "a checkpoint that the manager did not order disconnects the secondary guest");
         DurableRecord record = host.stored.orElseThrow();
         host.emptyBuffers();
         host.expectDisk();
@@ -185,17 +194,39 @@ final class Rules {
         }
     }
 
-    /// A primary hears that what it asked is refused.
-    void refused(Host host) {
-        if (host.lastAsked.orElseThrow() instanceof Message.Join join) {
-            world.hit(Probe.JOIN_REFUSED_BY_THE_SECONDARY);
-            // What a start found of the buffers is not stored.
-            Optional<DurableRecord> before = join.before().map(it -> it.with(true));
-            boolean storing = host.pending.stream()
-                    .anyMatch(action -> action instanceof Action.Store(long _, var record, var _)
-                            && before.equals(Optional.of(record.with(true))));
-            require(storing || host.stored.map(it -> it.with(true)).equals(before), "a refused join changes no record");
+    /// A primary learns that its join was rejected.
+    void refused(Host host, Message.Join join) {
+        world.hit(Probe.JOIN_REFUSED_BY_THE_SECONDARY);
+        // What a start found of the buffers is not stored.
+        Optional<DurableRecord> before = join.before().map(it -> it.with(true));
+        boolean storing = host.pending.stream()
+                .anyMatch(action -> action instanceof Action.Store store
+                        && before.equals(Optional.of(store.record().with(true))));
+        require(storing || host.stored.map(it -> it.with(true)).equals(before), "a refused join changes no record");
+    }
+
+    /// A node has changed its role.
+    void roleChanged(Host host, Action.RoleChanged change) {
+        if (change.role() == Role.SECONDARY) {
+            host.inSession = false;
+            world.hit(change.cause() == RoleChange.SWITCHOVER ? Probe.SWITCHED_OVER : Probe.DEMOTED_WITHOUT_A_RESTART);
+            return;
         }
+        boolean automatic = change.reason().contains("because");
+        boolean latest = change.reason().contains("latest");
+        if (automatic) {
+            world.hit(Probe.LED_UNASKED);
+            require(
+                    !latest || !host.guestAttached || world.mode != Mode.COLO || !host.inSession,
+                    "an automatic failover keeps the disk of a secondary guest at its checkpoint");
+            require(
+                    !latest || host.hadEverything,
+                    "an automatic failover to the latest write holds every acknowledged write");
+            require(
+                    !world.peer(host).soleWrites,
+                    "no node is promoted automatically while its peer has writes of its own");
+        }
+        host.guestAttached = false;
     }
 
     /// A secondary has entered a session.
@@ -215,10 +246,10 @@ final class Rules {
     }
 
     void replied(Host host, Message.Reply reply) {
-        if (reply instanceof Message.Left && host.up().job() instanceof Job.Quitting) {
+        if (reply instanceof Message.Checkpointed && host.up().operation instanceof Operation.Stopping) {
             world.hit(Probe.STOPPED_AFTER_ITS_PRIMARY_LEFT);
         }
-        if (reply instanceof Message.Noted && !host.inconsistent) {
+        if (reply instanceof Message.Acknowledged && host.up().state() == State.STALE) {
             host.toldStale = true;
             world.hit(Probe.PEER_TOLD_THAT_IT_IS_STALE);
         }
@@ -234,7 +265,7 @@ final class Rules {
             }
         } else if (change.from() == State.DEGRADED
                 && change.to() == State.RUNNING
-                && change.reason().contains("again")) {
+                && change.reason().contains("is back")) {
             world.hit(Probe.CONTACT_LOST_AND_REGAINED);
         } else if (change.reason().startsWith("serving alone")) {
             world.hit(Probe.SERVED_ALONE_FROM_THE_START);
@@ -259,6 +290,9 @@ final class Rules {
         host.soleWrites = false;
         peer.soleWrites = false;
         host.forced = false;
+        if (synced && host.up().settings().rejoins()) {
+            world.hit(Probe.PEER_TAKEN_ON_AGAIN_UNASKED);
+        }
         if (synced) {
             world.hit(Probe.SYNC_COMPLETED);
         } else if (host.sync == SyncMode.UNSPECIFIED) {
@@ -275,10 +309,16 @@ final class Rules {
 
     /// An operator has got an answer.
     void answered(Host host, Action.Answer answer) {
-        if (answer.request() == Job.OWN_REQUEST && answer.refusal().isEmpty()) {
-            world.hit(host.up().session().isPresent() ? Probe.PEER_TAKEN_ON_AGAIN_UNASKED : Probe.LED_UNASKED);
-        }
         Order order = host.orders.remove(answer.request());
+        if (order != null && order.equals(host.advised)) {
+            host.advised = null;
+            if (order instanceof Order.Failover && answer.refusal().isEmpty()) {
+                require(
+                        host.hadEverything && !world.peer(host).soleWrites,
+                        "advice that does not warn loses no acknowledged write");
+                world.hit(Probe.ADVICE_WITHOUT_A_WARNING_FOLLOWED);
+            }
+        }
         if (order == null) {
             return;
         }
@@ -286,15 +326,20 @@ final class Rules {
             case Order.Failover failover -> failedOver(host, failover, answer);
             case Order.Checkpoint checkpoint -> checkpointed(host, answer);
             case Order.GoAlone alone -> world.hit(Probe.WENT_ALONE_BY_ORDER);
-            case Order.Resync resync -> {}
-            case Order.Quit quit -> {}
+            case Order.Switchover _ ->
+                require(
+                        answer.refusal().isPresent()
+                                || host.is(Role.SECONDARY)
+                                || world.peer(host).stored.isPresent(),
+                        "a switchover that succeeds has demoted the node");
+            case Order.Resync _, Order.Quit _, Order.Resize _, Order.Acquire _ -> {}
         }
     }
 
     private void checkpointed(Host host, Action.Answer answer) {
         if (answer.refusal().isPresent()) {
             String reason = answer.refusal().get();
-            if (reason.contains("known to it alone")) {
+            if (reason.contains("only the secondary knows")) {
                 world.hit(Probe.CHECKPOINT_IN_DOUBT_WHEN_THE_PEER_WAS_LOST);
                 DurableRecord known = host.stored.orElseThrow();
                 if (world.peer(host).stored.map(DurableRecord::epoch).orElse(0L) == known.epoch() + 1) {
@@ -334,7 +379,7 @@ final class Rules {
                 world.hit(Probe.FAILOVER_TO_THE_STATE_BEFORE_A_SYNC);
             }
         } else {
-            require(host.everJoined, "a side that was never in sync is not promoted unforced");
+            require(host.everJoined || world.negotiates, "a side that was never in sync is not promoted unforced");
             require(!host.toldStale, "a stale side is not promoted unforced");
             require(!host.inconsistent, "half a copy is not promoted unforced");
             require(

@@ -7,6 +7,8 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.junit.jupiter.api.Assertions.fail;
 
+import dev.lockstep.block.Rounds;
+import dev.lockstep.block.Seeds;
 import java.util.ArrayList;
 import java.util.EnumMap;
 import java.util.List;
@@ -21,9 +23,10 @@ import org.junit.jupiter.params.provider.EnumSource;
 /// `-Dlockstep.histories=10000000` soaks.
 class SimulationTest {
     private static final int MOVES = 200;
-    private static final long SEED = Long.getLong("lockstep.seed", 1);
-    private static final int HISTORIES = Integer.getInteger("lockstep.histories", 100_000);
+    private static final long SEED = Seeds.get();
+    private static final int HISTORIES = Rounds.of("lockstep.histories", 100_000);
 
+    private static final int CLIENT_MOVES = 1_500;
     private static final int STOPS = 5_000;
     private static final int TICKS = 100;
 
@@ -55,12 +58,58 @@ class SimulationTest {
     }
 
     @Test
-    void a_pair_that_nobody_looks_after_is_whole_again_once_faults_end() {
+    void a_pair_without_an_operator_is_in_sync_again_once_faults_end() {
         for (int history = 0; history < Math.ceilDiv(HISTORIES, 10); history++) {
             long seed = SEED + history;
             World world = new World(
                     seed, Twist.NONE, new EnumMap<>(Probe.class), HISTORIES == 1 ? System.out::println : null);
             assertDoesNotThrow(() -> world.heal(3 * MOVES), () -> "-Dlockstep.seed=" + seed);
+        }
+    }
+
+    @Test
+    void every_block_is_a_linearizable_register_for_clients_on_all_hosts() {
+        int resent = 0;
+        int revoked = 0;
+        for (int history = 0; history < Math.ceilDiv(HISTORIES, 20); history++) {
+            long seed = SEED + history;
+            World world = new World(
+                    seed, Twist.NONE, new EnumMap<>(Probe.class), HISTORIES == 1 ? System.out::println : null);
+            assertDoesNotThrow(() -> world.serveClients(CLIENT_MOVES), () -> "-Dlockstep.seed=" + seed);
+            resent += world.clients.resent;
+            revoked += world.clients.revoked;
+        }
+        assertTrue(HISTORIES == 1 || (resent > 0 && revoked > 0), "no write was resent, or none was rejected");
+    }
+
+    @Test
+    void stale_reads_late_writes_and_forgotten_owners_are_caught() {
+        Twist readsWithoutLease = new Twist() {
+            @Override
+            public boolean mayRead(ReplicaState node, long nanos) {
+                return node.role() == Role.PRIMARY;
+            }
+        };
+        Twist admitsOldChannels = new Twist() {
+            @Override
+            public boolean fencesWriters() {
+                return false;
+            }
+        };
+        Twist forgetsOwner = new Twist() {
+            @Override
+            public Event before(ReplicaState node, Event event) {
+                return event instanceof Event.OperatorCommand(long request, Order.Acquire order)
+                        ? new Event.OperatorCommand(request, new Order.Acquire(order.group(), 0))
+                        : event;
+            }
+        };
+        for (Twist broken : List.of(readsWithoutLease, admitsOldChannels, forgetsOwner)) {
+            assertThrows(Violation.class, () -> {
+                for (int history = 0; history < BROKEN_HISTORIES; history++) {
+                    new World(SEED + history, broken, new EnumMap<>(Probe.class), null).serveClients(CLIENT_MOVES);
+                }
+            });
         }
     }
 
@@ -85,13 +134,13 @@ class SimulationTest {
         }
         Twist deaf = new Twist() {
             @Override
-            public Event before(Node node, Event event) {
+            public Event before(ReplicaState node, Event event) {
                 return event instanceof Event.Buffered ? new Event.Clock() : event;
             }
         };
         Twist lenient = new Twist() {
             @Override
-            public Step after(Node before, Step step) {
+            public Step after(ReplicaState before, Step step) {
                 boolean holds = step.actions().equals(List.of(new Action.ShutGuest()));
                 return holds ? new Step(step.node(), List.of()) : step;
             }

@@ -18,7 +18,7 @@ class StatesDocumentTest {
             Path.of("..", "docs", "replication-states.md").toAbsolutePath().normalize();
     private static final Nonce NEXT = new Nonce(2, 2);
     private static final Nonce OTHER = new Nonce(3, 3);
-    private static final Settings SETTINGS = new Settings(OnPeerLoss.CONTINUE, 1, true);
+    private static final Settings SETTINGS = TestSettings.fixedRole(Settings.Buffers.VOLATILE);
 
     @Test
     void the_document_agrees_with_the_code() throws IOException {
@@ -60,7 +60,7 @@ class StatesDocumentTest {
             table.append("\n| ").append(name);
             for (Role role : List.of(Role.SECONDARY, Role.PRIMARY)) {
                 for (boolean force : new boolean[] {false, true}) {
-                    StartDecision decision = StartDecision.decide(record, role, force);
+                    StartDecision decision = StartDecision.decide(StoredState.of(record), Optional.of(role), force);
                     table.append(" | ").append(cell(decision));
                 }
             }
@@ -120,7 +120,7 @@ class StatesDocumentTest {
             case JoinDecision.Resume resume -> "**goes on**";
             case JoinDecision.Trust trust -> "goes on";
             case JoinDecision.FullSync full -> "copies";
-            case JoinDecision.Refuse(String reason) -> "refused: " + first(reason);
+            case JoinDecision.Refuse refuse -> "refused: " + first(refuse.reason());
         };
     }
 
@@ -129,10 +129,18 @@ class StatesDocumentTest {
         table.append("| stored | `--to checkpoint` | `--to latest` | `--to checkpoint --force` |");
         table.append(" `--to latest --force` |\n|---|---|---|---|---|");
         StoredStates.of(NEXT).forEach((name, record) -> {
-            if (!(StartDecision.decide(record, Role.SECONDARY, true) instanceof StartDecision.Follow follow)) {
+            if (!(StartDecision.decide(StoredState.of(record), Optional.of(Role.SECONDARY), true)
+                    instanceof StartDecision.Follow follow)) {
                 return;
             }
-            Node node = Machine.startSecondary(follow, SETTINGS, record, true, NEXT, new Moment(0, NEXT))
+            ReplicaState node = Machine.start(
+                            follow,
+                            SETTINGS,
+                            StoredState.of(record),
+                            SyncMode.UNSPECIFIED,
+                            true,
+                            NEXT,
+                            new StepInput(0, NEXT))
                     .node();
             table.append("\n| ").append(name);
             for (boolean force : new boolean[] {false, true}) {

@@ -11,22 +11,32 @@ interface Twist {
     }
 
     /// What is done with a step before it is carried out.
-    default Step after(Node before, Step step) {
+    default Step after(ReplicaState before, Step step) {
         return step;
     }
 
     /// What reaches the machine in place of an event.
-    default Event before(Node node, Event event) {
+    default Event before(ReplicaState node, Event event) {
         return event;
     }
 
     /// When writes are acknowledged.
-    default Acknowledgement rule(Node node) {
+    default Acknowledgement rule(ReplicaState node) {
         return Acknowledgement.of(node);
     }
 
     /// Whether a session that is over is kept out.
     default boolean fences() {
+        return true;
+    }
+
+    /// Whether a primary may answer a read.
+    default boolean mayRead(ReplicaState node, long nanos) {
+        return node.mayRead(nanos);
+    }
+
+    /// Whether a primary drops the requests of a write channel that has been replaced.
+    default boolean fencesWriters() {
         return true;
     }
 

@@ -1,40 +1,97 @@
 package dev.lockstep.colo.machine;
 
 import java.util.Arrays;
+import java.util.Comparator;
 import java.util.List;
+import java.util.Optional;
+import java.util.stream.Stream;
 
-/// A pair whose sides a service manager starts again, and that settle who leads.
-
-record Unattended(World world, Actor actor, Moves play) {
+/// A pair whose nodes choose their roles, and that a service manager restarts.
+record Unattended(World world, SimulatedRuntime runtime, Moves play) {
     private static final int TICK_MILLIS = 200;
 
-    /// A minute.
+    /// One minute.
     private static final int TICKS_MAX = 300;
 
     void run(int moves) {
+        pairUp();
+        for (int move = 0; move < moves; move++) {
+            move();
+        }
+        recover();
+    }
+
+    void serveClients(int moves) {
+        pairUp();
+        world.clients.start();
+        for (int move = 0; move < moves; move++) {
+            if (world.chance(60)) {
+                world.clients.move(play);
+            } else {
+                move();
+            }
+        }
+        world.clients.check();
+    }
+
+    private void pairUp() {
         world.calm = true;
         play.pairUp();
         while (!play.bothAre(State.RUNNING)) {
-            play.calm();
+            tick();
         }
         world.calm = false;
         world.unattended = true;
-        for (int move = 0; move < moves; move++) {
-            play.random();
-            if (world.chance(5)) {
-                revive(world.chance(50) ? world.a : world.b);
-            }
-            world.rules.check();
+    }
+
+    private void move() {
+        play.random();
+        Host host = world.chance(50) ? world.a : world.b;
+        if (world.chance(5)) {
+            revive(host);
+        } else if (world.random.nextInt(200) == 0 && host.is(Role.PRIMARY)) {
+            play.order(
+                    host,
+                    world.chance(60)
+                            ? new Order.Switchover()
+                            : world.chance(50) ? new Order.Resize("", 0, true) : new Order.Quit(0));
         }
+        world.rules.check();
+    }
+
+    private void recover() {
         world.say(() -> "the faults end");
         world.calm = true;
         world.linkUp = true;
-        for (int tick = 0, whole = 0; whole < 10; tick++) {
-            Rules.require(tick < TICKS_MAX, "the pair is whole again once faults end");
+        for (int tick = 0, inSync = 0; inSync < 10; tick++) {
+            Rules.require(tick < TICKS_MAX, "the pair is in sync again once faults end");
+            if ((tick == TICKS_MAX / 2 || tick == TICKS_MAX * 3 / 4) && world.hadDiskFailure) {
+                promoteByAdvice(tick > TICKS_MAX / 2);
+            }
             tick();
-            whole = world.a.isUp() && world.b.isUp() && play.bothAre(State.RUNNING) ? whole + 1 : 0;
+            inSync = world.a.isUp() && world.b.isUp() && play.bothAre(State.RUNNING) ? inSync + 1 : 0;
         }
-        Rules.require(Arrays.equals(world.a.disk, world.b.disk), "the disks of a whole pair are equal");
+        Rules.require(Arrays.equals(world.a.disk, world.b.disk), "the disks of a running pair are equal");
+    }
+
+    /// Does what an operator must do when the primary's disk failed and the secondary had a fault too.
+    ///
+    /// @param force whether to add `--force`, as the arbiter's refusal of a first attempt recommends
+    private void promoteByAdvice(boolean force) {
+        if (!world.a.is(Role.SECONDARY) || !world.b.is(Role.SECONDARY)) {
+            return;
+        }
+        Stream.of(world.a, world.b)
+                .filter(host -> Advice.of(host.up()).flatMap(Advice::order).isPresent())
+                .max(Comparator.comparingLong((Host host) -> host.up().epoch())
+                        .thenComparing(host -> host.up().state() != State.STALE))
+                .ifPresent(host -> {
+                    Advice advice = Advice.of(host.up()).orElseThrow();
+                    if (force && advice.order().orElseThrow() instanceof Order.Failover failover) {
+                        advice = new Advice(advice.text(), Optional.of(new Order.Failover(failover.to(), true)), true);
+                    }
+                    play.follow(host, advice);
+                });
     }
 
     private void tick() {
@@ -44,11 +101,11 @@ record Unattended(World world, Actor actor, Moves play) {
             if (world.sent.isEmpty()
                     && host.writes.stream().anyMatch(write -> write.remote == Host.Write.Remote.PENDING)) {
                 world.failWrites(host);
-                actor.step(host, new Event.RemoteFailed("no answer in time"));
+                runtime.step(host, new Event.RemoteFailed("no answer in time"));
             }
             play.heartbeat(host, world.peer(host));
             if (host.isUp()) {
-                actor.step(host, new Event.Clock());
+                runtime.step(host, new Event.Clock());
             }
         }
         play.calm();
@@ -59,30 +116,6 @@ record Unattended(World world, Actor actor, Moves play) {
             play.start(host, Role.SECONDARY, SyncMode.UNSPECIFIED, false);
         } else if (host.up().state() == State.FAILED) {
             world.crash(host, false);
-        } else if (host.up().state() == State.WAITING && host.up().job() instanceof Job.Idle) {
-            settle(host, world.peer(host));
         }
-    }
-
-    /// What `Settlement` does, a step a call.
-    private void settle(Host host, Host peer) {
-        DurableRecord ours = host.up().record().orElseThrow();
-        if (!world.linkUp
-                || !peer.is(Role.SECONDARY)
-                || !(peer.up().job() instanceof Job.Idle)
-                || !StartDecision.leadsAgain(ours, peer.up().record())) {
-            return;
-        }
-        if (peer.up().record().orElseThrow().standing() == Standing.FOLLOWING) {
-            actor.step(
-                    peer,
-                    new Event.Asked(
-                            world.id(), new Message.PeerStale(ours.identity().branch(world.nonce()))));
-            return;
-        }
-        long request = world.id();
-        Order lead = new Order.Failover(FailoverTo.LATEST, true);
-        host.orders.put(request, lead);
-        actor.step(host, new Event.Asks(request, lead));
     }
 }

@@ -38,13 +38,14 @@ final class World {
     final SplittableRandom random;
     final Twist twist;
     final Rules rules;
+    final Clients clients = new Clients(this);
     final Host a = new Host("A");
     final Host b = new Host("B");
     final List<Letter> letters = new ArrayList<>();
     final List<Sent> sent = new ArrayList<>();
     final Map<Long, Caller> callers = new HashMap<>();
     final Map<Probe, Integer> probes;
-    private final Actor actor = new Actor(this);
+    final SimulatedRuntime runtime = new SimulatedRuntime(this);
     private final @Nullable Consumer<String> trace;
     private long counter;
     private long nanos = 1_000 * MILLI;
@@ -70,6 +71,14 @@ final class World {
     /// Whether both sides run `colo node`, and no operator does anything.
     boolean unattended;
 
+    /// Whether both nodes choose their roles.
+    boolean negotiates;
+
+    /// Whether a disk has failed in this history.
+    boolean hadDiskFailure;
+
+    Mode mode = Mode.COLO;
+
     int connection = 1;
 
     World(long seed, Twist twist, Map<Probe, Integer> probes, @Nullable Consumer<String> trace) {
@@ -81,17 +90,40 @@ final class World {
         a.asPrimary = true;
     }
 
-    /// Runs one history.
+    private Settings settings(
+            Mode chosen, OnPeerLoss onPeerLoss, boolean rejoins, long ioTimeoutMillis, Settings.Buffers buffers) {
+        mode = chosen;
+        ModeChoice choice =
+                new ModeChoice(chosen, chance(50) ? ModeChoice.Source.EXPLICIT : ModeChoice.Source.INFERRED);
+        return new Settings(
+                choice,
+                onPeerLoss,
+                rejoins,
+                negotiates,
+                ioTimeoutMillis * MILLI,
+                Timing.HEARTBEAT_TIMEOUT_NANOS,
+                buffers,
+                checkpoints,
+                arbitrated);
+    }
+
+    /// Returns the settings of a pair in one of some modes, with any buffers and any reaction to a lost peer.
+    private Settings randomSettings(boolean rejoins, Mode... modes) {
+        Mode chosen = modes[random.nextInt(modes.length)];
+        checkpoints = chosen == Mode.CHECKPOINT ? OWN_CHECKPOINTS : Checkpoints.WHEN_ASKED;
+        Settings.Buffers buffers = chosen == Mode.SYNC && chance(60)
+                ? Settings.Buffers.NONE
+                : chance(35) ? Settings.Buffers.DURABLE : Settings.Buffers.VOLATILE;
+        return settings(chosen, chance(30) ? OnPeerLoss.STOP : OnPeerLoss.CONTINUE, rejoins, 3_000, buffers);
+    }
+
+    /// Runs one history in which operators give any commands.
     void run(int moves) {
-        boolean lossless = chance(80);
-        boolean buffersLast = chance(25);
-        OnPeerLoss onPeerLoss = chance(30) ? OnPeerLoss.STOP : OnPeerLoss.CONTINUE;
-        checkpoints = chance(50) ? OWN_CHECKPOINTS : Checkpoints.WHEN_ASKED;
+        boolean paired = chance(80);
         arbitrated = chance(30);
-        Settings settings = new Settings(
-                onPeerLoss, chance(50), 3_000 * MILLI, !buffersLast, true, Optional.empty(), checkpoints, arbitrated);
-        Moves play = new Moves(this, actor, twist.settings(settings));
-        if (lossless) {
+        negotiates = chance(40);
+        Moves play = new Moves(this, runtime, twist.settings(randomSettings(negotiates || chance(50), Mode.values())));
+        if (paired) {
             play.pairUp();
         }
         for (int move = 0; move < moves; move++) {
@@ -100,35 +132,45 @@ final class World {
         }
     }
 
-    /// Runs a pair that nobody looks after through faults, and then until it is whole again.
+    /// Runs a pair without an operator through faults, and then until it is in sync again.
     void heal(int moves) {
-        checkpoints = OWN_CHECKPOINTS;
         arbitrated = chance(50);
-        OnPeerLoss onPeerLoss = chance(30) ? OnPeerLoss.STOP : OnPeerLoss.CONTINUE;
-        Settings settings = new Settings(
-                onPeerLoss, true, 3_000 * MILLI, chance(50), true, Optional.empty(), checkpoints, arbitrated);
-        new Unattended(this, actor, new Moves(this, actor, settings)).run(moves);
+        negotiates = true;
+        new Unattended(this, runtime, new Moves(this, runtime, randomSettings(true, Mode.SYNC, Mode.CHECKPOINT)))
+                .run(moves);
     }
 
-    /// Runs a pair in which nothing goes wrong until both its sides are stopped.
+    /// Runs a pair with an arbiter through faults and switchovers, under clients on three hosts.
+    void serveClients(int moves) {
+        arbitrated = true;
+        negotiates = true;
+        new Unattended(this, runtime, new Moves(this, runtime, randomSettings(true, Mode.SYNC, Mode.CHECKPOINT)))
+                .serveClients(moves);
+    }
+
+    /// Runs a pair without faults until both nodes are stopped.
     void stopTogether() {
         calm = true;
-        Settings settings = new Settings(OnPeerLoss.CONTINUE, 3_000 * MILLI, true);
-        Moves play = new Moves(this, actor, settings);
+        Moves play = new Moves(
+                this, runtime, settings(Mode.COLO, OnPeerLoss.CONTINUE, false, 3_000, Settings.Buffers.VOLATILE));
         play.pairUp();
         play.stopBoth();
     }
 
-    /// Runs a pair in which nothing goes wrong, but its guest writes faster than checkpoints are
-    /// taken.
+    /// Runs a pair without faults whose guest writes faster than checkpoints are taken.
     void outrun(int ticks) {
         calm = true;
         checkpoints = new Checkpoints(Optional.empty(), OnFullBuffers.CHECKPOINT);
-        Settings settings = new Settings(
-                OnPeerLoss.CONTINUE, false, 60_000 * MILLI, true, true, Optional.empty(), checkpoints, false);
-        Moves play = new Moves(this, actor, settings);
+        Moves play = new Moves(
+                this,
+                runtime,
+                settings(Mode.CHECKPOINT, OnPeerLoss.CONTINUE, false, 60_000, Settings.Buffers.VOLATILE));
         play.pairUp();
         play.outrun(ticks);
+    }
+
+    long nanos() {
+        return nanos;
     }
 
     Host peer(Host host) {
@@ -151,8 +193,8 @@ final class World {
         return new Nonce(0, ++counter);
     }
 
-    Moment moment() {
-        return new Moment(nanos, nonce());
+    StepInput input() {
+        return new StepInput(nanos, nonce());
     }
 
     void pass(long millis) {
@@ -171,7 +213,7 @@ final class World {
 
     /// Something that a host's own daemon noticed.
     void post(Host to, Event event) {
-        letters.add(new Letter(to, to.up().incarnation(), event, INTERNAL));
+        letters.add(new Letter(to, to.up().incarnation, event, INTERNAL));
     }
 
     void mail(Host to, Nonce incarnation, Event event) {
@@ -206,7 +248,7 @@ final class World {
 
     private void receive(Letter letter) {
         Host to = letter.to();
-        if (!to.isUp() || !to.up().incarnation().equals(letter.incarnation())) {
+        if (!to.isUp() || !to.up().incarnation.equals(letter.incarnation())) {
             if (letter.connection() == connection) {
                 breakConnection();
             }
@@ -216,22 +258,26 @@ final class World {
         switch (event) {
             case Event.Replied replied -> {
                 to.calls.remove(replied.call());
-                to.heed(replied.reply());
+                if (to.up().operation instanceof Operation.Joining joining && joining.ticket() == replied.call()) {
+                    to.heed(replied.reply());
+                }
             }
             case Event.Refused refused -> {
                 to.calls.remove(refused.call());
-                rules.refused(to);
+                if (to.up().operation instanceof Operation.Joining joining && joining.ticket() == refused.call()) {
+                    joining.join().ifPresent(join -> rules.refused(to, join));
+                }
             }
             case Event.Unreachable unreachable -> to.calls.remove(unreachable.call());
             default -> {}
         }
-        if (event instanceof Event.Asked(long ignored, Message.Request request) && letter.connection() == LATE) {
+        if (event instanceof Event.PeerRequest(long ignored, Message.Request request) && letter.connection() == LATE) {
             // A late request has nobody to answer; give it a name of its own, for it may recur.
             long own = id();
             callers.put(own, new Caller(to, letter.incarnation(), 0, LATE, request));
-            event = new Event.Asked(own, request);
+            event = new Event.PeerRequest(own, request);
         }
-        actor.step(to, event);
+        runtime.step(to, event);
     }
 
     /// The arbiter's answer to a claim, unless that or the claim is lost. Clocks are as wrong as
@@ -241,7 +287,7 @@ final class World {
             late.run();
             late = null;
         }
-        Optional<Event.Culprit> obstacle = claim.obstacle(granted, chance(50));
+        Optional<Event.FailureSource> obstacle = claim.obstacle(granted, chance(50));
         int seen = revision;
         Runnable grant = () -> {
             if (obstacle.isEmpty() && revision == seen) {
@@ -254,14 +300,14 @@ final class World {
             if (host.is(Role.PRIMARY)) {
                 hit(Probe.WRITES_HELD_FOR_WANT_OF_AN_ARBITER);
             }
-            actor.step(host, new Event.Failed(ticket, Event.Culprit.ARBITER, "out of reach"));
+            runtime.step(host, new Event.Failed(ticket, Event.FailureSource.ARBITER, "out of reach"));
             return;
         }
         grant.run();
-        Optional<Event.Culprit> heard = chance(10) ? Optional.of(Event.Culprit.ARBITER) : obstacle;
-        actor.step(
+        Optional<Event.FailureSource> heard = chance(10) ? Optional.of(Event.FailureSource.ARBITER) : obstacle;
+        runtime.step(
                 host,
-                heard.<Event>map(culprit -> new Event.Failed(ticket, culprit, "not granted"))
+                heard.<Event>map(source -> new Event.Failed(ticket, source, "not granted"))
                         .orElseGet(() -> new Event.Done(ticket)));
     }
 
@@ -274,7 +320,7 @@ final class World {
                 continue;
             }
             letters.remove(index);
-            if (letter.event() instanceof Event.Asked && chance(50)) {
+            if (letter.event() instanceof Event.PeerRequest && chance(50)) {
                 letters.add(new Letter(letter.to(), letter.incarnation(), letter.event(), LATE));
             }
         }
@@ -314,7 +360,7 @@ final class World {
         Host to = peer(write.from());
         boolean answered = linkUp
                 && write.from().isUp()
-                && write.from().up().incarnation().equals(write.incarnation())
+                && write.from().up().incarnation.equals(write.incarnation())
                 && write.write().remote == Host.Write.Remote.PENDING;
         if (to.isUp() && write.session().equals(to.target)) {
             to.applyAsTarget(write.write().block, write.write().value);
@@ -339,7 +385,8 @@ final class World {
 
     void crash(Host host, boolean power) {
         say(() -> host.name + (power ? " loses its power" : " crashes"));
-        host.crash(power, random.nextLong());
+        // Writes that were not flushed may be lost in a power cut, so a disk is no register across one.
+        host.crash(power && !clients.areActive(), random.nextLong());
         letters.removeIf(letter -> letter.to() == host);
         breakConnection();
     }

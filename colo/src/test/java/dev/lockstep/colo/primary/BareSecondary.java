@@ -1,26 +1,29 @@
 package dev.lockstep.colo.primary;
 
+import dev.lockstep.block.clientlib.Answer;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.LinkProtocol;
 import dev.lockstep.colo.PairTls;
+import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.BufferUse;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Event;
-import dev.lockstep.colo.machine.Event.Culprit;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Machine;
 import dev.lockstep.colo.machine.Message;
-import dev.lockstep.colo.machine.Moment;
-import dev.lockstep.colo.machine.Node;
 import dev.lockstep.colo.machine.Nonce;
-import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.colo.machine.Order;
+import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Settings;
 import dev.lockstep.colo.machine.StartDecision;
+import dev.lockstep.colo.machine.StepInput;
+import dev.lockstep.colo.machine.StoredState;
+import dev.lockstep.colo.machine.SyncMode;
+import dev.lockstep.colo.machine.TestSettings;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
@@ -33,7 +36,6 @@ import java.time.InstantSource;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.ThreadLocalRandom;
-import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 
@@ -56,17 +58,24 @@ final class BareSecondary implements AutoCloseable {
     /// A secondary that listens where `at` says, as one that was started again does.
     BareSecondary(MemoryDevice disk, AtomicReference<Optional<DurableRecord>> record, Peer at) throws IOException {
         this.disk = disk;
-        Settings settings = new Settings(OnPeerLoss.CONTINUE, TimeUnit.SECONDS.toNanos(10), true);
-        StartDecision.Follow follow = (StartDecision.Follow) StartDecision.decide(record.get(), Role.SECONDARY, false);
+        StoredState stored = StoredState.of(record.get());
+        StartDecision follow = StartDecision.decide(stored, Optional.of(Role.SECONDARY), false);
         actor = new Actor(
                 "bare",
-                Machine.startSecondary(follow, settings, record.get(), false, nonce(), now()),
-                (stored, _) -> record.set(Optional.of(stored)),
+                Machine.start(
+                        follow,
+                        TestSettings.fixedRole(Settings.Buffers.VOLATILE),
+                        stored,
+                        SyncMode.UNSPECIFIED,
+                        false,
+                        nonce(),
+                        now()),
+                store -> record.set(Optional.of(store.record())),
                 null,
                 new Executor());
         server = NbdServer.start(new Target());
         target = server.listen(at.target().address());
-        LinkProtocol.register(monitor, new Link());
+        LinkProtocol.commands(new Link()).forEach(command -> command.register(monitor));
         monitorAddress = monitor.listen(at.monitor());
         actor.start();
     }
@@ -75,7 +84,7 @@ final class BareSecondary implements AutoCloseable {
         return new Peer(new NbdUri(target, "vm1"), monitorAddress, PairTls.NONE);
     }
 
-    Node node() {
+    ReplicaState node() {
         return actor.node();
     }
 
@@ -110,8 +119,8 @@ final class BareSecondary implements AutoCloseable {
                 ThreadLocalRandom.current().nextLong());
     }
 
-    private static Moment now() {
-        return new Moment(System.nanoTime(), nonce());
+    private static StepInput now() {
+        return new StepInput(System.nanoTime(), nonce());
     }
 
     private final class Target implements Exports {
@@ -127,20 +136,21 @@ final class BareSecondary implements AutoCloseable {
         }
     }
 
-    private final class Link implements LinkProtocol.Secondary {
+    private final class Link implements LinkProtocol.Receiver {
         @Override
         public Message.Reply call(Message.Request request) throws IOException, InterruptedException {
             return actor.call(request);
         }
 
         @Override
-        public void heard(Nonce session, Caller caller) {
+        public boolean heard(Nonce session, Caller caller) {
             actor.post(new Event.Heard(session));
+            return true;
         }
 
         @Override
-        public BufferUse buffers() {
-            return new BufferUse(0, disk.size());
+        public Optional<BufferUse> buffers() {
+            return Optional.of(new BufferUse(0, disk.size()));
         }
 
         @Override
@@ -151,13 +161,13 @@ final class BareSecondary implements AutoCloseable {
 
     private final class Executor implements Actor.Executor {
         @Override
-        public void installed(Node node) {}
+        public void installed(ReplicaState node) {}
 
         @Override
         public void carryOut(Action action) {
             switch (action) {
-                case Action.Fence(long ticket) -> actor.begin(ticket, Culprit.LOCAL, this::fence);
-                case Action.Drain(long ticket, Optional<Identity> _) -> actor.begin(ticket, Culprit.LOCAL, () -> {});
+                case Action.Fence(long ticket) -> actor.begin(ticket, this::fence);
+                case Action.Drain(long ticket, Optional<Identity> _) -> actor.begin(ticket, () -> {});
                 case Action.OpenTarget(Nonce session, boolean _) ->
                     export = new Export("vm1/" + session, new Gate(disk));
                 default -> {}

@@ -16,6 +16,7 @@ import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.PrimaryOptions;
 import dev.lockstep.colo.Side;
+import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Checkpoints;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.OnFullBuffers;
@@ -200,7 +201,7 @@ class PrimaryNodeTest {
         PrimaryOptions forced =
                 options(other, secondary.address(), SyncMode.FULL, OnPeerLoss.CONTINUE, Optional.empty(), true);
         IOException refusal = assertThrows(IOException.class, () -> PrimaryNode.start(forced));
-        assertTrue(String.valueOf(refusal.getMessage()).contains("in a session"), refusal::toString);
+        assertTrue(String.valueOf(refusal.getMessage()).contains("still connected"), refusal::toString);
         try (StateFile state = StateFile.open(forced.state(), Disks.lone(other, null))) {
             assertEquals(Optional.empty(), state.record());
         }
@@ -228,7 +229,7 @@ class PrimaryNodeTest {
     void a_monitor_that_takes_longer_to_greet_than_silence_may_last_is_no_obstacle() throws Exception {
         BareSecondary secondary = secondary();
         Peer near = secondary.address();
-        try (SlowToGreet slow = new SlowToGreet(near.monitor(), Duration.ofNanos(2 * Timing.DEAD_NANOS))) {
+        try (SlowToGreet slow = new SlowToGreet(near.monitor(), Duration.ofNanos(2 * Timing.HEARTBEAT_TIMEOUT_NANOS))) {
             Peer far = new Peer(near.target(), slow.address(), near.tls());
             PrimaryNode node =
                     PrimaryNode.start(options(disk, far, SyncMode.FULL, OnPeerLoss.CONTINUE, Optional.empty(), false));
@@ -321,7 +322,7 @@ class PrimaryNodeTest {
                 operator.join();
             }
             assertEquals(1, refusals.size(), refusals::toString);
-            assertTrue(refusals.element().startsWith("only a side without"), refusals::toString);
+            assertTrue(refusals.element().startsWith("only a degraded primary"), refusals::toString);
             awaitState(node, State.RUNNING);
         }
     }

@@ -60,13 +60,13 @@ final class BarePrimary implements AutoCloseable {
     }
 
     Message.Reply ask(Message.Request request) throws IOException, InterruptedException {
-        LinkProtocol.Command command = LinkProtocol.encode(request);
+        LinkProtocol.Call command = LinkProtocol.encode(request);
         return LinkProtocol.decodeReply(request, link.execute(command.name(), command.arguments(), PATIENCE));
     }
 
     /// Joins with a generation of its own, as a primary does that does not resume.
     void join(SyncMode sync, boolean force) throws Exception {
-        Message.Known known = (Message.Known) ask(new Message.Query());
+        Message.Known known = (Message.Known) ask(new Message.Query(true));
         long epoch = 1
                 + Math.max(
                         record.map(DurableRecord::epoch).orElse(0L),

@@ -79,9 +79,8 @@ class FailureCasesTest {
                         false,
                         false,
                         PairTls.NONE),
-                null,
-                _ -> new Gate(disk),
-                stores -> (kind, length) -> faulty(kind, stores.create(kind, length)));
+                options -> options.diskDecorator(_ -> new Gate(disk))
+                        .bufferDecorator(stores -> (kind, length) -> faulty(kind, stores.create(kind, length))));
         primary = new BarePrimary(node, monitor, 1);
         primary.join(SyncMode.NONE, false);
         primary.write(1, 0, 4 * CLUSTER);

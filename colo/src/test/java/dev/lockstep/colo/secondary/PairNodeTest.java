@@ -178,7 +178,7 @@ class PairNodeTest {
         await().atMost(SOON).until(() -> b.status().role() == Role.PRIMARY);
         b.switchover();
         await().atMost(SOON).until(() -> a.status().role() == Role.PRIMARY);
-        assertEquals(SIZE, a.grow("", 2 * SIZE));
+        assertEquals(2 * SIZE, a.grow("", 2 * SIZE));
 
         await().atMost(SOON).until(() -> Files.size(disk("a")) == 2 * SIZE);
         awaitPair(a, b);

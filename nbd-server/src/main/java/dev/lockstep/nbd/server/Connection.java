@@ -1,6 +1,7 @@
 package dev.lockstep.nbd.server;
 
 import dev.lockstep.nbd.Export;
+import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.Negotiation;
 import dev.lockstep.nbd.server.transmission.Client;
 import dev.lockstep.nbd.server.transmission.Receiver;
@@ -33,6 +34,8 @@ final class Connection implements Client {
     /// Whether the client has sent `NBD_CMD_DISC`. Used on the event loop.
     private boolean isOrderly;
 
+    private volatile Runnable detach = () -> {};
+
     Connection(NbdServer server, Channel channel) {
         this.server = server;
         this.channel = channel;
@@ -45,7 +48,9 @@ final class Connection implements Client {
 
     /// Creates the handler that replaces the handshake handler.
     TransmissionHandler transmission(Negotiation.Transmission agreed) {
-        return new TransmissionHandler(this, channel, agreed, server.heldBytes(), server.faults());
+        Exports.Attachment attachment = server.exports().attach(agreed.export(), this::close);
+        detach = attachment.detach();
+        return new TransmissionHandler(this, channel, agreed, attachment.root(), server.heldBytes(), server.faults());
     }
 
     @Nullable
@@ -148,6 +153,7 @@ final class Connection implements Client {
     @Override
     public void ended() {
         if (end.getCount() > 0) {
+            detach.run();
             end.countDown();
             server.ended(this, isOrderly);
         }

@@ -299,6 +299,10 @@ public final class NbdServer implements AutoCloseable {
         awaitEnd();
     }
 
+    Exports exports() {
+        return exports;
+    }
+
     Faults faults() {
         return faults;
     }

@@ -77,12 +77,21 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     private boolean expectLargePayload;
     private int reads;
 
-    /// @param serverBytes the bytes held by the requests of all connections of the server
+    /// Serves the export's own root.
+    ///
+    /// @deprecated pass the gate that [dev.lockstep.nbd.Exports#attach] returns
+    @Deprecated
     public TransmissionHandler(
             Client connection, Channel channel, Transmission agreed, AtomicLong serverBytes, Faults faults) {
+        this(connection, channel, agreed, agreed.export().root(), serverBytes, faults);
+    }
+
+    /// @param serverBytes the bytes held by the requests of all connections of the server
+    public TransmissionHandler(
+            Client connection, Channel channel, Transmission agreed, Gate gate, AtomicLong serverBytes, Faults faults) {
         this.connection = connection;
         this.channel = channel;
-        this.gate = agreed.export().root();
+        this.gate = gate;
         this.blockBytes = agreed.blockSize();
         this.replies = new Replies(agreed.style());
         LoopBuffers buffers = LoopBuffers.current();

@@ -1,0 +1,112 @@
+package dev.lockstep.colo.link;
+
+import dev.lockstep.colo.LinkProtocol;
+import dev.lockstep.colo.machine.Event;
+import dev.lockstep.colo.machine.Message;
+import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.concurrent.atomic.AtomicReference;
+import org.jspecify.annotations.Nullable;
+
+/// Carries a node's requests to its peer, and sends the heartbeat while the node is the primary of a session.
+///
+/// @hidden
+public final class PeerConnection implements AutoCloseable {
+    /// The node that owns the connection. Its methods are called from any thread.
+    public interface Host {
+        /// Queues an event for the state machine.
+        void post(Event event);
+
+        /// Returns what the peer must have too, for a pair of this name.
+        LinkProtocol.Common common(String name);
+
+        /// Adds the ranges that only the peer has written to the out-of-sync blocks.
+        void merge(Message.Known peer) throws IOException;
+
+        /// Marks a disk as out of sync from an offset to its end.
+        void markOutOfSync(String disk, long offset) throws IOException;
+    }
+
+    private final Duration ioTimeout;
+    private final Host host;
+    private final AtomicReference<@Nullable PeerLink> link = new AtomicReference<>();
+    private volatile @Nullable Heartbeat heartbeat;
+
+    public PeerConnection(Duration ioTimeout, Host host) {
+        this.ioTimeout = ioTimeout;
+        this.host = host;
+    }
+
+    /// Returns the peer; empty if none has been named.
+    public Optional<Peer> peer() {
+        return Optional.ofNullable(link.get()).map(PeerLink::peer);
+    }
+
+    /// Sends later requests to another peer.
+    public void pointAt(Peer peer) {
+        PeerLink before = link.getAndSet(new PeerLink(peer, ioTimeout, host));
+        if (before != null) {
+            before.close();
+        }
+    }
+
+    /// Sends a request in the background, and posts the outcome.
+    public void send(long call, Message.Request request) {
+        Thread.ofVirtual().name("colo-send-" + call).start(() -> host.post(exchange(call, request)));
+    }
+
+    private Event exchange(long call, Message.Request request) {
+        try {
+            return new Event.Replied(call, link().ask(request));
+        } catch (QmpException e) {
+            return new Event.Refused(call, LinkProtocol.refusal(e.description()));
+        } catch (IOException | InterruptedException | RuntimeException | Error e) {
+            return new Event.Unreachable(call, Objects.requireNonNullElse(e.getMessage(), e.toString()));
+        }
+    }
+
+    /// Returns the size of one of the peer's disks.
+    public long diskSize(String disk) throws IOException, InterruptedException {
+        return link().diskSize(disk, 0);
+    }
+
+    private PeerLink link() throws IOException {
+        PeerLink current = link.get();
+        if (current == null) {
+            throw new IOException("there is no peer");
+        }
+        return current;
+    }
+
+    /// Sends the heartbeat of a session from now on, or of none. Only the actor's thread calls this.
+    public void beat(@Nullable Nonce session) {
+        Heartbeat current = heartbeat;
+        if (current != null && !Objects.equals(current.session(), session)) {
+            current.close();
+            heartbeat = null;
+        }
+        if (heartbeat == null && session != null) {
+            Heartbeat next = Objects.requireNonNull(link.get()).takeHeartbeat();
+            heartbeat = next;
+            if (next == null) {
+                host.post(new Event.LinkLost(PeerLink.REPLACED));
+            } else {
+                next.begin(session);
+            }
+        }
+    }
+
+    /// Closes the connections. The actor has stopped.
+    @Override
+    public void close() {
+        beat(null);
+        PeerLink current = link.get();
+        if (current != null) {
+            current.close();
+        }
+    }
+}

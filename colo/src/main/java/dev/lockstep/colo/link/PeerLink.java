@@ -1,0 +1,213 @@
+package dev.lockstep.colo.link;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.colo.LinkProtocol;
+import dev.lockstep.colo.machine.Message;
+import dev.lockstep.qmp.ErrorClass;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpClient;
+import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
+import java.net.SocketTimeoutException;
+import java.time.Duration;
+import java.util.Map;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicReference;
+import java.util.concurrent.locks.LockSupport;
+import org.jspecify.annotations.Nullable;
+
+/// The connections to one peer's monitor. The one for requests is opened on demand and kept. The one for
+/// the heartbeat is opened before a join, and handed over when the session begins.
+final class PeerLink implements AutoCloseable {
+    /// Why a session does not begin, or ends at once, when another resync has replaced its link.
+    static final String REPLACED = "another secondary was chosen meanwhile";
+
+    /// A peer that has just started on a busy host needs seconds to answer, above all with TLS.
+    private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(8);
+
+    private static final long GROW_POLL_NANOS = TimeUnit.MILLISECONDS.toNanos(20);
+
+    private final Peer peer;
+    private final Duration ioTimeout;
+    private final PeerConnection.Host host;
+
+    /// Lets one thread at a time connect.
+    private final Semaphore connecting = new Semaphore(1);
+
+    private final AtomicReference<@Nullable Heartbeat> heartbeat = new AtomicReference<>();
+    private volatile @Nullable QmpClient client;
+    private volatile boolean closed;
+
+    PeerLink(Peer peer, Duration ioTimeout, PeerConnection.Host host) {
+        this.peer = peer;
+        this.ioTimeout = ioTimeout;
+        this.host = host;
+    }
+
+    Peer peer() {
+        return peer;
+    }
+
+    /// Sends a request and waits for the reply.
+    ///
+    /// @throws QmpException if the peer rejects it, or is not the node that was meant
+    /// @throws IOException if the peer was not reached, or its reply was lost
+    Message.Reply ask(Message.Request request) throws IOException, InterruptedException {
+        switch (request) {
+            case Message.Query query -> {
+                return query(query);
+            }
+            case Message.TakeOver takeOver -> takeOver(takeOver);
+            case Message.Grow(String disk, long bytes) -> grow(disk, bytes);
+            case Message.Join _ when heartbeat.get() == null -> throw new IOException(REPLACED);
+            default -> {
+                return LinkProtocol.decodeReply(request, execute(LinkProtocol.encode(request)));
+            }
+        }
+        return new Message.Acknowledged();
+    }
+
+    /// Asks for the peer's record. A join changes what is stored, so sizes and addresses are checked before it.
+    private Message.Reply query(Message.Query query) throws IOException, InterruptedException {
+        JsonNode value = execute(LinkProtocol.encode(query));
+        LinkProtocol.Common ours = host.common(peer.target().export());
+        LinkProtocol.Common theirs = LinkProtocol.common(value);
+        if (!theirs.names().equals(ours.names())) {
+            throw new QmpException(
+                    ("the secondary at %s belongs to the pair '%s', not to '%s'; both nodes need the same"
+                                    + " --name, and disks with the same names, order and sizes")
+                            .formatted(peer.monitor(), theirs.name(), ours.name()));
+        }
+        Message.Known known = (Message.Known) LinkProtocol.decodeReply(query, value);
+        if (query.joining()) {
+            requireSizes(ours.disks(), theirs.disks());
+            peer.requireTarget(ioTimeout);
+            replaceHeartbeat(new Heartbeat(peer, CONNECT_TIMEOUT, host::post));
+            host.merge(known);
+        }
+        return known;
+    }
+
+    /// Grows a disk that is smaller on the peer. A pair's only disk may be larger there; one of several
+    /// may not, because that moves the following ones.
+    private void requireSizes(Map<String, Long> ours, Map<String, Long> theirs)
+            throws IOException, InterruptedException {
+        for (Map.Entry<String, Long> disk : ours.entrySet()) {
+            long there = theirs.getOrDefault(disk.getKey(), 0L);
+            String differ = "the disks differ in size: %d bytes here, %d on the secondary at %s"
+                    .formatted(disk.getValue(), there, peer.monitor());
+            if (there > disk.getValue() && theirs.size() > 1) {
+                throw new QmpException("%s; `lockstep colo resize --disk %s %d` grows this one"
+                        .formatted(differ, disk.getKey(), there));
+            }
+            if (there < disk.getValue()) {
+                host.markOutOfSync(disk.getKey(), there);
+                try {
+                    grow(disk.getKey(), disk.getValue());
+                } catch (QmpException e) {
+                    throw new QmpException(differ + ", which does not grow: " + e.description());
+                }
+                throw new IOException("the secondary's disk was smaller and has been grown; it needs a resync");
+            }
+        }
+    }
+
+    private void takeOver(Message.TakeOver request) throws IOException, InterruptedException {
+        try {
+            JsonNode _ = execute(LinkProtocol.encode(request));
+        } catch (QmpException e) {
+            if (e.errorClass() != ErrorClass.COMMAND_NOT_FOUND) {
+                throw e;
+            }
+            // Earlier releases take over by a failover.
+            JsonNode _ =
+                    execute(new LinkProtocol.Call("colo-failover", Json.object().put("to", "latest")));
+        }
+    }
+
+    /// Grows a disk of the peer. Release 1e432fad restarts its listeners for that, so the request is repeated.
+    private void grow(String disk, long bytes) throws IOException, InterruptedException {
+        long deadline = System.nanoTime() + ioTimeout.toNanos();
+        for (boolean accepted = false; System.nanoTime() - deadline < 0; LockSupport.parkNanos(GROW_POLL_NANOS)) {
+            try {
+                if (diskSize(disk, bytes) >= bytes) {
+                    return;
+                }
+                accepted = true;
+            } catch (IOException e) {
+                if (!accepted || e instanceof QmpException) {
+                    throw e;
+                }
+            }
+        }
+        throw new IOException("%s did not grow its disk in time".formatted(peer.monitor()));
+    }
+
+    /// Returns the size of a disk of the peer, after asking it for at least `bytes`.
+    long diskSize(String disk, long bytes) throws IOException, InterruptedException {
+        return execute(LinkProtocol.encode(new Message.Grow(disk, bytes)))
+                .path("size")
+                .asLong();
+    }
+
+    private JsonNode execute(LinkProtocol.Call call) throws IOException, InterruptedException {
+        QmpClient connection = connect();
+        try {
+            return connection.execute(call.name(), call.arguments(), ioTimeout);
+        } catch (SocketTimeoutException e) {
+            // The peer's host may have restarted without closing the connection.
+            connection.close();
+            throw e;
+        }
+    }
+
+    private QmpClient connect() throws IOException, InterruptedException {
+        connecting.acquire();
+        try {
+            QmpClient current = client;
+            if (!closed && (current == null || !current.isOpen())) {
+                current = peer.connect(CONNECT_TIMEOUT, new QmpClient.Listener() {});
+                client = current;
+            }
+            if (closed || current == null) {
+                close();
+                throw new IOException("the link to " + peer.monitor() + " was closed");
+            }
+            return current;
+        } catch (IOException e) {
+            // Only a refused connection has a cause. A peer that answers need not be started.
+            String advice = e.getCause() == null ? "" : "; start the secondary first, or correct the address";
+            throw new IOException("the secondary's monitor is unreachable: " + e.getMessage() + advice, e);
+        } finally {
+            connecting.release();
+        }
+    }
+
+    /// Returns the heartbeat for a session that begins; null if the session began over another link. The
+    /// caller closes it.
+    @Nullable
+    Heartbeat takeHeartbeat() {
+        return heartbeat.getAndSet(null);
+    }
+
+    private void replaceHeartbeat(@Nullable Heartbeat next) {
+        Heartbeat unused = heartbeat.getAndSet(next);
+        if (unused != null) {
+            unused.close();
+        }
+        if (closed && next != null) {
+            replaceHeartbeat(null);
+        }
+    }
+
+    @Override
+    public void close() {
+        closed = true;
+        QmpClient current = client;
+        if (current != null) {
+            current.close();
+        }
+        replaceHeartbeat(null);
+    }
+}

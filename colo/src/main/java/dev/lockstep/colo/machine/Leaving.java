@@ -1,0 +1,207 @@
+package dev.lockstep.colo.machine;
+
+import dev.lockstep.colo.machine.Operation.Leaving.Stage;
+import java.util.Optional;
+
+/// Ends a primary's session with both disks equal, in order to stop, to switch over or to resize.
+///
+/// The guest is drained, the secondary takes a last checkpoint, and both nodes store a clean stop. From
+/// there a crash of either node leads to the same states as a restart of the pair.
+final class Leaving {
+    private Leaving() {}
+
+    static void stop(Transition t, Requester requester, Order.Quit order) {
+        if (t.node.holdsWrites() || t.node.record.isEmpty() || t.node.state == State.WAITING) {
+            // Held writes are never acknowledged, so there is nothing to flush, and the record stays.
+            exit(t, requester);
+        } else {
+            drain(t, new Operation.Leaving(Stage.DRAINING, 0, requester, order, t.nanos));
+        }
+    }
+
+    static void switchOver(Transition t, Requester requester, Order.Switchover order) {
+        if (!t.settings.negotiates()) {
+            t.reject(
+                    requester,
+                    "only nodes started with `lockstep colo node` can switch over; stop this node, and then fail over to the other");
+        } else if (t.node.state != State.RUNNING) {
+            t.reject(requester, "a switchover needs a running pair, and this node is " + t.node.state.label());
+        } else {
+            flush(t, requester, order);
+        }
+    }
+
+    static void resize(Transition t, Requester requester, Order.Resize order) {
+        if (t.node.state == State.RUNNING) {
+            flush(t, requester, order);
+        } else if (t.node.state == State.DEGRADED && !t.node.holdsWrites()) {
+            drain(t, new Operation.Leaving(Stage.DRAINING, 0, requester, order, t.nanos));
+        } else {
+            t.reject(requester, "a resize needs a running pair, and this node is " + t.node.state.label());
+        }
+    }
+
+    private static void flush(Transition t, Requester requester, Order order) {
+        t.node.operation = new Operation.Leaving(Stage.FLUSHING, t.start(Action.Flush::new), requester, order, t.nanos);
+    }
+
+    private static void drain(Transition t, Operation.Leaving operation) {
+        t.node.operation = operation.at(Stage.DRAINING, t.drain(Optional.empty()), t.nanos);
+    }
+
+    /// Advances the operation, and returns whether the event belonged to it.
+    static boolean handle(Transition t, Event event) {
+        if (!(t.node.operation instanceof Operation.Leaving operation)) {
+            return false;
+        }
+        if (event instanceof Event.Clock
+                && awaitsPeer(operation)
+                && t.nanos - operation.sentNanos() > t.settings.ioTimeoutNanos()) {
+            failed(t, operation, "the secondary did not answer in time", false);
+            return false;
+        }
+        if (!Machine.ends(operation.ticket(), event)) {
+            return false;
+        }
+        Optional<String> failure = Machine.failure(event);
+        if (event instanceof Event.Failed failed && failed.source() == Event.FailureSource.REMOTE) {
+            PrimarySide.lost(t, failed.reason());
+        } else if (failure.isPresent()) {
+            failed(t, operation, failure.get(), event instanceof Event.Failed);
+        } else {
+            advance(t, operation, event);
+        }
+        return true;
+    }
+
+    private static boolean awaitsPeer(Operation.Leaving operation) {
+        return operation.stage() == Stage.SENT
+                || operation.stage() == Stage.HANDING_OVER
+                || operation.stage() == Stage.GROWING_PEER;
+    }
+
+    private static void advance(Transition t, Operation.Leaving operation, Event outcome) {
+        switch (operation.stage()) {
+            case FLUSHING -> drain(t, operation);
+            case DRAINING -> drained(t, operation);
+            case SENT -> {
+                long epoch = t.record().epoch() + 1;
+                if (outcome instanceof Event.Replied replied
+                        && replied.reply().equals(new Message.Checkpointed(epoch))) {
+                    PrimarySide.endSession(t, "the session has ended");
+                    t.become(State.WAITING, "the session has ended cleanly");
+                    t.node.operation = operation.at(
+                            Stage.STORING, t.store(t.record().at(epoch).closed()), t.nanos);
+                } else {
+                    failed(t, operation, "the secondary sent an unexpected reply", false);
+                }
+            }
+            case STORING -> left(t, operation);
+            case STORING_ALONE, HANDING_OVER -> exit(t, operation.requester());
+            case GROWING_PEER -> grow(t, operation);
+            case GROWING -> rejoin(t, operation.requester(), ((Order.Resize) operation.order()).zeroed());
+        }
+    }
+
+    private static void drained(Transition t, Operation.Leaving operation) {
+        if (t.node.state == State.RUNNING) {
+            DurableRecord record = t.record();
+            long call = t.send(new Message.Leave(
+                    t.peer.session.orElseThrow(), record.identity().generation(), record.epoch() + 1));
+            t.node.operation = operation.at(Stage.SENT, call, t.nanos);
+        } else if (operation.order() instanceof Order.Resize) {
+            grow(t, operation);
+        } else {
+            stopAlone(t, operation);
+        }
+    }
+
+    private static void left(Transition t, Operation.Leaving operation) {
+        switch (operation.order()) {
+            case Order.Switchover _ -> Demotion.switchOver(t, operation.requester());
+            case Order.Resize resize ->
+                t.node.operation = operation.at(
+                        Stage.GROWING_PEER, t.send(new Message.Grow(resize.disk(), resize.bytes())), t.nanos);
+            default -> {
+                if (t.settings.negotiates() && t.settings.arbitrated()) {
+                    long call = t.send(new Message.TakeOver(
+                            t.record().identity().generation(), t.record().epoch(), false));
+                    t.node.operation = operation.at(Stage.HANDING_OVER, call, t.nanos);
+                } else {
+                    exit(t, operation.requester());
+                }
+            }
+        }
+    }
+
+    private static void grow(Transition t, Operation.Leaving operation) {
+        Order.Resize resize = (Order.Resize) operation.order();
+        long ticket = t.start(it -> new Action.Grow(it, resize.disk(), resize.bytes()));
+        t.node.operation = operation.at(Stage.GROWING, ticket, t.nanos);
+    }
+
+    /// Serves again after a resize, or after the attempt at one.
+    private static void rejoin(Transition t, Requester requester, boolean equal) {
+        if (t.node.state == State.WAITING) {
+            Joining.begin(
+                    t,
+                    Operation.Joining.Purpose.RESIZE,
+                    requester,
+                    equal ? SyncMode.UNSPECIFIED : SyncMode.FULL,
+                    false);
+        } else {
+            t.act(new Action.OpenGuest());
+            t.accept(requester);
+            t.idle();
+        }
+    }
+
+    /// @param local whether this node failed, and not its peer
+    private static void failed(Transition t, Operation.Leaving operation, String reason, boolean local) {
+        boolean stopping = operation.order() instanceof Order.Quit;
+        if (operation.stage() == Stage.HANDING_OVER) {
+            exit(t, operation.requester());
+        } else if (operation.stage() == Stage.GROWING_PEER || operation.stage() == Stage.GROWING) {
+            t.reject(
+                    operation.requester(),
+                    "the %s could not grow its disk: %s".formatted(local ? "primary" : "secondary", reason));
+            rejoin(t, Requester.SELF, true);
+        } else if (!local) {
+            PrimarySide.lost(t, reason);
+        } else if (stopping) {
+            t.warn(reason);
+            t.abort(reason);
+            t.act(new Action.Exit(Optional.of(reason)));
+        } else {
+            t.act(new Action.OpenGuest());
+            t.abort(reason);
+        }
+    }
+
+    /// Handles the loss of the secondary, and returns whether the operation continues without it.
+    static boolean continuesAlone(Transition t, Operation.Leaving operation, String reason) {
+        if (!(operation.order() instanceof Order.Quit)) {
+            t.reject(operation.requester(), "the secondary was lost: " + reason);
+            return false;
+        }
+        if (operation.stage() == Stage.DRAINING && operation.requester() instanceof Requester.Operator(long request)) {
+            // The writes that the drain waits for need a decision first. Then the stop begins again.
+            t.defer(new Event.OperatorCommand(request, operation.order()));
+            return false;
+        }
+        // Both disks were flushed with the guest drained, so this is still a clean stop of this node.
+        if (operation.stage() == Stage.SENT) {
+            stopAlone(t, operation);
+        }
+        return true;
+    }
+
+    private static void stopAlone(Transition t, Operation.Leaving operation) {
+        t.node.operation = operation.at(Stage.STORING_ALONE, t.store(t.record().closed()), t.nanos);
+    }
+
+    private static void exit(Transition t, Requester requester) {
+        t.accept(requester);
+        t.act(new Action.Exit(Optional.empty()));
+    }
+}

@@ -1,0 +1,91 @@
+package dev.lockstep.colo.machine;
+
+import java.util.Optional;
+
+/// Handles the failure of a node's own disk or state file.
+///
+/// A primary whose secondary is up to date hands its role over. A node with a failed disk makes no
+/// claim at the arbiter, is no resync source, and accepts no session, until a test of the disk succeeds.
+final class LocalFailure {
+    private LocalFailure() {}
+
+    /// Handles a disk failure or the outcome of a disk test, and returns whether the event was one.
+    /// It also starts the tests, at clock events.
+    static boolean handle(Transition t, Event event) {
+        if (event instanceof Event.DiskFailed failed) {
+            diskFailed(t, failed);
+            return true;
+        }
+        if (t.node.diskFailure.isEmpty()) {
+            return false;
+        }
+        PeerState.Attempt test = t.node.diskFailure.get().test();
+        if (Machine.ends(test.call(), event)) {
+            if (event instanceof Event.Done) {
+                t.node.diskFailure = Optional.empty();
+            } else {
+                setTest(t, PeerState.Attempt.waiting(t.nanos));
+            }
+            return true;
+        }
+        // A commit after a failover tests the disk itself, and may reopen it.
+        boolean due = test.call() == 0 && t.nanos - test.triedNanos() >= Timing.RETRY_NANOS;
+        if (event instanceof Event.Clock && due && t.node.isIdle() && t.node.state != State.FAILING_OVER) {
+            setTest(t, new PeerState.Attempt(t.start(Action.TestDisk::new), t.nanos, false));
+        }
+        return false;
+    }
+
+    private static void setTest(Transition t, PeerState.Attempt test) {
+        t.node.diskFailure = t.node.diskFailure.map(failure -> new ReplicaState.DiskFailure(failure.reason(), test));
+    }
+
+    private static void diskFailed(Transition t, Event.DiskFailed failed) {
+        String first = t.node.diskFailure.map(ReplicaState.DiskFailure::reason).orElse(failed.reason());
+        t.node.diskFailure = Optional.of(new ReplicaState.DiskFailure(first, PeerState.Attempt.waiting(t.nanos)));
+        String reason = "the local disk has failed: " + failed.reason();
+        if (t.node.role == Role.SECONDARY) {
+            t.node.lostUnflushedWrites |= failed.flush();
+        } else if (hasSuccessor(t)) {
+            Demotion.handOver(t, reason);
+        } else if (t.node.state == State.SYNCING) {
+            PrimarySide.lost(t, reason);
+        }
+    }
+
+    /// Whether a primary can hand its role to a secondary that has every acknowledged write.
+    private static boolean hasSuccessor(Transition t) {
+        return t.node.role == Role.PRIMARY && t.node.state == State.RUNNING && t.settings.handsOver();
+    }
+
+    /// Stops the node from serving: without its state file it can promise nothing.
+    static void stateFileFailed(Transition t, String reason) {
+        if (t.node.operation instanceof Operation.Joining join
+                && join.plan().purpose() == Operation.Joining.Purpose.START) {
+            Joining.abandon(t, join, reason);
+            return;
+        }
+        if (hasSuccessor(t) && t.settings.negotiates()) {
+            Demotion.handOver(t, reason);
+        }
+        fail(t, reason);
+    }
+
+    /// Enters the state `failed`.
+    static void fail(Transition t, String reason) {
+        if (t.node.operation instanceof Operation.Negotiating) {
+            t.act(new Action.Ready());
+        }
+        t.abort(reason);
+        t.peer.handover.ifPresent(handover -> t.reject(handover.requester(), reason));
+        t.peer.handover = Optional.empty();
+        t.node.error = Optional.of(reason);
+        t.degradeTo(State.FAILED, reason);
+        if (t.node.role == Role.PRIMARY) {
+            t.act(new Action.FailRemote(reason));
+        }
+        t.peer.session = Optional.empty();
+        t.peer.connected = false;
+        t.peer.outdateNotice = Optional.empty();
+    }
+}

@@ -1,0 +1,283 @@
+package dev.lockstep.colo.machine;
+
+import java.util.Optional;
+
+/// The operation that a node has in progress. It waits for the event with its ticket; requests that
+/// arrive meanwhile are deferred.
+sealed interface Operation {
+    /// Returns the ticket or call that the operation waits for; 0 if there is none.
+    long ticket();
+
+    /// Returns the party that waits for the outcome.
+    default Requester requester() {
+        return Requester.SELF;
+    }
+
+    /// No operation.
+    record Idle() implements Operation {
+        @Override
+        public long ticket() {
+            return 0;
+        }
+    }
+
+    /// Primary: begins a session with a secondary.
+    ///
+    /// @param join the request, once it has been sent
+    /// @param lastSynced the value of [PeerState#lastSynced] if the secondary accepts
+    record Joining(
+            Joining.Stage stage,
+            long ticket,
+            Joining.Plan plan,
+            Optional<Message.Join> join,
+            Optional<Nonce> lastSynced)
+            implements Operation {
+        /// What a join is for.
+        record Plan(Purpose purpose, Requester requester, SyncMode sync, boolean force, Nonce session) {}
+
+        /// Why a primary joins, which decides what it does if the join fails.
+        enum Purpose {
+            /// `colo primary` starts. The process exits on failure.
+            START,
+            /// A degraded primary resynchronises its peer. It stays degraded on failure.
+            RESYNC,
+            /// A node that was stopped cleanly as the primary resumes. It becomes the primary when the peer accepts.
+            RESUME,
+            /// The node has taken over in a switchover. It continues alone on failure.
+            TAKEOVER,
+            /// Both disks have been resized. The node continues alone on failure.
+            RESIZE;
+
+            /// Whether a stop may interrupt the join. The others hold the guest and end soon.
+            boolean isOptional() {
+                return this == START || this == RESYNC;
+            }
+        }
+
+        enum Stage {
+            /// Waits for the secondary's record.
+            QUERYING,
+            /// Waits for the secondary to accept the session.
+            JOINING,
+            /// Opens the remote child.
+            ATTACHING,
+            /// Stores the outcome.
+            STORING,
+            /// Stores that the secondary may have joined, because its reply was lost.
+            DOUBTING
+        }
+
+        @Override
+        public Requester requester() {
+            return plan.requester();
+        }
+
+        Joining at(Joining.Stage next, long nextTicket) {
+            return new Joining(next, nextTicket, plan, join, lastSynced);
+        }
+    }
+
+    /// Primary: takes a checkpoint, or ends a resync with one.
+    record Checkpointing(
+            Checkpointing.Stage stage, long ticket, Requester requester, long firstSentNanos, long sentNanos)
+            implements Operation {
+        enum Stage {
+            /// Stores that the outcome is in doubt, while the guest still writes.
+            DOUBTING,
+            /// Flushes both disks, while the guest still writes.
+            FLUSHING,
+            /// Drains the guest and flushes again.
+            DRAINING,
+            /// With an arbiter, at the end of a resync: stores that the secondary may be promoted from now on.
+            SHARING,
+            /// Waits for the secondary. Until it replies, only its record holds the outcome.
+            SENT,
+            /// Stores the new epoch.
+            STORING
+        }
+
+        Checkpointing at(Checkpointing.Stage next, long nextTicket) {
+            return new Checkpointing(next, nextTicket, requester, firstSentNanos, sentNanos);
+        }
+    }
+
+    /// Primary: asks the arbiter whether it may continue alone.
+    ///
+    /// @param forced whether it continues whatever the answer is
+    record Claiming(long ticket, boolean forced) implements Operation {}
+
+    /// Primary: stores that its peer is outdated.
+    record Degrading(long ticket) implements Operation {}
+
+    /// Primary: ends its session with both disks equal, in order to stop, to switch over or to resize.
+    ///
+    /// @param order an [Order.Quit], [Order.Switchover] or [Order.Resize]
+    /// @param sentNanos when the request to the peer was sent that the stage waits for
+    record Leaving(Leaving.Stage stage, long ticket, Requester requester, Order order, long sentNanos)
+            implements Operation {
+        enum Stage {
+            /// Flushes both disks, while the guest still writes.
+            FLUSHING,
+            /// Drains the guest and flushes.
+            DRAINING,
+            /// Waits for the secondary's last checkpoint.
+            SENT,
+            /// Stores a clean stop that the secondary has confirmed.
+            STORING,
+            /// Stores a clean stop of this node alone.
+            STORING_ALONE,
+            /// Waits for the secondary to take over, before the process exits.
+            HANDING_OVER,
+            /// Waits for the secondary to grow its disk.
+            GROWING_PEER,
+            /// Grows the local disk.
+            GROWING
+        }
+
+        Leaving at(Leaving.Stage next, long nextTicket, long nanos) {
+            return new Leaving(next, nextTicket, requester, order, nanos);
+        }
+    }
+
+    /// Either role: a step of role negotiation that waits for the peer's reply.
+    record Negotiating(Negotiating.Stage stage, long ticket, Requester requester) implements Operation {
+        enum Stage {
+            /// A node that last served alone checks that its peer does not serve, before it serves again.
+            CONFIRMING,
+            /// A former primary has its peer store that it is outdated, before it takes the role again.
+            OUTDATING,
+            /// A new node checks that its peer is new too, before its first promotion.
+            FOUNDING
+        }
+    }
+
+    /// Primary: becomes the secondary.
+    ///
+    /// @param outdated whether the node then stores that it is outdated
+    record Demoting(long ticket, boolean outdated) implements Operation {}
+
+    /// Secondary: stops.
+    record Stopping(long ticket, Requester requester) implements Operation {}
+
+    /// Secondary: begins a session.
+    ///
+    /// @param fresh the checkpoint that new buffers are made for; empty to keep the present buffers or have none
+    /// @param snapshot whether the buffers keep the disk's content from before a resync
+    record Accepting(
+            Accepting.Stage stage,
+            long ticket,
+            Requester requester,
+            Message.Join join,
+            DurableRecord next,
+            Optional<Identity> fresh,
+            boolean snapshot)
+            implements Operation {
+        enum Stage {
+            /// Closes the previous session.
+            FENCING,
+            /// Drains the guest.
+            DRAINING,
+            /// Stores the record of the new session.
+            STORING
+        }
+
+        Accepting at(Accepting.Stage nextStage, long nextTicket) {
+            return new Accepting(nextStage, nextTicket, requester, join, next, fresh, snapshot);
+        }
+    }
+
+    /// Secondary: takes a checkpoint.
+    record Swapping(Swapping.Stage stage, long ticket, Requester requester, Swapping.Kind kind, long epoch)
+            implements Operation {
+        enum Kind {
+            /// The primary's manager, or the timer that its operator set, ordered it.
+            ORDERED,
+            /// It ends a resync.
+            END_OF_RESYNC,
+            /// It ends the session.
+            LAST,
+            /// An operator ordered it on a secondary without a session.
+            LOCAL
+        }
+
+        enum Stage {
+            /// Closes the session.
+            FENCING,
+            /// Drains the guest and the target.
+            DRAINING,
+            /// Stores the epoch. This is the commit point of the whole pair's checkpoint.
+            STORING
+        }
+
+        Swapping at(Swapping.Stage next, long nextTicket) {
+            return new Swapping(next, nextTicket, requester, kind, epoch);
+        }
+    }
+
+    /// Secondary: drops the snapshot that it keeps during a resync.
+    ///
+    /// @param drained whether the guest is drained and the record is being stored
+    record DroppingSnapshot(long ticket, boolean drained) implements Operation {}
+
+    /// Secondary: stores that it is outdated.
+    ///
+    /// @param fenced whether the session is closed and the record is being stored
+    record Outdating(long ticket, Requester requester, boolean fenced) implements Operation {}
+
+    /// Secondary: grows a disk.
+    record Growing(Growing.Stage stage, long ticket, Requester requester, Message.Grow request) implements Operation {
+        enum Stage {
+            /// Closes the session.
+            FENCING,
+            /// Stores that the buffers, which have the old size, are given up.
+            STORING,
+            /// Grows the disk.
+            GROWING
+        }
+    }
+
+    /// Secondary: becomes the primary.
+    record Promoting(Promoting.Stage stage, long ticket, Requester requester, Promoting.Plan plan)
+            implements Operation {
+        /// How a node is promoted.
+        ///
+        /// @param force whether the arbiter's refusal, or writes of the local guest, are overruled
+        /// @param losesWrites whether acknowledged writes may be dropped
+        record Plan(FailoverTo to, Trigger trigger, boolean force, boolean losesWrites) {}
+
+        /// What started a promotion.
+        enum Trigger {
+            /// `colo failover`.
+            OPERATOR,
+            /// The primary's silence.
+            SILENCE,
+            /// Role negotiation.
+            NEGOTIATION,
+            /// A primary that has stopped serving and cannot be joined at once.
+            HANDOVER,
+            /// A primary that has left cleanly and waits to be joined.
+            SWITCHOVER
+        }
+
+        enum Stage {
+            /// Asks the arbiter.
+            CLAIMING,
+            /// Closes the primary's session.
+            FENCING,
+            /// Waits until the read lease of the old primary has expired.
+            WAITING_FOR_LEASE,
+            /// To the latest write: drains the guest, to know whether it wrote.
+            DRAINING,
+            /// Stores the new generation.
+            STORING,
+            /// Commits the buffers, while the guest is served.
+            COMMITTING,
+            /// Stores that the buffers are no longer needed.
+            SETTLING
+        }
+
+        Promoting at(Promoting.Stage next, long nextTicket) {
+            return new Promoting(next, nextTicket, requester, plan);
+        }
+    }
+}

@@ -1,0 +1,71 @@
+package dev.lockstep.colo.machine;
+
+import java.util.Optional;
+
+/// What a node knows about one peer. It is part of a [ReplicaState], and changes only on the copy that a
+/// [Transition] owns.
+final class PeerState implements Cloneable {
+    /// A request to the peer that is repeated until it is answered, beside any [Operation].
+    ///
+    /// @param call the number of the attempt in flight; 0 between attempts
+    /// @param triedNanos when the last attempt began or ended
+    /// @param refused whether the peer rejected the last attempt
+    record Attempt(long call, long triedNanos, boolean refused) {
+        static Attempt waiting(long nanos) {
+            return new Attempt(0, nanos, false);
+        }
+    }
+
+    /// A [Message.TakeOver] in flight, and the party that waits for its outcome.
+    record Handover(long call, Requester requester) {}
+
+    /// The session that the target is open for (secondary) or that writes go through (primary).
+    Optional<Nonce> session = Optional.empty();
+
+    /// Whether the peer is in the session and was heard within the heartbeat time-out.
+    boolean connected;
+
+    /// Whether this process has ever heard the peer.
+    boolean everHeard;
+
+    /// When the peer was last heard; before that, when the process started.
+    long heardNanos;
+
+    /// Primary: when the latest heartbeat was sent that the secondary confirmed.
+    long confirmedNanos;
+
+    /// Primary: the heartbeat time-out of the secondary; the largest value if it is unknown.
+    long heartbeatTimeoutNanos = Long.MAX_VALUE;
+
+    /// Primary: whether the secondary's release records the volume's owner.
+    boolean tracksOwner;
+
+    /// Primary: the generation in which the peer last held everything. Every write since is in the
+    /// write-intent bitmap.
+    Optional<Nonce> lastSynced = Optional.empty();
+
+    /// Primary: how full the secondary's buffers were at its last heartbeat.
+    Optional<BufferUse> buffers = Optional.empty();
+
+    /// Primary: the pending notice to a lost peer that it is outdated.
+    Optional<Attempt> outdateNotice = Optional.empty();
+
+    /// Secondary: the question for the peer's record, during role negotiation.
+    Attempt probe = Attempt.waiting(0);
+
+    /// Secondary: whether resuming with the peer failed, so that the next attempt resynchronises.
+    boolean resumeFailed;
+
+    Optional<Handover> handover = Optional.empty();
+
+    /// Whether both disks are known to have writes that the other lacks.
+    boolean splitBrain;
+
+    PeerState copy() {
+        try {
+            return (PeerState) clone();
+        } catch (CloneNotSupportedException e) {
+            throw new AssertionError(e);
+        }
+    }
+}

@@ -1,0 +1,155 @@
+package dev.lockstep.colo.machine;
+
+import java.util.Optional;
+
+/// Decides the roles of two nodes that choose them automatically, from what both have stored.
+///
+/// Such a node starts as a secondary unless it last served alone. If it was the primary, it takes the role
+/// again once its peer has agreed, or the arbiter has. The peer agrees by accepting a session or by storing
+/// that it is outdated; after either it cannot be promoted from the old history.
+final class RoleNegotiation {
+    private RoleNegotiation() {}
+
+    /// Handles the replies of role negotiation, and returns whether the event was one.
+    static boolean handle(Transition t, Event event) {
+        if (Machine.ends(t.peer.probe.call(), event)) {
+            t.peer.probe = PeerState.Attempt.waiting(t.nanos);
+            if (isUndecided(t)) {
+                probed(t, event);
+            }
+            return true;
+        }
+        if (!(t.node.operation instanceof Operation.Negotiating operation)
+                || !Machine.ends(operation.ticket(), event)) {
+            return false;
+        }
+        t.idle();
+        switch (operation.stage()) {
+            case CONFIRMING -> confirmed(t, event);
+            case OUTDATING -> {
+                if (event instanceof Event.Replied && t.node.diskFailure.isEmpty()) {
+                    Promotion.resumeRole(t);
+                }
+            }
+            case FOUNDING -> found(t, operation.requester(), event);
+        }
+        return true;
+    }
+
+    /// Whether a secondary without a session may have to take the primary role or to hand it over.
+    private static boolean isUndecided(Transition t) {
+        return t.settings.negotiates()
+                && t.node.role == Role.SECONDARY
+                && t.node.isIdle()
+                && t.peer.session.isEmpty()
+                && t.peer.handover.isEmpty()
+                && t.node.record
+                        .filter(it -> it.role() == Role.PRIMARY || it.standing() == Standing.STALE)
+                        .isPresent();
+    }
+
+    /// Asks for the peer's record, if that is due.
+    static void probe(Transition t) {
+        if (isUndecided(t) && t.peer.probe.call() == 0 && t.nanos - t.peer.probe.triedNanos() >= Timing.PROBE_NANOS) {
+            t.peer.probe = new PeerState.Attempt(t.send(new Message.Query(false)), t.nanos, false);
+        }
+    }
+
+    private static void probed(Transition t, Event outcome) {
+        if (outcome instanceof Event.Replied(long _, Message.Known known)) {
+            decide(t, known);
+        } else if (outcome instanceof Event.Refused(long _, Refusal refusal) && refusal.code() == Refusal.Code.OTHER) {
+            t.report(refusal.reason());
+        } else if (outcome instanceof Event.Unreachable
+                && t.settings.arbitrated()
+                && t.record().role() == Role.PRIMARY
+                && t.silentNanos() > Timing.REJOIN_NANOS) {
+            Promotion.claimRole(t);
+        }
+    }
+
+    private static void decide(Transition t, Message.Known known) {
+        DurableRecord ours = t.record();
+        t.node.owner = Ownership.newer(t.node.owner, known.details().flatMap(Message.Details::owner));
+        boolean followed = known.record()
+                .filter(theirs -> theirs.standing() == Standing.FOLLOWING)
+                .filter(theirs ->
+                        theirs.identity().generation().equals(ours.identity().generation()))
+                .isPresent();
+        boolean peerHasClients =
+                known.details().filter(Message.Details::wantsRole).isPresent();
+        boolean unfit = ours.standing() == Standing.STALE || t.node.diskFailure.isPresent();
+        if (followed && (unfit || (peerHasClients && ours.open() && ours.isShared()))) {
+            Demotion.requestTakeOver(t, Requester.SELF, false);
+            return;
+        }
+        if (unfit || (t.node.diskIdentity == DiskIdentity.CHANGED && !t.node.allowOverwrite)) {
+            return;
+        }
+        if (StartDecision.isBehind(ours, known.record())) {
+            t.report("this disk is at an older checkpoint than the peer's, so it does not become the primary again;"
+                    + " run `lockstep colo failover` on the peer");
+        } else if (StartDecision.isPrimaryAgain(ours, known.record())) {
+            resume(t, known.record().orElseThrow());
+        }
+    }
+
+    private static void resume(Transition t, DurableRecord theirs) {
+        JoinDecision decision = JoinDecision.decide(t.node.record, Optional.of(theirs), SyncMode.UNSPECIFIED, false);
+        if (decision instanceof JoinDecision.Resume && !t.peer.resumeFailed) {
+            Joining.begin(t, Operation.Joining.Purpose.RESUME, Requester.SELF, SyncMode.UNSPECIFIED, false);
+        } else if (theirs.standing() == Standing.INCONSISTENT) {
+            Promotion.resumeRole(t);
+        } else {
+            long call = t.send(new Message.PeerStale(t.branch(t.random())));
+            t.node.operation = new Operation.Negotiating(Operation.Negotiating.Stage.OUTDATING, call, Requester.SELF);
+        }
+    }
+
+    /// Holds the guest of a node that last served alone until it has tried to reach its peer. Its monitor
+    /// listens already, so two nodes that start together find each other.
+    static void confirmSolePrimary(Transition t) {
+        t.act(new Action.ShutGuest());
+        long call = t.send(new Message.PeerStale(t.record().identity()));
+        t.node.operation = new Operation.Negotiating(Operation.Negotiating.Stage.CONFIRMING, call, Requester.SELF);
+    }
+
+    private static void confirmed(Transition t, Event outcome) {
+        if (outcome instanceof Event.Refused(long _, Refusal refusal) && refusal.isFromPrimary()) {
+            Demotion.yieldInSplitBrain(
+                    t, "split brain: this disk was written alone, and the peer serves its own disk as the primary");
+            return;
+        }
+        t.act(new Action.RoleChanged(Role.PRIMARY, RoleChange.START, "this node served alone before it was stopped"));
+        t.act(new Action.OpenGuest());
+        t.act(new Action.Ready());
+        if (!(outcome instanceof Event.Replied)) {
+            PrimarySide.seekPeer(t);
+        }
+    }
+
+    /// Begins the first promotion of a disk that was never in a pair.
+    static void beginFirstPromotion(Transition t, Requester requester) {
+        long call = t.send(new Message.Query(false));
+        t.node.operation = new Operation.Negotiating(Operation.Negotiating.Stage.FOUNDING, call, requester);
+    }
+
+    /// Whether the node has asked its peer for consent to the pair's first promotion.
+    static boolean isFounding(ReplicaState node) {
+        return node.operation instanceof Operation.Negotiating operation
+                && operation.stage() == Operation.Negotiating.Stage.FOUNDING;
+    }
+
+    private static void found(Transition t, Requester requester, Event outcome) {
+        if (outcome instanceof Event.Replied(long _, Message.Known known)
+                && known.record().isEmpty()) {
+            Promotion.promoteFirst(t, requester);
+        } else {
+            t.reject(
+                    requester,
+                    "this disk was never in a pair, and the peer is not known to be new as well (%s)"
+                                    .formatted(Machine.failure(outcome).orElse("its disk belongs to a pair"))
+                            + Promotion.FORCE_HELPS);
+        }
+    }
+}

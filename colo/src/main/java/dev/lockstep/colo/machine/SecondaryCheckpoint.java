@@ -1,0 +1,100 @@
+package dev.lockstep.colo.machine;
+
+import dev.lockstep.colo.machine.Operation.Swapping;
+import dev.lockstep.colo.machine.Operation.Swapping.Kind;
+import dev.lockstep.colo.machine.Operation.Swapping.Stage;
+import java.util.Optional;
+
+/// Takes a checkpoint, on the secondary's side. In `sync` mode that only advances the epoch.
+final class SecondaryCheckpoint {
+    private SecondaryCheckpoint() {}
+
+    static void begin(Transition t, Requester requester, Message.Checkpoint message) {
+        if (isNext(t, requester, message.session(), message.generation(), message.epoch())) {
+            t.heard();
+            Kind kind = t.record().standing() == Standing.INCONSISTENT ? Kind.END_OF_RESYNC : Kind.ORDERED;
+            drain(t, new Swapping(Stage.DRAINING, 0, requester, kind, message.epoch()));
+        }
+    }
+
+    static void beginLast(Transition t, Requester requester, Message.Leave message) {
+        if (isNext(t, requester, message.session(), message.generation(), message.epoch())) {
+            t.heard();
+            long ticket = SecondarySide.fence(t, "the primary ends the session");
+            t.node.operation = new Swapping(Stage.FENCING, ticket, requester, Kind.LAST, message.epoch());
+        }
+    }
+
+    /// Drops what the guest of a secondary without a session has written.
+    static void beginLocal(Transition t, Requester requester) {
+        if (t.peer.connected) {
+            t.reject(requester, "this node is the secondary of a session; ask the primary for the checkpoint");
+        } else if (!t.node.hasCheckpoint() || t.node.hasPreSyncSnapshot) {
+            t.reject(requester, "this node has no checkpoint to begin from");
+        } else {
+            long ticket = SecondarySide.fence(t, "a local checkpoint");
+            t.node.operation = new Swapping(
+                    Stage.FENCING, ticket, requester, Kind.LOCAL, t.record().epoch() + 1);
+        }
+    }
+
+    /// Whether a request is for the next epoch of the current session. One for the current epoch is
+    /// answered again, and any other is rejected.
+    private static boolean isNext(Transition t, Requester requester, Nonce session, Nonce generation, long epoch) {
+        if (!t.peer.session.equals(Optional.of(session))
+                || !t.record().identity().generation().equals(generation)) {
+            t.reject(requester, SecondarySide.SESSION_OVER);
+            return false;
+        }
+        long current = t.record().epoch();
+        if (epoch == current) {
+            t.accept(requester, new Message.Checkpointed(epoch));
+        } else if (epoch != current + 1) {
+            t.reject(requester, "the secondary is at epoch %d, which does not precede %d".formatted(current, epoch));
+        }
+        return epoch == current + 1;
+    }
+
+    private static void drain(Transition t, Swapping operation) {
+        Optional<Identity> next =
+                Optional.of(t.record().identity().at(operation.epoch())).filter(_ -> t.node.mode != Mode.SYNC);
+        t.node.operation = operation.at(Stage.DRAINING, t.drain(next));
+    }
+
+    static void advance(Transition t, Swapping operation) {
+        switch (operation.stage()) {
+            case FENCING -> drain(t, operation);
+            case DRAINING -> store(t, operation);
+            case STORING -> swap(t, operation);
+        }
+    }
+
+    private static void store(Transition t, Swapping operation) {
+        switch (operation.kind()) {
+            case ORDERED, LOCAL -> t.node.guestsBarred = false;
+            case END_OF_RESYNC -> SecondarySide.evictGuests(t, "the end of a resync");
+            case LAST -> SecondarySide.evictGuests(t, "the primary's last checkpoint");
+        }
+        DurableRecord record = t.record().at(operation.epoch());
+        if (operation.kind() != Kind.LOCAL) {
+            record = record.as(Standing.FOLLOWING).with(t.settings.volatileBuffers() || t.node.mode == Mode.SYNC);
+            t.node.diskIdentity = DiskIdentity.SAME;
+        }
+        t.node.operation =
+                operation.at(Stage.STORING, t.store(operation.kind() == Kind.LAST ? record.closed() : record));
+    }
+
+    private static void swap(Transition t, Swapping operation) {
+        t.act(t.node.mode == Mode.SYNC ? new Action.StopSaving() : new Action.SwapBuffers());
+        t.act(new Action.OpenGuest());
+        t.node.guestWrote = false;
+        t.node.hasPreSyncSnapshot = false;
+        t.idle();
+        switch (operation.kind()) {
+            case ORDERED, END_OF_RESYNC -> SecondarySide.updateState(t, "the resync is complete");
+            case LAST -> t.become(State.WAITING, "the session has ended cleanly");
+            case LOCAL -> {}
+        }
+        t.accept(operation.requester(), new Message.Checkpointed(operation.epoch()));
+    }
+}

@@ -1,0 +1,16 @@
+package dev.lockstep.colo.machine;
+
+import java.util.Optional;
+
+/// What a node finds on stable storage when it starts.
+///
+/// @param record the content of the state file; empty if the disk was never in a pair
+/// @param lastSynced the generation in which the peer was last in sync, if the write-intent bitmap
+///     covers every write since then
+/// @hidden
+public record StoredState(Optional<DurableRecord> record, DiskIdentity disk, Optional<Nonce> lastSynced) {
+    /// Returns the state of a known disk that has no write-intent bitmap.
+    public static StoredState of(Optional<DurableRecord> record) {
+        return new StoredState(record, DiskIdentity.SAME, Optional.empty());
+    }
+}

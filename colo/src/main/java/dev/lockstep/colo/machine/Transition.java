@@ -1,0 +1,247 @@
+package dev.lockstep.colo.machine;
+
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Optional;
+import java.util.function.LongFunction;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// One step in progress: a copy of the state that is being changed, and the actions so far.
+///
+/// It does not outlive [Machine#step], so the machine stays a pure function.
+final class Transition {
+    /// The most requests that may wait behind one operation.
+    private static final int DEFERRED_MAX = 16;
+
+    final ReplicaState node;
+    final PeerState peer;
+    final Settings settings;
+    final long nanos;
+
+    private final List<Action> actions = new ArrayList<>();
+
+    /// The random number of this step, until it is used.
+    private @Nullable Nonce random;
+
+    Transition(ReplicaState before, StepInput input) {
+        node = before.copy();
+        peer = node.peer;
+        settings = node.settings;
+        nanos = input.nanos();
+        random = input.random();
+    }
+
+    Step end() {
+        return new Step(node, actions);
+    }
+
+    /// Returns the record of a node that has one, as every node in a session has.
+    DurableRecord record() {
+        return node.record.orElseThrow();
+    }
+
+    /// Whether the peer may hold this node's history too, and be promoted from it.
+    boolean sharesHistory() {
+        return node.record.filter(DurableRecord::isShared).isPresent();
+    }
+
+    /// Returns the step's random number, which can be used once.
+    Nonce random() {
+        Nonce nonce = random;
+        if (nonce == null) {
+            throw new IllegalStateException("a step used its random number twice");
+        }
+        random = null;
+        return nonce;
+    }
+
+    /// Returns this node's history under a new generation.
+    Identity branch(Nonce generation) {
+        return node.record
+                .map(record -> record.identity().branch(generation))
+                .orElseGet(() -> Identity.first(generation));
+    }
+
+    void act(Action action) {
+        actions.add(action);
+    }
+
+    /// Starts a long action, and returns its ticket.
+    long start(LongFunction<Action> action) {
+        long ticket = ++node.tickets;
+        act(action.apply(ticket));
+        return ticket;
+    }
+
+    /// Sends a request to the peer, and returns the number of the call.
+    long send(Message.Request request) {
+        return start(call -> new Action.Send(call, request));
+    }
+
+    /// Holds the guest's requests and starts to drain them.
+    ///
+    /// @param next the checkpoint that a secondary's new buffers are for
+    long drain(Optional<Identity> next) {
+        act(new Action.ShutGuest());
+        return start(ticket -> new Action.Drain(ticket, next));
+    }
+
+    /// Asks the arbiter whether this node may continue alone from its record.
+    long claim(Claim.Terms terms) {
+        return start(ticket -> new Action.AskArbiter(ticket, new Claim(record().identity(), record().role(), terms)));
+    }
+
+    /// Starts to store a record, which takes effect at its [Event.Stored].
+    long store(DurableRecord next) {
+        node.record = Optional.of(next);
+        return start(ticket -> new Action.Store(ticket, next, peer.lastSynced, node.diskIdentity));
+    }
+
+    /// Starts to store the record of a primary whose secondary holds everything.
+    long storeInSync(DurableRecord next) {
+        peer.lastSynced = Optional.of(next.identity().generation());
+        return store(next);
+    }
+
+    /// Changes the state as part of normal operation.
+    void become(State next, String reason) {
+        change(next, reason, false);
+    }
+
+    /// Changes the state because of a fault.
+    void degradeTo(State next, String reason) {
+        change(next, reason, true);
+    }
+
+    private void change(State next, String reason, boolean alarming) {
+        if (next == node.state) {
+            return;
+        }
+        if (!node.state.mayBecome(next)) {
+            throw new IllegalStateException("%s may not become %s (%s)".formatted(node.state, next, reason));
+        }
+        act(new Action.Changed(node.state, next, reason, node.epoch(), alarming));
+        node.state = next;
+    }
+
+    void changeRole(Role role, RoleChange cause, String reason) {
+        node.role = role;
+        node.allowOverwrite = false;
+        node.guestsBarred = false;
+        node.hadGuest = false;
+        node.guestWrote = false;
+        node.hasPreSyncSnapshot = false;
+        peer.outdateNotice = Optional.empty();
+        peer.probe = PeerState.Attempt.waiting(nanos - Timing.PROBE_NANOS);
+        peer.resumeFailed = false;
+        act(new Action.RoleChanged(role, cause, reason));
+    }
+
+    void idle() {
+        node.operation = new Operation.Idle();
+    }
+
+    /// Reports success to an operator, or `reply` to the peer.
+    void accept(Requester requester, Message.Reply reply) {
+        switch (requester) {
+            case Requester.Operator(long request) -> act(new Action.Answer(request, Optional.empty()));
+            case Requester.Peer(long call) -> act(new Action.Reply(call, reply));
+            case Requester.Self() -> {}
+        }
+    }
+
+    /// Reports success without a result.
+    void accept(Requester requester) {
+        accept(requester, new Message.Acknowledged());
+    }
+
+    void reject(Requester requester, String reason) {
+        reject(requester, Refusal.of(reason));
+    }
+
+    void reject(Requester requester, Refusal refusal) {
+        switch (requester) {
+            case Requester.Operator(long request) -> act(new Action.Answer(request, Optional.of(refusal.reason())));
+            case Requester.Peer(long call) -> act(new Action.Refuse(call, refusal));
+            case Requester.Self() -> {}
+        }
+    }
+
+    /// Ends the operation and rejects the request that waits for it.
+    void abort(String reason) {
+        reject(node.operation.requester(), reason);
+        idle();
+    }
+
+    void warn(String reason) {
+        act(new Action.Warn(reason));
+    }
+
+    /// Sets the error, and logs it unless it is the current one.
+    void report(String reason) {
+        if (!node.error.equals(Optional.of(reason))) {
+            warn(reason);
+        }
+        node.error = Optional.of(reason);
+    }
+
+    /// Sets the error of an attempt that is repeated, and logs only the first.
+    void warnOnce(String reason) {
+        if (node.error.isEmpty()) {
+            warn(reason);
+        }
+        node.error = Optional.of(reason);
+    }
+
+    /// Keeps an event until the operation has ended.
+    void defer(Event event) {
+        Requester requester = switch (event) {
+            case Event.OperatorCommand command -> new Requester.Operator(command.request());
+            case Event.PeerRequest request -> new Requester.Peer(request.call());
+            default -> Requester.SELF;
+        };
+        if (node.deferred.size() < DEFERRED_MAX || requester.equals(Requester.SELF)) {
+            node.deferred =
+                    Stream.concat(node.deferred.stream(), Stream.of(event)).toList();
+        } else {
+            reject(requester, "too many requests are waiting; try again later");
+        }
+    }
+
+    /// Removes and returns the oldest deferred event.
+    Event takeDeferred() {
+        Event first = node.deferred.getFirst();
+        node.deferred = node.deferred.stream().skip(1).toList();
+        return first;
+    }
+
+    /// Records a heartbeat or another message of the peer.
+    void heard() {
+        peer.connected = true;
+        peer.everHeard = true;
+        peer.heardNanos = nanos;
+    }
+
+    /// Records a clock event, and returns whether the heartbeat time-out has just expired.
+    boolean heartbeatExpires() {
+        boolean paused = nanos - node.tickedNanos > Timing.LATE_NANOS;
+        node.tickedNanos = nanos;
+        if (!peer.connected || peer.session.isEmpty()) {
+            return false;
+        }
+        if (paused) {
+            peer.heardNanos = nanos;
+        }
+        return silentNanos() > settings.heartbeatTimeoutNanos();
+    }
+
+    long silentNanos() {
+        return nanos - peer.heardNanos;
+    }
+
+    /// Describes an expired heartbeat time-out.
+    String silence(String peerRole) {
+        return "no heartbeat from the %s for %d ms".formatted(peerRole, settings.heartbeatTimeoutNanos() / 1_000_000);
+    }
+}

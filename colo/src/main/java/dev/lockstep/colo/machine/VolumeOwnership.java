@@ -1,0 +1,100 @@
+package dev.lockstep.colo.machine;
+
+import java.util.List;
+import java.util.Optional;
+import java.util.stream.Stream;
+
+/// Decides which client group may write, and replicates the decision before the group's first write.
+///
+/// Ownership is held in memory on both nodes. If both have restarted, the term that each group presents
+/// decides between groups.
+final class VolumeOwnership {
+    /// The reason given to a group that has lost ownership.
+    static final String REVOKED =
+            "another host has written to the volume and owns it now; only one host may write at a time";
+
+    private static final int TERMS_PER_EPOCH_BITS = 16;
+
+    private VolumeOwnership() {}
+
+    /// Handles the events that concern ownership, and returns whether the event was one.
+    static boolean handle(Transition t, Event event) {
+        if (event instanceof Event.OperatorCommand(long request, Order.Acquire acquire)) {
+            acquire(t, request, acquire);
+        } else if (event instanceof Event.PeerRequest(long call, Message.SetOwner message)) {
+            if (t.node.role == Role.SECONDARY && t.peer.session.equals(Optional.of(message.session()))) {
+                t.node.owner = Ownership.newer(Optional.of(message.owner()), t.node.owner);
+                t.accept(new Requester.Peer(call));
+            } else {
+                t.reject(new Requester.Peer(call), SecondarySide.SESSION_OVER);
+            }
+        } else if (Machine.ends(t.node.ownerCall, event)) {
+            t.node.ownerCall = 0;
+            // The session that a leaving primary has ended needs no owner.
+            Machine.failure(event)
+                    .filter(_ -> !(t.node.operation instanceof Operation.Leaving))
+                    .ifPresent(reason ->
+                            PrimarySide.lost(t, "the secondary did not record the volume's owner: " + reason));
+        } else {
+            return false;
+        }
+        return true;
+    }
+
+    private static void acquire(Transition t, long request, Order.Acquire order) {
+        Requester requester = new Requester.Operator(request);
+        if (Acknowledgement.of(t.node) == Acknowledgement.HOLD) {
+            t.reject(requester, "this node does not serve the volume");
+            return;
+        }
+        if (t.node.owner.filter(owner -> owner.group().equals(order.group())).isEmpty()) {
+            long term = Ownership.termOf(t.node.owner);
+            if (order.heldTerm() > 0 && order.heldTerm() <= term) {
+                t.reject(requester, REVOKED);
+                return;
+            }
+            rejectWaiting(t, "another host acquired the volume at the same time");
+            // The epoch keeps the term of a new owner above those that were forgotten in a restart of both nodes.
+            long next = order.heldTerm() > 0
+                    ? order.heldTerm()
+                    : Math.max(term + 1, t.node.epoch() << TERMS_PER_EPOCH_BITS);
+            t.node.owner = Optional.of(new Ownership(next, order.group()));
+        }
+        t.node.ownerRequests =
+                Stream.concat(t.node.ownerRequests.stream(), Stream.of(request)).toList();
+    }
+
+    /// Whether the secondary of the session has yet to confirm the owner.
+    static boolean isPending(Transition t) {
+        return t.peer.session.isPresent()
+                && t.peer.tracksOwner
+                && (t.node.ownerCall != 0 || !t.node.owner.equals(t.node.replicatedOwner));
+    }
+
+    /// Sends the owner to the secondary, or answers the requests that waited for that. It runs after every event.
+    static void replicate(Transition t) {
+        if (t.node.role != Role.PRIMARY || t.peer.session.isEmpty()) {
+            t.node.ownerCall = 0;
+            t.node.replicatedOwner = Optional.empty();
+        }
+        if (t.node.role == Role.PRIMARY && isPending(t)) {
+            if (t.node.ownerCall == 0) {
+                t.node.replicatedOwner = t.node.owner;
+                t.node.ownerCall =
+                        t.send(new Message.SetOwner(t.peer.session.orElseThrow(), t.node.owner.orElseThrow()));
+            }
+        } else if (t.node.ownerRequests.isEmpty()) {
+            return;
+        } else if (Acknowledgement.of(t.node) == Acknowledgement.HOLD) {
+            rejectWaiting(t, "this node does not serve the volume");
+        } else {
+            t.node.ownerRequests.forEach(request -> t.accept(new Requester.Operator(request)));
+            t.node.ownerRequests = List.of();
+        }
+    }
+
+    private static void rejectWaiting(Transition t, String reason) {
+        t.node.ownerRequests.forEach(request -> t.reject(new Requester.Operator(request), reason));
+        t.node.ownerRequests = List.of();
+    }
+}

@@ -1,0 +1,42 @@
+package dev.lockstep.colo.node;
+
+import dev.lockstep.block.CopyBuffers;
+import java.nio.ByteBuffer;
+import java.util.Deque;
+import java.util.Map;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ConcurrentLinkedDeque;
+import java.util.concurrent.atomic.AtomicLong;
+
+/// Page-aligned direct buffers in sizes that are powers of two. It keeps at most 64 MiB. Thread-safe.
+final class BufferPool {
+    private static final long KEPT_BYTES_MAX = 64 << 20;
+    private static final int SMALLEST_BYTES = 4096;
+
+    private final Map<Integer, Deque<ByteBuffer>> free = new ConcurrentHashMap<>();
+    private final AtomicLong keptBytes = new AtomicLong();
+
+    /// Returns a buffer whose limit is `bytes`.
+    ByteBuffer take(int bytes) {
+        int capacity = Math.max(SMALLEST_BYTES, Integer.highestOneBit(bytes - 1) << 1);
+        ByteBuffer kept = listOf(capacity).pollFirst();
+        if (kept == null) {
+            return CopyBuffers.allocate(capacity).limit(bytes);
+        }
+        keptBytes.addAndGet(-capacity);
+        return kept.clear().limit(bytes);
+    }
+
+    /// Takes back a buffer that nothing uses any more.
+    void release(ByteBuffer buffer) {
+        if (keptBytes.addAndGet(buffer.capacity()) <= KEPT_BYTES_MAX) {
+            listOf(buffer.capacity()).addFirst(buffer);
+        } else {
+            keptBytes.addAndGet(-buffer.capacity());
+        }
+    }
+
+    private Deque<ByteBuffer> listOf(int capacity) {
+        return free.computeIfAbsent(capacity, _ -> new ConcurrentLinkedDeque<>());
+    }
+}

@@ -1,0 +1,211 @@
+package dev.lockstep.colo.node;
+
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.colo.Actor;
+import dev.lockstep.colo.ColoMonitor;
+import dev.lockstep.colo.PairNodes;
+import dev.lockstep.colo.link.Peer;
+import dev.lockstep.colo.machine.Action;
+import dev.lockstep.colo.machine.ReplicaState;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.primary.GuestSteps;
+import dev.lockstep.colo.primary.Lacking;
+import dev.lockstep.colo.primary.PrimaryExecutor;
+import dev.lockstep.colo.secondary.SecondaryExecutor;
+import dev.lockstep.colo.secondary.SecondaryStack;
+import java.io.IOException;
+import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
+
+/// The devices between a node's graph and its disk, for one disk size and until the next demotion.
+///
+/// A path begins as a secondary's and may be promoted once. The actor's thread calls every method that
+/// changes it.
+final class DataPath implements AutoCloseable {
+    private final NodeOptions options;
+    private final PairNodes nodes;
+    private final ColoMonitor monitor;
+    private final WatchedDisk watch;
+    private final Gate rawDisk;
+    private final WatchedDisk.Device watched;
+    private final Gate disk;
+    private final Lacking outOfSync;
+    private final SecondaryExecutor secondary;
+    private final SecondaryStack stack;
+    private @Nullable Gate edge;
+    private volatile @Nullable PrimaryExecutor primary;
+    private volatile long droppedBytes;
+
+    /// Opens the write-intent bitmap and the buffers.
+    DataPath(NodeOptions options, SecondaryExecutor.Host host, WatchedDisk watch) throws IOException {
+        this.options = options;
+        this.nodes = host.nodes();
+        this.monitor = host.monitor();
+        this.watch = watch;
+        rawDisk = options.diskDecorator.apply(nodes.disk());
+        watched = watch.watch(rawDisk);
+        disk = new Gate(watched);
+        outOfSync = Lacking.open(options.state, nodes);
+        try {
+            secondary = new SecondaryExecutor(host, disk, options.buffers);
+        } catch (IOException e) {
+            outOfSync.close();
+            throw e;
+        }
+        stack = secondary.stack();
+    }
+
+    /// Adds the path to the graph, and returns the edge that the clients use.
+    Gate serve(ReplicaState node) throws BlockException {
+        if (node.role() == Role.SECONDARY || node.state() == State.FAILING_OVER) {
+            secondary.restore(node);
+        }
+        Gate served = nodes.serve(new GuestSteps(stack.guest()), stack.hiddenView(), options.buffers.place());
+        edge = served;
+        return served;
+    }
+
+    SecondaryExecutor secondary() {
+        return secondary;
+    }
+
+    /// Returns the primary's executor; null before the promotion.
+    @Nullable
+    PrimaryExecutor primary() {
+        return primary;
+    }
+
+    Lacking outOfSync() {
+        return outOfSync;
+    }
+
+    /// Returns how many bytes of the old primary's writes the promotion dropped.
+    long droppedBytes() {
+        return droppedBytes;
+    }
+
+    void installed(ReplicaState node) {
+        PrimaryExecutor current = primary;
+        if (current != null) {
+            current.installed(node);
+        }
+        if (node.state() == State.FAILED) {
+            stack.refuseGuest(node.error().orElseThrow());
+        }
+    }
+
+    void carryOut(Action action, Actor actor, Supplier<Peer> peer) {
+        PrimaryExecutor current = primary;
+        if (current != null && current.carryOut(action)) {
+            return;
+        }
+        switch (action) {
+            case Action.Commit(long ticket) -> commit(ticket, actor, peer);
+            case Action.DropBuffers _ -> {
+                promote(actor, peer);
+                Thread.ofVirtual().name("colo-settle").start(stack::settle);
+            }
+            case Action.TestDisk(long ticket) -> actor.begin(ticket, () -> testDisk(current == null));
+            default -> {
+                if (!secondary.carryOut(action, actor)) {
+                    throw new IllegalStateException("not an action of this role: " + action);
+                }
+            }
+        }
+    }
+
+    /// Serves the disk as the primary, unless the path does so already. The guest is drained.
+    void promote(Actor actor, Supplier<Peer> peer) {
+        if (primary == null) {
+            stack.serve(newPrimary(false, actor, peer));
+            nodes.promote();
+        }
+    }
+
+    /// Commits the buffers. The guest waits at its gate until the requests to the old device have completed.
+    private void commit(long ticket, Actor actor, Supplier<Peer> peer) {
+        BlockDevice device;
+        if (primary == null) {
+            stack.shutGuest();
+            device = newPrimary(true, actor, peer);
+            nodes.promote();
+        } else {
+            device = null;
+        }
+        actor.begin(ticket, () -> {
+            if (device != null) {
+                stack.serve(device);
+            }
+            secondary.commit(outOfSync);
+        });
+    }
+
+    private BlockDevice newPrimary(boolean toCheckpoint, Actor actor, Supplier<Peer> peer) {
+        droppedBytes = toCheckpoint ? stack.hiddenBytes() : 0;
+        PrimaryExecutor created = new PrimaryExecutor(
+                nodes,
+                stack.promote(toCheckpoint),
+                outOfSync,
+                stack.guest(),
+                peer,
+                options.ioTimeout,
+                actor::post,
+                monitor::report);
+        created.pair().limitHold(options.clientTimeoutNanos);
+        created.installed(actor.node());
+        primary = created;
+        return new ServingFilter(created.pair(), actor, options.clientTimeoutNanos);
+    }
+
+    /// @param mayReopen whether a disk whose flushes keep failing is reopened. A primary's is not, because
+    ///     that would hide the loss of writes from its clients
+    private void testDisk(boolean mayReopen) throws BlockException {
+        if (watch.hasOverdueRequests()) {
+            throw new BlockException(Kind.TIMEOUT, "the disk has not answered an earlier request yet");
+        }
+        disk.drain();
+        try {
+            watch.test(rawDisk);
+        } catch (BlockException e) {
+            if (!mayReopen) {
+                throw e;
+            }
+            nodes.renewDisk();
+            watch.test(rawDisk);
+        } finally {
+            disk.open();
+        }
+    }
+
+    /// Fails every client request, including those that wait for the disk or for a decision. It does not block.
+    void fail(String reason) {
+        stack.guest().fail(new BlockException(Kind.GONE, reason));
+        stack.refuseGuest(reason);
+    }
+
+    /// Stops waiting for a disk that may never answer.
+    void abandonDisk() {
+        watched.abandon();
+    }
+
+    /// Takes the path out of the graph, and closes the buffers and the write-intent bitmap.
+    @Override
+    public void close() throws IOException {
+        fail("this node has stopped serving the disk");
+        PrimaryExecutor current = primary;
+        if (current != null) {
+            current.close();
+        }
+        try (outOfSync;
+                secondary) {
+            if (edge != null) {
+                nodes.retire();
+                edge = null;
+            }
+        }
+    }
+}

@@ -1,0 +1,98 @@
+package dev.lockstep.colo.node;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.colo.Side;
+import dev.lockstep.colo.Status;
+import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
+import java.util.List;
+
+/// The base of the released entry points, which pass every call to a [ReplicaNode].
+///
+/// @hidden
+public abstract class DelegatingSide implements Side {
+    private final ReplicaNode node;
+
+    protected DelegatingSide(ReplicaNode node) {
+        this.node = node;
+    }
+
+    protected final ReplicaNode node() {
+        return node;
+    }
+
+    /// Returns the rejection of a resize by a node with a fixed role.
+    protected static QmpException fixedSize() {
+        return new QmpException(ReplicaNode.FIXED_SIZE);
+    }
+
+    @Override
+    public Status status() {
+        return node.status();
+    }
+
+    @Override
+    public JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException {
+        return node.execute(command, arguments);
+    }
+
+    @Override
+    public long checkpoint() throws IOException, InterruptedException {
+        return node.checkpoint();
+    }
+
+    @Override
+    public FailoverOutcome failover(FailoverTo to, boolean force) throws IOException, InterruptedException {
+        return node.failover(to, force);
+    }
+
+    @Override
+    public void resync(NbdUri secondary, Address secondaryMonitor, boolean force)
+            throws IOException, InterruptedException {
+        node.resync(secondary, secondaryMonitor, force);
+    }
+
+    @Override
+    public Verified verify(long offset, boolean repair) throws IOException {
+        return node.verify(offset, repair);
+    }
+
+    @Override
+    public void switchover() throws QmpException {
+        node.switchover();
+    }
+
+    @Override
+    public long grow(String disk, long bytes) throws IOException, InterruptedException {
+        return node.grow(disk, bytes);
+    }
+
+    @Override
+    public void goAlone() throws IOException, InterruptedException {
+        node.goAlone();
+    }
+
+    @Override
+    public Pause lastPause() throws QmpException {
+        return node.lastPause();
+    }
+
+    @Override
+    public List<NbdUri> guestExports() {
+        return node.guestExports();
+    }
+
+    @Override
+    public void awaitQuit() throws IOException, InterruptedException {
+        node.awaitQuit();
+    }
+
+    @Override
+    public void close() throws IOException {
+        node.close();
+    }
+}

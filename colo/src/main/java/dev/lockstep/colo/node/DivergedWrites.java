@@ -1,0 +1,110 @@
+package dev.lockstep.colo.node;
+
+import static java.nio.file.StandardOpenOption.CREATE;
+import static java.nio.file.StandardOpenOption.SYNC;
+import static java.nio.file.StandardOpenOption.TRUNCATE_EXISTING;
+import static java.nio.file.StandardOpenOption.WRITE;
+
+import dev.lockstep.block.Zeroes;
+import dev.lockstep.block.bitmap.RegionLog;
+import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.colo.PairNodes;
+import dev.lockstep.colo.machine.DurableRecord;
+import dev.lockstep.colo.machine.Standing;
+import dev.lockstep.colo.store.StateFile;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.channels.FileChannel;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
+import java.util.BitSet;
+import java.util.concurrent.Semaphore;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Keeps the regions in which a side that led may hold writes that the other one lacks, before they
+/// are overwritten. Each disk gets a sparse raw image with these regions, and a list of them, which
+/// is there once the image is complete.
+final class DivergedWrites {
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
+    private static final int PIECE_BYTES = 64 << 10;
+
+    private final Path folder;
+    private final PairNodes nodes;
+
+    /// A primary that has waited in vain asks again, while the first answer is still in the making.
+    private final Semaphore keeping = new Semaphore(1);
+
+    DivergedWrites(Path folder, PairNodes nodes) throws IOException {
+        this.folder = Files.createDirectories(folder);
+        this.nodes = nodes;
+    }
+
+    /// Returns when the regions are on stable storage. Nobody writes to the disks meanwhile.
+    void keep(DurableRecord record, BitSet regions) throws IOException {
+        boolean stoppedTogether = !record.open() && record.standing() == Standing.PAIRED;
+        if (stoppedTogether || regions.isEmpty()) {
+            return;
+        }
+        if (!keeping.tryAcquire()) {
+            throw new IOException("the secondary is still keeping its own writes in %s; ask again".formatted(folder));
+        }
+        try {
+            for (PairNodes.Part part : nodes.parts()) {
+                String disk =
+                        part.disk().name().isEmpty() ? "" : "-" + part.disk().name();
+                keep(
+                        part,
+                        regions,
+                        "%s%s-%s-%d"
+                                .formatted(nodes.pair(), disk, record.identity().generation(), record.epoch()));
+            }
+        } catch (IOException e) {
+            throw new IOException(
+                    "the secondary cannot keep its own writes in %s: %s; mend that, or start it without --keep-diverged"
+                            .formatted(folder, FileErrors.reason(e)),
+                    e);
+        } finally {
+            keeping.release();
+        }
+    }
+
+    private void keep(PairNodes.Part part, BitSet regions, String name) throws IOException {
+        Path list = folder.resolve(name + ".ranges");
+        if (Files.exists(list)) {
+            return;
+        }
+        Path image = folder.resolve(name + ".raw");
+        long size = part.edge().size();
+        StringBuilder ranges = new StringBuilder();
+        try (FileChannel file = FileChannel.open(image, CREATE, TRUNCATE_EXISTING, WRITE)) {
+            file.write(ByteBuffer.allocate(1), size - 1);
+            for (int at = regions.nextSetBit(0); at >= 0; at = regions.nextSetBit(regions.nextClearBit(at))) {
+                long from = Math.max(0, (long) at * RegionLog.REGION_BYTES - part.offset());
+                long end = Math.min(size, (long) regions.nextClearBit(at) * RegionLog.REGION_BYTES - part.offset());
+                if (from < end) {
+                    copy(part, from, end, file);
+                    ranges.append(from).append(' ').append(end - from).append('\n');
+                }
+            }
+            file.force(true);
+        }
+        Path unfinished = folder.resolve(name + ".new");
+        Files.writeString(unfinished, ranges, CREATE, TRUNCATE_EXISTING, WRITE, SYNC);
+        StateFile.syncFolder(Files.move(unfinished, list, StandardCopyOption.ATOMIC_MOVE));
+        LOG.warn("what only this side may hold is kept in {}, at the places that {} lists", image, list);
+    }
+
+    private static void copy(PairNodes.Part part, long from, long end, FileChannel file) throws IOException {
+        ByteBuffer piece = ByteBuffer.allocate(PIECE_BYTES);
+        for (long at = from; at < end; at += PIECE_BYTES) {
+            piece.clear().limit((int) Math.min(PIECE_BYTES, end - at));
+            part.edge().read(at, piece.duplicate());
+            boolean zeroes = Zeroes.fill(piece);
+            while (!zeroes && piece.hasRemaining()) {
+                file.write(piece, at + piece.position());
+            }
+        }
+    }
+}

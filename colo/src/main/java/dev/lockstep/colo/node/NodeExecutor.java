@@ -1,0 +1,288 @@
+package dev.lockstep.colo.node;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.colo.Actor;
+import dev.lockstep.colo.Closing;
+import dev.lockstep.colo.ColoMonitor;
+import dev.lockstep.colo.LinkProtocol;
+import dev.lockstep.colo.PairNodes;
+import dev.lockstep.colo.link.Peer;
+import dev.lockstep.colo.link.PeerConnection;
+import dev.lockstep.colo.machine.Action;
+import dev.lockstep.colo.machine.DiskState;
+import dev.lockstep.colo.machine.DurableRecord;
+import dev.lockstep.colo.machine.Event;
+import dev.lockstep.colo.machine.Machine;
+import dev.lockstep.colo.machine.Message;
+import dev.lockstep.colo.machine.ReplicaState;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.Standing;
+import dev.lockstep.colo.machine.StartDecision;
+import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.machine.Step;
+import dev.lockstep.colo.machine.StepInput;
+import dev.lockstep.colo.machine.StoredState;
+import dev.lockstep.colo.secondary.SecondaryExecutor;
+import dev.lockstep.colo.store.StateFile;
+import java.io.IOException;
+import java.util.Optional;
+import java.util.concurrent.CountDownLatch;
+
+/// Carries out the actions of a node's state machine, and owns its current [DataPath].
+final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConnection.Host, AutoCloseable {
+    private final NodeOptions options;
+    private final ColoMonitor monitor;
+    private final PairNodes nodes;
+    private final StateFile stateFile;
+    private final SecondaryExecutor.Host host;
+    private final WatchedDisk watch;
+    private final PeerConnection peer;
+    private final NodeReporter reporter;
+    private final NodeExports exports;
+    private final Actor actor;
+    private final CountDownLatch ready = new CountDownLatch(1);
+
+    /// Replaced between two stores, while the machine waits for a demotion or a resize.
+    private volatile DataPath path;
+
+    /// Whether the path is being replaced. Only the actor's thread sets it, and only the replacement clears it.
+    private volatile boolean rebuilding;
+
+    /// Whether the next compaction clears every mark that it can. Used only between stores.
+    private boolean compactAll;
+
+    /// Reads the stored state and prepares the first step. Nothing listens or runs yet.
+    ///
+    /// @param resources receives what has to be closed
+    /// @throws IOException if the node may not start with what it finds
+    NodeExecutor(NodeOptions options, ColoMonitor monitor, PairNodes nodes, StateFile stateFile, Closing resources)
+            throws IOException {
+        this.options = options;
+        this.monitor = monitor;
+        this.nodes = nodes;
+        this.stateFile = stateFile;
+        watch = new WatchedDisk(options.ioTimeout, options.settings.negotiates(), this::post);
+        peer = resources.add(new PeerConnection(options.ioTimeout, this));
+        if (options.peer != null) {
+            peer.pointAt(options.peer);
+        }
+        exports = new NodeExports(options, monitor, nodes, this::actor);
+        resources.add(exports::closeTarget);
+        host = new SecondaryExecutor.Host(nodes, monitor, exports.target(), exports::targetServer, this::post);
+        path = new DataPath(options, host, watch);
+        resources.add(this);
+        Step first = firstStep();
+        reporter = resources.add(new NodeReporter(options, monitor, first.node()));
+        actor = new Actor(options.name, first, this, options.arbiter, this);
+        serve(first.node());
+    }
+
+    private Step firstStep() throws IOException {
+        boolean hasBuffers = options.listen != null;
+        Optional<DurableRecord> record =
+                stateFile.record().map(it -> hasBuffers ? path.secondary().verified(it) : it);
+        StoredState stored = new StoredState(
+                record, stateFile.diskIdentity(), path.outOfSync().wholeIn());
+        StartDecision decision = StartDecision.decide(stored, options.role, options.force);
+        if (decision instanceof StartDecision.Refuse(String reason)) {
+            throw new IOException(reason);
+        }
+        StepInput input = new StepInput(System.nanoTime(), Actor.nonce());
+        return Machine.start(decision, options.settings, stored, options.sync, options.force, Actor.nonce(), input);
+    }
+
+    /// Puts the path into service for a state. A primary's guest is held until the machine opens it.
+    private void serve(ReplicaState node) throws IOException {
+        Gate edge = path.serve(node);
+        if (node.role() == Role.PRIMARY && node.state() != State.FAILING_OVER) {
+            path.promote(actor, this::requirePeer);
+            path.carryOut(new Action.ShutGuest(), actor, this::requirePeer);
+        }
+        exports.serve(edge, path.outOfSync());
+    }
+
+    Actor actor() {
+        return actor;
+    }
+
+    DataPath path() {
+        return path;
+    }
+
+    PeerConnection peer() {
+        return peer;
+    }
+
+    NodeExports exports() {
+        return exports;
+    }
+
+    NodeReporter reporter() {
+        return reporter;
+    }
+
+    private Peer requirePeer() {
+        return peer.peer().orElseThrow();
+    }
+
+    /// Waits until the start is complete.
+    ///
+    /// @throws IOException if the node has ended instead
+    void awaitReady() throws IOException, InterruptedException {
+        ready.await();
+        if (actor.isEnded()) {
+            throw new IOException(actor.awaitEnd().orElse("the start was interrupted"));
+        }
+    }
+
+    @Override
+    public boolean hasClients() {
+        return exports.hasClients();
+    }
+
+    @Override
+    public void installed(ReplicaState node) {
+        if (!rebuilding) {
+            path.installed(node);
+        }
+        peer.beat(node.role() == Role.PRIMARY ? node.session().orElse(null) : null);
+    }
+
+    @Override
+    public void carryOut(Action action) {
+        switch (action) {
+            case Action.Send(long call, Message.Request request) -> peer.send(call, request);
+            case Action.Demote(long ticket) -> demote(ticket);
+            case Action.Grow grow -> grow(grow);
+            case Action.DisconnectClients(String reason) -> exports.disconnectClients(reason);
+            case Action.Changed changed -> reporter.stateChanged(actor.node(), changed);
+            case Action.RoleChanged changed -> reporter.roleChanged(actor.node(), changed);
+            case Action.Ready _ -> ready.countDown();
+            case Action.Exit _ -> {
+                monitor.daemon().quit();
+                ready.countDown();
+            }
+            default -> path.carryOut(action, actor, this::requirePeer);
+        }
+    }
+
+    @Override
+    public void applied(ReplicaState node) {
+        exports.update(node);
+        reporter.update(node, actor.arbiterFault());
+    }
+
+    private void demote(long ticket) {
+        ReplicaState node = actor.node();
+        boolean failed = node.diskState() == DiskState.FAILED;
+        retirePath("this node is no longer the primary");
+        if (failed) {
+            path.abandonDisk();
+        }
+        actor.beginBetweenStores(ticket, () -> {
+            WatchedDisk.Failure failure = watch.lastFailure();
+            if (failed && failure.length() > 0) {
+                markForResync(failure);
+            }
+            path.close();
+            replacePath(node);
+        });
+    }
+
+    /// Has the resync rewrite a range that the disk has failed.
+    private void markForResync(WatchedDisk.Failure failure) {
+        try {
+            path.outOfSync().change(failure.offset(), failure.length());
+        } catch (BlockException _) {
+            // The write-intent bitmap is on the failed disk, and the store that follows reports that.
+        }
+    }
+
+    private void grow(Action.Grow grow) {
+        ReplicaState node = actor.node();
+        if (!node.forwardsClients()) {
+            exports.disconnectClients("the disk is being resized");
+        }
+        retirePath("the disk is being resized");
+        actor.beginBetweenStores(grow.ticket(), () -> {
+            path.close();
+            try {
+                SecondaryExecutor.discardBuffers(options.buffers.place());
+                nodes.grow(grow.disk(), grow.bytes());
+            } finally {
+                replacePath(node);
+            }
+        });
+    }
+
+    private void retirePath(String reason) {
+        rebuilding = true;
+        exports.retire();
+        path.fail(reason);
+    }
+
+    /// Builds a new path. A node that cannot do so enters the state `failed`.
+    private void replacePath(ReplicaState node) throws IOException {
+        try {
+            path = new DataPath(options, host, watch);
+            serve(node);
+        } catch (IOException e) {
+            post(new Event.Failed(0, Event.FailureSource.STATE_FILE, String.valueOf(e.getMessage())));
+            throw e;
+        }
+        rebuilding = false;
+    }
+
+    @Override
+    public void store(Action.Store store) throws IOException {
+        compactAll =
+                path.outOfSync().rebase(store.lastSynced()) || !store.record().open();
+        if (store.record().role() == Role.SECONDARY && store.lastSynced().isEmpty()) {
+            path.outOfSync().clear();
+        }
+        stateFile.store(store.record(), store.disk());
+    }
+
+    @Override
+    public void compact() throws IOException {
+        path.outOfSync().compact(compactAll);
+    }
+
+    @Override
+    public void post(Event event) {
+        actor.post(event);
+    }
+
+    @Override
+    public LinkProtocol.Common common(String name) {
+        return nodes.common(name);
+    }
+
+    @Override
+    public void merge(Message.Known known) throws IOException {
+        // A primary that has stopped cleanly flushed every write on both disks.
+        if (known.record()
+                .filter(it -> it.standing() == Standing.PAIRED && !it.open())
+                .isEmpty()) {
+            path.outOfSync().heed(known);
+        }
+    }
+
+    @Override
+    public void markOutOfSync(String disk, long offset) throws IOException {
+        PairNodes.Part part = nodes.part(disk);
+        path.outOfSync().change(part.offset() + offset, part.edge().size() - offset);
+    }
+
+    /// Disconnects the clients, and closes the path. The actor has stopped.
+    @Override
+    public void close() throws IOException {
+        exports.closeClients(() -> path.fail("this node has stopped"));
+        try {
+            monitor.daemon().close();
+        } finally {
+            path.close();
+        }
+    }
+}

@@ -1,0 +1,436 @@
+package dev.lockstep.colo.node;
+
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.overlay.BufferStore;
+import dev.lockstep.colo.Disks;
+import dev.lockstep.colo.OptionRules;
+import dev.lockstep.colo.PairTls;
+import dev.lockstep.colo.PrimaryOptions;
+import dev.lockstep.colo.SecondaryOptions;
+import dev.lockstep.colo.arbiter.ArbiterOptions;
+import dev.lockstep.colo.link.Peer;
+import dev.lockstep.colo.machine.Checkpoints;
+import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.ModeChoice;
+import dev.lockstep.colo.machine.OnFullBuffers;
+import dev.lockstep.colo.machine.OnPeerLoss;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.Settings;
+import dev.lockstep.colo.machine.SyncMode;
+import dev.lockstep.colo.machine.Timing;
+import dev.lockstep.colo.secondary.SecondaryExecutor;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.EnumMap;
+import java.util.Map;
+import java.util.Optional;
+import java.util.function.UnaryOperator;
+import org.jspecify.annotations.Nullable;
+
+/// The configuration of a [ReplicaNode]. It is immutable, and valid once it has been built.
+///
+/// ```java
+/// NodeOptions options = NodeOptions.builder("vm1", Disks.lone(Path.of("vm1.raw"), "raw"))
+///         .export(Address.parse("unix:vm1.sock"))
+///         .listen(Address.parse("127.0.0.1:10809"))
+///         .monitor(Address.parse("127.0.0.1:4444"))
+///         .peer(Address.parse("127.0.0.2:10809"), Address.parse("127.0.0.2:4444"))
+///         .build();
+/// ```
+///
+/// Each method of [Builder] corresponds to the option of `lockstep colo node` with the same name.
+public final class NodeOptions {
+    /// The default time for which client requests wait while no node can serve them.
+    public static final Duration CLIENT_TIMEOUT_DEFAULT = Duration.ofMinutes(2);
+
+    /// The default time-out of a hook.
+    public static final Duration HOOK_TIMEOUT_DEFAULT = Duration.ofMinutes(1);
+
+    /// Two heartbeat intervals and a margin.
+    private static final Duration HEARTBEAT_TIMEOUT_MIN = Duration.ofMillis(500);
+
+    final String name;
+    final Disks disks;
+    final Optional<Role> role;
+    final Address export;
+    final Address monitor;
+    final @Nullable Address listen;
+    final @Nullable Peer peer;
+    final Path state;
+    final SecondaryExecutor.BufferSettings buffers;
+    final SyncMode sync;
+    final boolean force;
+    final @Nullable ArbiterOptions arbiter;
+    final @Nullable Path keepDiverged;
+    final PairTls tls;
+    final Duration ioTimeout;
+    final long clientTimeoutNanos;
+    final boolean primaryFollowsWriter;
+    final Map<Role, String> hooks;
+    final Duration hookTimeout;
+    final UnaryOperator<Gate> diskDecorator;
+    final Settings settings;
+
+    private NodeOptions(Builder given) {
+        name = given.name;
+        disks = given.disks;
+        role = given.role;
+        export = required(given.export, "--export");
+        monitor = required(given.monitor, "--monitor");
+        listen = role.equals(Optional.of(Role.PRIMARY)) ? null : required(given.listen, "--listen");
+        tls = given.tls;
+        peer = role.equals(Optional.of(Role.SECONDARY))
+                ? null
+                : new Peer(required(given.peerTarget, "--peer"), required(given.peerMonitor, "--peer-monitor"), tls);
+        state = given.state != null
+                ? given.state
+                : required(disks.defaultState(), "--state, for a disk that is not a regular file,");
+        long limit =
+                given.bufferLimit.orElse(given.buffers == null ? 0 : SecondaryOptions.defaultLimitBytes(given.buffers));
+        buffers = new SecondaryExecutor.BufferSettings(given.buffers, limit, given.bufferDecorator);
+        sync = given.sync;
+        force = given.force;
+        arbiter = given.arbiter;
+        keepDiverged = given.keepDiverged;
+        ioTimeout = given.ioTimeout;
+        primaryFollowsWriter = given.primaryFollowsWriter;
+        hooks = Map.copyOf(given.hooks);
+        hookTimeout = given.hookTimeout;
+        diskDecorator = given.diskDecorator;
+        settings = settings(given);
+        boolean expires = settings.negotiates() && given.onPeerLoss == OnPeerLoss.CONTINUE;
+        clientTimeoutNanos = given.clientTimeout
+                .map(Duration::toNanos)
+                .orElse(expires ? CLIENT_TIMEOUT_DEFAULT.toNanos() : Long.MAX_VALUE);
+        checkAddresses(given.insecure || tls.isOn());
+        checkCombinations(given);
+    }
+
+    /// Begins the options of a node that chooses its role itself, as `lockstep colo node` does.
+    ///
+    /// @param name the pair's name, which is also the name of the export of a single disk
+    public static Builder builder(String name, Disks disks) {
+        return new Builder(name, disks);
+    }
+
+    private static <T> T required(@Nullable T value, String option) {
+        if (value == null) {
+            throw new IllegalArgumentException(option + " is required");
+        }
+        return value;
+    }
+
+    private static void check(boolean valid, String message) {
+        if (!valid) {
+            throw new IllegalArgumentException(message);
+        }
+    }
+
+    private Settings settings(Builder given) {
+        boolean automatic = given.checkpointEvery.isPresent() || given.mode == Mode.CHECKPOINT;
+        OnFullBuffers onFull = given.onFullBuffers.orElse(automatic ? OnFullBuffers.CHECKPOINT : OnFullBuffers.END);
+        Checkpoints checkpoints = new Checkpoints(given.checkpointEvery, onFull);
+        ModeChoice mode;
+        if (given.mode != null) {
+            mode = new ModeChoice(given.mode, ModeChoice.Source.EXPLICIT);
+        } else if (!checkpoints.equals(Checkpoints.WHEN_ASKED)) {
+            mode = new ModeChoice(Mode.CHECKPOINT, ModeChoice.Source.INFERRED);
+        } else if (listen == null) {
+            mode = new ModeChoice(Mode.COLO, ModeChoice.Source.PEER);
+        } else {
+            mode = new ModeChoice(given.buffers == null ? Mode.SYNC : Mode.COLO, ModeChoice.Source.INFERRED);
+        }
+        Settings.Buffers kind = given.buffers == null
+                ? Settings.Buffers.NONE
+                : given.buffers.outlivesProcess() ? Settings.Buffers.DURABLE : Settings.Buffers.VOLATILE;
+        return new Settings(
+                mode,
+                given.onPeerLoss,
+                role.isEmpty() || given.autoResync,
+                role.isEmpty(),
+                ioTimeout.toNanos(),
+                given.heartbeatTimeout.toNanos(),
+                kind,
+                checkpoints,
+                arbiter != null);
+    }
+
+    private void checkAddresses(boolean protectedOrAllowed) {
+        OptionRules.checkName(name);
+        OptionRules.checkPrivate("--monitor", monitor, protectedOrAllowed);
+        OptionRules.checkDistinct("--export", export, "--monitor", monitor);
+        if (listen != null) {
+            OptionRules.checkPrivate("--listen", listen, protectedOrAllowed);
+            OptionRules.checkDistinct("--listen", listen, "--export", export);
+            OptionRules.checkDistinct("--listen", listen, "--monitor", monitor);
+        }
+        if (peer != null) {
+            check(
+                    peer.target().export().equals(name),
+                    "--secondary names the export '%s', but --name is '%s'; they must be equal"
+                            .formatted(peer.target().export(), name));
+            OptionRules.checkNotOwn("the peer's monitor", peer.monitor(), "--monitor", monitor);
+            if (listen != null) {
+                OptionRules.checkNotOwn("--peer", peer.target().address(), "--listen", listen);
+            }
+        }
+    }
+
+    private void checkCombinations(Builder given) {
+        Mode mode = settings.mode().mode();
+        OptionRules.checkTimeout(ioTimeout);
+        check(
+                given.heartbeatTimeout.compareTo(HEARTBEAT_TIMEOUT_MIN) >= 0,
+                "--heartbeat-timeout must be at least 0.5 seconds");
+        check(hookTimeout.isPositive(), "--hook-timeout must be greater than zero");
+        check(clientTimeoutNanos > 0, "--client-timeout must be greater than zero");
+        check(
+                mode != Mode.SYNC || (given.checkpointEvery.isEmpty() && given.onFullBuffers.isEmpty()),
+                "--mode sync takes no checkpoints; remove --checkpoint-every and --on-full-buffers, or pass --mode checkpoint");
+        check(
+                mode != Mode.COLO || settings.checkpoints().equals(Checkpoints.WHEN_ASKED),
+                "in --mode colo only the VM manager takes checkpoints; remove --checkpoint-every and --on-full-buffers checkpoint");
+        check(
+                mode == Mode.SYNC || listen == null || given.buffers != null,
+                "%s mode needs --buffers DIR or --buffers ram".formatted(mode.label()));
+        check(given.buffers != null || given.bufferLimit.isEmpty(), "--buffer-limit needs --buffers");
+        check(given.buffers == null || listen != null, "a node that is always the primary has no --buffers");
+        if (given.buffers != null) {
+            OptionRules.checkBufferLimit(buffers.limitBytes());
+        }
+        check(listen == null || sync == SyncMode.UNSPECIFIED, "--sync is only for a node that starts as the primary");
+        check(listen != null || keepDiverged == null, "--keep-diverged is only for a node that can be the secondary");
+        check(
+                !primaryFollowsWriter || (settings.negotiates() && mode != Mode.COLO),
+                "--primary-follows-writer needs `colo node` in sync or checkpoint mode");
+    }
+
+    /// Collects the options of a node.
+    public static final class Builder {
+        private final String name;
+        private final Disks disks;
+        private final Map<Role, String> hooks = new EnumMap<>(Role.class);
+        private Optional<Role> role = Optional.empty();
+        private @Nullable Mode mode;
+        private @Nullable Address export;
+        private @Nullable Address monitor;
+        private @Nullable Address listen;
+        private @Nullable NbdUri peerTarget;
+        private @Nullable Address peerMonitor;
+        private @Nullable Path state;
+        private SecondaryOptions.@Nullable Buffers buffers;
+        private Optional<Long> bufferLimit = Optional.empty();
+        private Optional<Duration> checkpointEvery = Optional.empty();
+        private Optional<OnFullBuffers> onFullBuffers = Optional.empty();
+        private OnPeerLoss onPeerLoss = OnPeerLoss.CONTINUE;
+        private SyncMode sync = SyncMode.UNSPECIFIED;
+        private boolean autoResync;
+        private Duration ioTimeout = PrimaryOptions.IO_TIMEOUT_DEFAULT;
+        private Duration heartbeatTimeout = Duration.ofNanos(Timing.HEARTBEAT_TIMEOUT_NANOS);
+        private Optional<Duration> clientTimeout = Optional.empty();
+        private Duration hookTimeout = HOOK_TIMEOUT_DEFAULT;
+        private boolean primaryFollowsWriter;
+        private @Nullable ArbiterOptions arbiter;
+        private @Nullable Path keepDiverged;
+        private boolean force;
+        private boolean insecure;
+        private PairTls tls = PairTls.NONE;
+        private UnaryOperator<Gate> diskDecorator = UnaryOperator.identity();
+        private UnaryOperator<BufferStore> bufferDecorator = UnaryOperator.identity();
+
+        private Builder(String name, Disks disks) {
+            this.name = name;
+            this.disks = disks;
+        }
+
+        /// Gives the node a fixed role at its start, as `colo primary` and `colo secondary` do.
+        public Builder role(Role role) {
+            this.role = Optional.of(role);
+            return this;
+        }
+
+        /// Sets the mode. By default it follows from the buffers and the checkpoint options.
+        public Builder mode(Mode mode) {
+            this.mode = mode;
+            return this;
+        }
+
+        /// Sets the address at which clients connect. Required.
+        public Builder export(Address export) {
+            this.export = export;
+            return this;
+        }
+
+        /// Sets the address of the QMP monitor. Required.
+        public Builder monitor(Address monitor) {
+            this.monitor = monitor;
+            return this;
+        }
+
+        /// Sets the address that receives replicated and forwarded requests. Required unless the role is primary.
+        public Builder listen(Address listen) {
+            this.listen = listen;
+            return this;
+        }
+
+        /// Sets the state file. By default it is beside the first disk.
+        public Builder state(Path state) {
+            this.state = state;
+            return this;
+        }
+
+        /// Sets where the checkpoint buffers are kept. By default there are none.
+        public Builder buffers(SecondaryOptions.Buffers buffers) {
+            this.buffers = buffers;
+            return this;
+        }
+
+        /// Sets how many bytes the buffers may hold.
+        public Builder bufferLimit(long bufferLimit) {
+            this.bufferLimit = Optional.of(bufferLimit);
+            return this;
+        }
+
+        /// Sets the longest time between two checkpoints.
+        public Builder checkpointEvery(Duration checkpointEvery) {
+            this.checkpointEvery = Optional.of(checkpointEvery);
+            return this;
+        }
+
+        /// Sets what the primary does when the secondary's buffers fill.
+        public Builder onFullBuffers(OnFullBuffers onFullBuffers) {
+            this.onFullBuffers = Optional.of(onFullBuffers);
+            return this;
+        }
+
+        /// Sets what the primary does with writes when it loses the secondary.
+        public Builder onPeerLoss(OnPeerLoss onPeerLoss) {
+            this.onPeerLoss = onPeerLoss;
+            return this;
+        }
+
+        /// Sets how a node with the role primary makes the two disks equal at its start.
+        public Builder sync(SyncMode sync) {
+            this.sync = sync;
+            return this;
+        }
+
+        /// Sets whether a node with a fixed role resynchronises a lost secondary automatically.
+        public Builder autoResync(boolean autoResync) {
+            this.autoResync = autoResync;
+            return this;
+        }
+
+        /// Sets how long the peer or the local disk may leave a request unanswered. The default is 10 s.
+        public Builder ioTimeout(Duration ioTimeout) {
+            this.ioTimeout = ioTimeout;
+            return this;
+        }
+
+        /// Sets how long the peer may be silent. The default is 1 s.
+        public Builder heartbeatTimeout(Duration heartbeatTimeout) {
+            this.heartbeatTimeout = heartbeatTimeout;
+            return this;
+        }
+
+        /// Sets how long requests wait while no node can serve them.
+        public Builder clientTimeout(Duration clientTimeout) {
+            this.clientTimeout = Optional.of(clientTimeout);
+            return this;
+        }
+
+        /// Sets how long a hook may run.
+        public Builder hookTimeout(Duration hookTimeout) {
+            this.hookTimeout = hookTimeout;
+            return this;
+        }
+
+        /// Sets whether the primary role moves to this node when one of its clients begins to write.
+        public Builder primaryFollowsWriter(boolean primaryFollowsWriter) {
+            this.primaryFollowsWriter = primaryFollowsWriter;
+            return this;
+        }
+
+        /// Sets the arbiter, which enables automatic failover.
+        public Builder arbiter(@Nullable ArbiterOptions arbiter) {
+            this.arbiter = arbiter;
+            return this;
+        }
+
+        /// Sets a directory for the writes that only this disk has, before a resync overwrites them.
+        public Builder keepDiverged(@Nullable Path keepDiverged) {
+            this.keepDiverged = keepDiverged;
+            return this;
+        }
+
+        /// Sets whether the node starts even if a newer disk may be overwritten.
+        public Builder force(boolean force) {
+            this.force = force;
+            return this;
+        }
+
+        /// Sets whether addresses that other hosts can reach are allowed without TLS.
+        public Builder insecure(boolean insecure) {
+            this.insecure = insecure;
+            return this;
+        }
+
+        /// Sets the TLS credentials for all TCP connections.
+        public Builder tls(PairTls tls) {
+            this.tls = tls;
+            return this;
+        }
+
+        /// Puts a device between the node and its disk, for example to inject faults in a test.
+        public Builder diskDecorator(UnaryOperator<Gate> diskDecorator) {
+            this.diskDecorator = diskDecorator;
+            return this;
+        }
+
+        /// Wraps the store of volatile buffers, for example to inject faults in a test.
+        public Builder bufferDecorator(UnaryOperator<BufferStore> bufferDecorator) {
+            this.bufferDecorator = bufferDecorator;
+            return this;
+        }
+
+        /// Sets the addresses of the peer: its `--listen` and its `--monitor`.
+        public Builder peer(Address listen, Address monitor) {
+            return peer(new NbdUri(listen, name), monitor);
+        }
+
+        /// Sets the addresses of the peer, with a URI whose export is the pair's name.
+        public Builder peer(NbdUri target, Address monitor) {
+            peerTarget = target;
+            peerMonitor = monitor;
+            return this;
+        }
+
+        /// Sets a shell command that runs after the node has become the primary.
+        public Builder onPromote(String command) {
+            hooks.put(Role.PRIMARY, command);
+            return this;
+        }
+
+        /// Sets a shell command that runs after the node has given up the primary role.
+        public Builder onDemote(String command) {
+            hooks.put(Role.SECONDARY, command);
+            return this;
+        }
+
+        /// Sets both the checkpoint interval and the reaction to full buffers.
+        public Builder checkpoints(Checkpoints checkpoints) {
+            checkpointEvery = checkpoints.every();
+            onFullBuffers = Optional.of(checkpoints.onFullBuffers());
+            return this;
+        }
+
+        /// Returns the options.
+        ///
+        /// @throws IllegalArgumentException if one is missing or they contradict each other
+        public NodeOptions build() {
+            return new NodeOptions(this);
+        }
+    }
+}

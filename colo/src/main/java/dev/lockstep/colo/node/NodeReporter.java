@@ -1,0 +1,173 @@
+package dev.lockstep.colo.node;
+
+import dev.lockstep.colo.ColoMonitor;
+import dev.lockstep.colo.Status;
+import dev.lockstep.colo.machine.Action;
+import dev.lockstep.colo.machine.DiskState;
+import dev.lockstep.colo.machine.ModeChoice;
+import dev.lockstep.colo.machine.ReplicaState;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.RoleChange;
+import dev.lockstep.colo.machine.State;
+import java.util.Locale;
+import java.util.Objects;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+import org.slf4j.event.Level;
+
+/// Reports each change of a node's role, state, disk, connection and arbiter once: as a log line, as a QMP
+/// event, and to the role hooks. Only the actor's thread reports.
+final class NodeReporter implements AutoCloseable {
+    private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.pair");
+
+    private final NodeOptions options;
+    private final ColoMonitor monitor;
+    private final RoleHooks hooks;
+
+    private Role role;
+    private DiskState disk;
+    private String connection = connection(false, false);
+    private boolean arbiterFault;
+    private long epoch;
+
+    /// The reason of the last change of state or role, which also explains what changes with it.
+    private String cause = "start";
+
+    /// Whether the primary was ordered to continue alone, so that the end of replication is no error.
+    private volatile boolean goingAlone;
+
+    NodeReporter(NodeOptions options, ColoMonitor monitor, ReplicaState first) {
+        this.options = options;
+        this.monitor = monitor;
+        hooks = new RoleHooks(options);
+        role = first.role();
+        disk = first.diskState();
+        epoch = first.epoch();
+        if (options.settings.mode().source() == ModeChoice.Source.INFERRED) {
+            LOG.info(
+                    "{}: mode {}, inferred from --buffers and --checkpoint-every; --mode sets it",
+                    options.name,
+                    first.mode().label());
+        }
+    }
+
+    static String connection(boolean connected, boolean splitBrain) {
+        return connected ? "connected" : splitBrain ? "split-brain" : "disconnected";
+    }
+
+    /// Lets the role hooks run.
+    void enableHooks() {
+        hooks.enable();
+    }
+
+    void expectGoingAlone() {
+        goingAlone = true;
+    }
+
+    /// Returns the outcome of the last hook; null if none has run.
+    Status.@Nullable Hook lastHook() {
+        return hooks.last();
+    }
+
+    void stateChanged(ReplicaState node, Action.Changed changed) {
+        Level level = changed.to() == State.FAILED
+                ? Level.ERROR
+                : changed.alarming() && !goingAlone ? Level.WARN : Level.INFO;
+        LOG.atLevel(level)
+                .log(
+                        "{}: state {} -> {} ({}, epoch {})",
+                        options.name,
+                        changed.from().label(),
+                        changed.to().label(),
+                        changed.reason(),
+                        changed.epoch());
+        cause = changed.reason();
+        monitor.changed(
+                options.name, "state", changed.from().label(), changed.to().label(), cause);
+        boolean replicated = changed.from() == State.RUNNING || changed.from() == State.SYNCING;
+        if (changed.to() == State.FAILING_OVER) {
+            monitor.coloExit(Role.SECONDARY, ColoMonitor.ExitReason.REQUEST);
+        } else if (replicated && changed.to() != State.RUNNING && changed.to() != State.SYNCING) {
+            boolean requested = goingAlone || (node.role() == Role.PRIMARY && !changed.alarming());
+            monitor.coloExit(node.role(), requested ? ColoMonitor.ExitReason.REQUEST : ColoMonitor.ExitReason.ERROR);
+            goingAlone = false;
+        }
+    }
+
+    void roleChanged(ReplicaState node, Action.RoleChanged changed) {
+        String to = label(changed.role());
+        LOG.atLevel(changed.cause() == RoleChange.FAILOVER ? Level.WARN : Level.INFO)
+                .log(
+                        "{}: {} to {} ({})",
+                        options.name,
+                        changed.role() == Role.PRIMARY ? "promoted" : "demoted",
+                        to,
+                        changed.reason());
+        cause = changed.reason();
+        monitor.changed(options.name, "role", label(role), to, cause);
+        role = changed.role();
+        hooks.run(node, changed);
+    }
+
+    /// Reports what differs from the previous state.
+    ///
+    /// @param fault why the arbiter cannot be used; null if it can
+    void update(ReplicaState node, @Nullable String fault) {
+        if (node.diskState() != disk) {
+            boolean failed = node.diskState() == DiskState.FAILED;
+            String reason =
+                    failed ? node.error().orElse(cause) : disk == DiskState.FAILED ? "the disk works again" : cause;
+            report(
+                    failed ? Level.ERROR : Level.INFO,
+                    "disk",
+                    disk.label(),
+                    node.diskState().label(),
+                    reason);
+            disk = node.diskState();
+        }
+        String now = connection(node.isConnected(), node.isSplitBrain());
+        if (!now.equals(connection)) {
+            report(
+                    Level.INFO,
+                    "connection",
+                    connection,
+                    now,
+                    node.isConnected()
+                            ? "the peer is in the session"
+                            : node.error().orElse(cause));
+            connection = now;
+        }
+        if ((fault != null) != arbiterFault) {
+            arbiterFault = fault != null;
+            report(
+                    arbiterFault ? Level.WARN : Level.INFO,
+                    "arbiter",
+                    arbiter(!arbiterFault),
+                    arbiter(arbiterFault),
+                    Objects.requireNonNullElse(fault, "it answers again"));
+        }
+        if (node.durableEpoch() != epoch) {
+            epoch = node.durableEpoch();
+            monitor.epoch(options.name, epoch);
+        }
+    }
+
+    static String arbiter(boolean fault) {
+        return fault ? "unavailable" : "available";
+    }
+
+    private void report(Level level, String what, String from, String to, String reason) {
+        LOG.atLevel(level).log("{}: {} {} -> {} ({})", options.name, what, from, to, reason);
+        monitor.changed(options.name, what, from, to, reason);
+    }
+
+    private static String label(Role role) {
+        return role.name().toLowerCase(Locale.ROOT);
+    }
+
+    @Override
+    public void close() {
+        hooks.close();
+    }
+}

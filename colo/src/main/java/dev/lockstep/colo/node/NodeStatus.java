@@ -1,0 +1,112 @@
+package dev.lockstep.colo.node;
+
+import dev.lockstep.colo.PairNodes;
+import dev.lockstep.colo.SecondaryOptions;
+import dev.lockstep.colo.Status;
+import dev.lockstep.colo.machine.Advice;
+import dev.lockstep.colo.machine.DiskState;
+import dev.lockstep.colo.machine.ReplicaState;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.primary.PrimaryExecutor;
+import dev.lockstep.colo.volume.Volume;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
+import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.TimeUnit;
+import java.util.stream.IntStream;
+import org.jspecify.annotations.Nullable;
+
+/// Assembles the [Status] of a node. It never waits for I/O or for the peer.
+record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
+    /// Returns how many milliseconds ago the peer was last heard; null if it never was.
+    static @Nullable Long lastHeardMs(ReplicaState node) {
+        return node.heardNanos()
+                .map(heard -> TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - heard))
+                .orElse(null);
+    }
+
+    /// @param primaryAddress where the heartbeat comes from, for a secondary that has no peer address
+    Status of(@Nullable String primaryAddress, @Nullable NbdUri target, Address monitor) {
+        ReplicaState node = executor.actor().node();
+        DataPath path = executor.path();
+        Optional<PrimaryExecutor> primary = Optional.ofNullable(path.primary());
+        boolean isSecondary = node.role() == Role.SECONDARY;
+        SecondaryOptions.Buffers buffers =
+                isSecondary || node.state() == State.FAILING_OVER ? options.buffers.place() : null;
+        String peer =
+                executor.peer().peer().map(it -> it.monitor().toString()).orElse(isSecondary ? primaryAddress : null);
+        return new Status(
+                options.name,
+                node.role(),
+                node.state(),
+                node.epoch(),
+                node.record().map(it -> it.identity().generation().toString()).orElse(null),
+                node.inSync(),
+                node.holdsWrites(),
+                path.secondary().stack().bufferedBytes(),
+                path.secondary().stack().hiddenBytes(),
+                buffers == null ? null : buffers.outlivesProcess() ? "durable" : "volatile",
+                (isSecondary ? path.secondary().bufferUse() : node.peerBuffers()).orElse(null),
+                peer == null ? null : new Status.Peer(peer, node.isConnected(), lastHeardMs(node)),
+                primary.flatMap(PrimaryExecutor::progress).orElse(null),
+                executor.actor().trouble(),
+                Advice.of(node).map(Advice::text).orElse(null),
+                disks(),
+                target == null ? null : target.format(),
+                monitor.toString(),
+                Status.Policy.of(node),
+                health(node, path));
+    }
+
+    private List<Status.Disk> disks() {
+        List<NbdUri> uris = executor.exports().clients().uris();
+        List<PairNodes.Part> parts = nodes.parts();
+        return IntStream.range(0, uris.size())
+                .mapToObj(i -> new Status.Disk(
+                        uris.get(i).export(),
+                        parts.get(i).disk().image(),
+                        parts.get(i).edge().size(),
+                        uris.get(i).format(),
+                        parts.get(i).offset()))
+                .toList();
+    }
+
+    private Status.Health health(ReplicaState node, DataPath path) {
+        NodeExports exports = executor.exports();
+        Volume volume = exports.volume();
+        String waitingFor = exports.waitingFor();
+        Boolean canServe = null;
+        if (node.role() == Role.PRIMARY) {
+            canServe = waitingFor == null && node.state() != State.FAILED && node.diskState() != DiskState.FAILED;
+        } else if (volume != null) {
+            canServe = waitingFor == null;
+        }
+        return new Status.Health(
+                node.mode(),
+                node.diskState(),
+                NodeReporter.connection(node.isConnected(), node.isSplitBrain()),
+                options.arbiter == null
+                        ? null
+                        : NodeReporter.arbiter(executor.actor().arbiterFault() != null),
+                node.role() == Role.PRIMARY ? outOfSyncBytes(node, path) : null,
+                canServe,
+                new Status.Clients(
+                        exports.clients().count(),
+                        volume == null ? 0 : volume.waiting(),
+                        waitingFor,
+                        volume != null && volume.isOwner()),
+                executor.reporter().lastHook());
+    }
+
+    private long outOfSyncBytes(ReplicaState node, DataPath path) {
+        PrimaryExecutor primary = path.primary();
+        Optional<Status.SyncProgress> progress = primary == null ? Optional.empty() : primary.progress();
+        if (node.state() == State.RUNNING || node.state() == State.SYNCING) {
+            return progress.map(it -> Math.max(0, it.totalBytes() - it.copiedBytes()))
+                    .orElse(0L);
+        }
+        return node.hasResyncBitmap() ? path.outOfSync().bytes() : nodes.disk().size();
+    }
+}

@@ -1,0 +1,82 @@
+package dev.lockstep.colo.node;
+
+import dev.lockstep.colo.Actor;
+import dev.lockstep.colo.LinkProtocol;
+import dev.lockstep.colo.PairNodes;
+import dev.lockstep.colo.machine.BufferUse;
+import dev.lockstep.colo.machine.Diverged;
+import dev.lockstep.colo.machine.Event;
+import dev.lockstep.colo.machine.Message;
+import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.qmp.Caller;
+import java.io.IOException;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import org.jspecify.annotations.Nullable;
+
+/// Receives the peer's requests and heartbeats from the monitor.
+final class PeerRequests implements LinkProtocol.Receiver {
+    private final NodeOptions options;
+    private final NodeExecutor executor;
+    private final Actor actor;
+    private final @Nullable DivergedWrites divergedWrites;
+    private final Set<Caller> heartbeats = ConcurrentHashMap.newKeySet();
+    private volatile @Nullable String primaryAddress;
+
+    PeerRequests(NodeOptions options, NodeExecutor executor, PairNodes nodes) throws IOException {
+        this.options = options;
+        this.executor = executor;
+        actor = executor.actor();
+        divergedWrites = options.keepDiverged == null ? null : new DivergedWrites(options.keepDiverged, nodes);
+    }
+
+    /// Returns where the last heartbeat came from; null if there has been none.
+    @Nullable
+    String primaryAddress() {
+        return primaryAddress;
+    }
+
+    @Override
+    public Message.Reply call(Message.Request request) throws IOException, InterruptedException {
+        Message.Reply reply = actor.call(request);
+        if (!(reply instanceof Message.Known known)) {
+            return reply;
+        }
+        // A primary asks for the record before it overwrites this disk, and has changed nothing if this takes too long.
+        Optional<Diverged> diverged = executor.path().outOfSync().diverged();
+        if (divergedWrites != null && diverged.isPresent() && known.record().isPresent()) {
+            divergedWrites.keep(known.record().get(), diverged.get().regions());
+        }
+        return known.with(diverged);
+    }
+
+    @Override
+    public boolean heard(Nonce session, @Nullable Caller caller) {
+        // The end of the heartbeat's connection shows the loss of the primary before the time-out does.
+        if (caller != null && heartbeats.add(caller)) {
+            primaryAddress = caller.description();
+            caller.whenGone(() -> heartbeatLost(session, caller));
+        }
+        actor.post(new Event.Heard(session));
+        return actor.node().confirms(session);
+    }
+
+    private void heartbeatLost(Nonce session, Caller caller) {
+        heartbeats.remove(caller);
+        if (actor.node().session().equals(Optional.of(session))) {
+            actor.post(new Event.LinkLost("the primary's heartbeat connection ended"));
+        }
+    }
+
+    @Override
+    public Optional<BufferUse> buffers() {
+        return executor.path().secondary().bufferUse().filter(_ -> actor.node().mode() != Mode.SYNC);
+    }
+
+    @Override
+    public LinkProtocol.Common common() {
+        return executor.common(options.name);
+    }
+}

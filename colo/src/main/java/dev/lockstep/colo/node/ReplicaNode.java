@@ -1,0 +1,351 @@
+package dev.lockstep.colo.node;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.graph.Resizable;
+import dev.lockstep.colo.Actor;
+import dev.lockstep.colo.Closing;
+import dev.lockstep.colo.ColoMonitor;
+import dev.lockstep.colo.PairNodes;
+import dev.lockstep.colo.Side;
+import dev.lockstep.colo.Status;
+import dev.lockstep.colo.link.Peer;
+import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.Message;
+import dev.lockstep.colo.machine.Order;
+import dev.lockstep.colo.machine.ReplicaState;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.primary.PrimaryExecutor;
+import dev.lockstep.colo.store.DiskMarks;
+import dev.lockstep.colo.store.StateFile;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
+import java.nio.channels.FileChannel;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.Semaphore;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// One running node of a replicated pair, in either role.
+///
+/// The role is state: the export, the monitor and the disks stay open when it changes. All methods may be
+/// called from any thread, and block until the operation is complete.
+public final class ReplicaNode implements Side {
+    private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.pair");
+
+    /// How long a secondary that is stopped waits for its primary to stop too.
+    private static final Duration STOP_TIMEOUT = Duration.ofSeconds(5);
+
+    /// How long a command that needs a running pair waits for one, after a start or a role change.
+    private static final Duration PAIRING_TIMEOUT = Duration.ofSeconds(15);
+
+    private static final int SECTOR_BYTES = 512;
+
+    /// Why a node with a fixed role rejects a resize.
+    static final String FIXED_SIZE = "only nodes started with `lockstep colo node` can be resized while they run;"
+            + " stop both nodes, and run `lockstep img resize` on each";
+
+    private final NodeOptions options;
+    private final Closing resources;
+    private final ColoMonitor monitor;
+    private final PairNodes nodes;
+    private final NodeExecutor executor;
+    private final Actor actor;
+    private final PeerRequests peerRequests;
+
+    /// Lets one resync at a time choose the peer, because a session needs the link that it was requested over.
+    private final Semaphore resyncing = new Semaphore(1);
+
+    private volatile @Nullable NbdUri targetExport;
+    private volatile Address monitorAddress;
+
+    /// Whether the node is being stopped on request, so that its end is no failure.
+    private volatile boolean closing;
+
+    private ReplicaNode(NodeOptions options, Closing resources) throws IOException {
+        this.options = options;
+        this.resources = resources;
+        monitorAddress = options.monitor;
+        options.tls.check();
+        monitor = new ColoMonitor(() -> this);
+        // The disks are opened first, so that no state file is left beside a disk that does not exist.
+        DiskMarks marks = DiskMarks.read(options.disks);
+        Closing disks = resources.add(new Closing());
+        nodes = disks.add(new PairNodes(monitor.daemon(), options.name, options.disks));
+        StateFile stateFile = StateFile.open(options.state, marks, nodes::sizes);
+        resources.add(() -> {
+            // The state file records the disks' modification times, so it is closed after them.
+            try (stateFile) {
+                disks.close();
+            }
+        });
+        executor = new NodeExecutor(options, monitor, nodes, stateFile, resources);
+        actor = resources.add(executor.actor());
+        peerRequests = new PeerRequests(options, executor, nodes);
+        if (options.listen != null) {
+            monitor.offer(peerRequests);
+        }
+        resources.add(monitor);
+    }
+
+    /// Starts a node, and returns when its export accepts clients. A node with the role primary returns
+    /// once it has joined its secondary or may serve alone.
+    ///
+    /// @throws IOException if it cannot start
+    public static ReplicaNode start(NodeOptions options) throws IOException, InterruptedException {
+        Closing resources = new Closing();
+        try {
+            ReplicaNode node = new ReplicaNode(options, resources);
+            node.listen();
+            return node;
+        } catch (IOException | InterruptedException | RuntimeException e) {
+            try {
+                resources.close();
+            } catch (IOException suppressed) {
+                e.addSuppressed(suppressed);
+            }
+            throw e;
+        }
+    }
+
+    private void listen() throws IOException, InterruptedException {
+        NodeExports exports = executor.exports();
+        if (options.listen != null) {
+            targetExport = new NbdUri(
+                    exports.targetServer().listen(options.listen), options.name, options.tls.uri(options.listen));
+        }
+        monitorAddress = monitor.listen(options.monitor, options.tls);
+        // A taken address is found before a join changes what the peer has stored.
+        exports.listen();
+        actor.start();
+        executor.awaitReady();
+        executor.reporter().enableHooks();
+    }
+
+    /// Returns the address that a primary replicates to, with the port that was chosen.
+    ///
+    /// @throws IllegalStateException if the node was started with the role primary
+    public NbdUri targetExport() {
+        NbdUri uri = targetExport;
+        if (uri == null) {
+            throw new IllegalStateException("a node that is always the primary has no replication target");
+        }
+        return uri;
+    }
+
+    @Override
+    public List<NbdUri> guestExports() {
+        return executor.exports().clients().uris();
+    }
+
+    @Override
+    public JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException {
+        return monitor.execute(command, arguments);
+    }
+
+    @Override
+    public Status status() {
+        return new NodeStatus(options, executor, nodes).of(peerRequests.primaryAddress(), targetExport, monitorAddress);
+    }
+
+    @Override
+    public long checkpoint() throws IOException, InterruptedException {
+        actor.order(new Order.Checkpoint());
+        return actor.node().epoch();
+    }
+
+    @Override
+    public FailoverOutcome failover(FailoverTo to, boolean force) throws IOException, InterruptedException {
+        Long lastHeardMs = NodeStatus.lastHeardMs(actor.node());
+        actor.order(new Order.Failover(to, force));
+        return new FailoverOutcome(executor.path().droppedBytes(), lastHeardMs);
+    }
+
+    @Override
+    public void resync(NbdUri secondary, Address secondaryMonitor, boolean force)
+            throws IOException, InterruptedException {
+        resyncing.acquire();
+        try {
+            ReplicaState node = actor.node();
+            // In these states the command is rejected, and the link is in use.
+            if (node.role() == Role.SECONDARY || node.session().isPresent() || node.state() == State.WAITING) {
+                actor.order(new Order.Resync(force));
+                return;
+            }
+            Optional<Peer> before = executor.peer().peer();
+            executor.peer().pointAt(new Peer(secondary, secondaryMonitor, options.tls));
+            Optional<String> refusal = actor.ask(new Order.Resync(force));
+            if (refusal.isPresent()) {
+                // The secondary that was lost still has to learn that it is outdated.
+                before.ifPresent(executor.peer()::pointAt);
+                throw new QmpException(refusal.get());
+            }
+        } finally {
+            resyncing.release();
+        }
+    }
+
+    @Override
+    public Verified verify(long offset, boolean repair) throws IOException {
+        awaitRunningPair();
+        return primary().pair().verify(offset, repair);
+    }
+
+    @Override
+    public void switchover() throws QmpException {
+        awaitRunningPair();
+        String fault = actor.arbiterFault();
+        if (fault != null && actor.node().role() == Role.PRIMARY) {
+            throw new QmpException("the peer could not take over: " + fault);
+        }
+        try {
+            actor.order(new Order.Switchover());
+        } catch (InterruptedException _) {
+            Thread.currentThread().interrupt();
+            throw new QmpException("interrupted while waiting for the switchover");
+        }
+        boolean _ = actor.await(node -> node.state() == State.RUNNING, options.ioTimeout.toNanos());
+    }
+
+    @Override
+    public long grow(String disk, long bytes) throws IOException, InterruptedException {
+        if (!options.settings.negotiates()) {
+            throw new QmpException(FIXED_SIZE);
+        }
+        PairNodes.Part part = nodes.part(disk);
+        if (part.edge().size() >= bytes) {
+            return part.edge().size();
+        }
+        boolean zeroed = checkGrowth(part, bytes);
+        if (actor.node().role() == Role.PRIMARY) {
+            awaitRunningPair();
+        }
+        ReplicaState node = actor.node();
+        if (node.role() == Role.SECONDARY) {
+            Message.Reply _ = actor.call(new Message.Grow(disk, bytes));
+        } else if (node.state() == State.RUNNING || (node.state() == State.DEGRADED && peerHasGrown(disk, bytes))) {
+            actor.order(new Order.Resize(disk, bytes, zeroed));
+        } else {
+            throw new QmpException("a resize needs a running pair, and this node is "
+                    + node.state().label());
+        }
+        return nodes.part(disk).edge().size();
+    }
+
+    private boolean peerHasGrown(String disk, long bytes) throws InterruptedException {
+        try {
+            return executor.peer().diskSize(disk) >= bytes;
+        } catch (IOException _) {
+            return false;
+        }
+    }
+
+    /// Rejects a resize that is known to fail, and returns whether the added range will read as zeroes.
+    private static boolean checkGrowth(PairNodes.Part part, long bytes) throws IOException {
+        if (bytes % SECTOR_BYTES != 0) {
+            throw new QmpException(
+                    "%d bytes are not a whole number of sectors; give a multiple of 512".formatted(bytes));
+        }
+        if (!(part.edge().device() instanceof Resizable)) {
+            throw new QmpException(
+                    "%s has a format whose size is fixed".formatted(part.disk().image()));
+        }
+        Path file = part.disk().file();
+        if (file == null || Files.isRegularFile(file) || part.edge().placesOnWrite()) {
+            return true;
+        }
+        try (FileChannel volume = FileChannel.open(file)) {
+            if (volume.size() != bytes) {
+                throw new QmpException("%s is a device of %d bytes; extend it to the new size first, on both hosts"
+                        .formatted(file, volume.size()));
+            }
+        }
+        return false;
+    }
+
+    /// Gives a node that is the primary, or was when it stopped, the time to join its peer.
+    private void awaitRunningPair() {
+        if (options.settings.negotiates()) {
+            boolean _ = actor.await(
+                    node -> node.state() == State.RUNNING
+                            || node.record()
+                                    .filter(it -> it.role() == Role.PRIMARY)
+                                    .isEmpty(),
+                    PAIRING_TIMEOUT.toNanos());
+        }
+    }
+
+    @Override
+    public void goAlone() throws IOException, InterruptedException {
+        if (actor.node().session().isPresent() && actor.node().role() == Role.PRIMARY) {
+            executor.reporter().expectGoingAlone();
+        }
+        actor.order(new Order.GoAlone());
+    }
+
+    @Override
+    public Pause lastPause() throws QmpException {
+        return primary().lastPause();
+    }
+
+    private PrimaryExecutor primary() throws QmpException {
+        PrimaryExecutor primary = executor.path().primary();
+        if (primary == null || actor.node().role() == Role.SECONDARY) {
+            throw new QmpException("this node is the secondary; ask the primary");
+        }
+        return primary;
+    }
+
+    @Override
+    public void awaitQuit() throws IOException, InterruptedException {
+        monitor.daemon().awaitQuit();
+        Optional<String> failure = actor.isEnded() ? actor.awaitEnd().filter(_ -> !closing) : Optional.empty();
+        if (failure.isPresent()) {
+            throw new IOException(failure.get());
+        }
+    }
+
+    /// Stops without notifying the peer, flushing or storing a clean stop, as if the process had been killed.
+    public void crash() throws IOException {
+        closing = true;
+        monitor.daemon().quit();
+        actor.close();
+        executor.peer().close();
+        resources.close();
+    }
+
+    @Override
+    public void close() throws IOException {
+        closing = true;
+        monitor.daemon().quit();
+        try (resources) {
+            if (!actor.isEnded()) {
+                stop();
+            }
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+            throw new IOException("interrupted while stopping", e);
+        }
+    }
+
+    private void stop() throws IOException, InterruptedException {
+        if (actor.node().state() == State.RUNNING && actor.node().role() == Role.SECONDARY) {
+            LOG.info(
+                    "{}: waiting up to {} s for the primary to stop too, which avoids a resync",
+                    options.name,
+                    STOP_TIMEOUT.toSeconds());
+        }
+        Optional<String> refusal = actor.ask(new Order.Quit(System.nanoTime() + STOP_TIMEOUT.toNanos()));
+        if (refusal.isPresent()) {
+            throw new IOException("the node did not stop cleanly: " + refusal.get());
+        }
+    }
+}

@@ -1,0 +1,83 @@
+package dev.lockstep.colo.node;
+
+import dev.lockstep.colo.Status;
+import dev.lockstep.colo.machine.Action;
+import dev.lockstep.colo.machine.ReplicaState;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.hook.HookRunner;
+import java.io.IOException;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Runs `--on-promote` and `--on-demote` in the background, one at a time and in the order of the role changes.
+final class RoleHooks implements AutoCloseable {
+    private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.pair");
+
+    private final NodeOptions options;
+    private final ExecutorService runner = Executors.newSingleThreadExecutor(
+            Thread.ofPlatform().daemon().name("colo-hook").factory());
+    private final CountDownLatch listening = new CountDownLatch(1);
+    private volatile Status.@Nullable Hook last;
+
+    RoleHooks(NodeOptions options) {
+        this.options = options;
+    }
+
+    /// Lets hooks run. Until the export listens, a guest that a hook starts could not connect.
+    void enable() {
+        listening.countDown();
+    }
+
+    Status.@Nullable Hook last() {
+        return last;
+    }
+
+    /// Queues the hook for a role change, if there is one. It does not block.
+    void run(ReplicaState node, Action.RoleChanged change) {
+        String command = options.hooks.get(change.role());
+        if (command == null) {
+            return;
+        }
+        Map<String, String> environment = Map.of(
+                "LOCKSTEP_PAIR", options.name,
+                "LOCKSTEP_ROLE", change.role().name().toLowerCase(Locale.ROOT),
+                "LOCKSTEP_CAUSE", change.cause().label(),
+                "LOCKSTEP_REASON", change.reason(),
+                "LOCKSTEP_MODE", node.mode().label(),
+                "LOCKSTEP_EPOCH", Long.toString(node.epoch()),
+                "LOCKSTEP_EXPORT", options.export.toString(),
+                "LOCKSTEP_MONITOR", options.monitor.toString(),
+                "LOCKSTEP_PEER",
+                        options.peer == null ? "" : options.peer.monitor().toString());
+        runner.execute(() -> run(change.role() == Role.PRIMARY ? "on-promote" : "on-demote", command, environment));
+    }
+
+    private void run(String name, String command, Map<String, String> environment) {
+        try {
+            listening.await();
+            last = new Status.Hook(name, "running", null);
+            HookRunner.run(List.of("sh", "-c", command), environment, options.hookTimeout);
+            last = new Status.Hook(name, "succeeded", null);
+            LOG.info("{}: the {} hook succeeded", options.name, name);
+        } catch (IOException | RuntimeException e) {
+            last = new Status.Hook(name, "failed", e.getMessage());
+            LOG.warn("{}: the {} hook '{}' failed: {}", options.name, name, command, e.getMessage());
+        } catch (InterruptedException _) {
+            Thread.currentThread().interrupt();
+        }
+    }
+
+    /// Kills a hook that is running, and drops those that wait.
+    @Override
+    public void close() {
+        List<Runnable> _ = runner.shutdownNow();
+        runner.close();
+    }
+}

@@ -1,0 +1,105 @@
+package dev.lockstep.colo.node;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.graph.Abortable;
+import dev.lockstep.colo.Actor;
+import dev.lockstep.colo.machine.Event;
+import dev.lockstep.colo.machine.ReplicaState;
+import dev.lockstep.colo.primary.PairDevice;
+import java.nio.ByteBuffer;
+import java.util.List;
+import java.util.Set;
+import org.jspecify.annotations.Nullable;
+
+/// Holds a primary's reads while its peer may have been promoted, and reports failures of the write-intent
+/// bitmap as failures of the disk.
+final class ServingFilter extends FilterDevice implements Abortable {
+    private final PairDevice pair;
+    private final Actor actor;
+    private final long timeoutNanos;
+    private volatile @Nullable BlockException aborted;
+
+    /// @param timeoutNanos how long a read may be held
+    ServingFilter(PairDevice pair, Actor actor, long timeoutNanos) {
+        super(pair);
+        this.pair = pair;
+        this.actor = actor;
+        this.timeoutNanos = timeoutNanos;
+    }
+
+    // A valid lease at any time during a request shows that the disk had every write that was acknowledged before it.
+
+    @Override
+    public void read(long offset, ByteBuffer target) throws BlockException {
+        awaitLease();
+        child.read(offset, target);
+    }
+
+    @Override
+    public boolean readNow(long offset, ByteBuffer target) throws BlockException {
+        return mayRead(actor.node()) && child.readNow(offset, target);
+    }
+
+    @Override
+    public List<Extent> extents(long offset, long length) throws BlockException {
+        awaitLease();
+        return child.extents(offset, length);
+    }
+
+    @Override
+    public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+        try {
+            child.write(offset, source, flags);
+        } catch (BlockException e) {
+            throw reported(e);
+        }
+    }
+
+    @Override
+    public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
+        try {
+            child.zero(offset, length, flags);
+        } catch (BlockException e) {
+            throw reported(e);
+        }
+    }
+
+    /// The pair device never passes on a failure of the peer, so an I/O error comes from this host.
+    private BlockException reported(BlockException error) {
+        if (error.kind() == Kind.IO && aborted == null) {
+            actor.post(new Event.DiskFailed(error.getMessage(), false));
+        }
+        return error;
+    }
+
+    @Override
+    public void abort(BlockException cause) {
+        aborted = cause;
+        pair.abort(cause);
+    }
+
+    private static boolean mayRead(ReplicaState node) {
+        return node.mayRead(node.settings().arbitrated() ? System.nanoTime() : 0);
+    }
+
+    private void awaitLease() throws BlockException {
+        if (mayRead(actor.node())) {
+            return;
+        }
+        boolean valid = actor.await(node -> aborted != null || mayRead(node), timeoutNanos);
+        BlockException cause = aborted;
+        if (cause != null) {
+            throw cause.again();
+        }
+        if (!valid) {
+            throw new BlockException(
+                    Kind.TIMEOUT,
+                    "%s: the read was held because this node reaches neither its peer nor the arbiter"
+                            .formatted(description()));
+        }
+    }
+}

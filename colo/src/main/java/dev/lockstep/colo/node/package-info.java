@@ -1,0 +1,13 @@
+/// The runtime of one node of a pair, in either role.
+///
+/// [ReplicaNode] is the entry point, configured by [NodeOptions]. Its listeners, its monitor and its disks
+/// live as long as the process. `NodeExecutor` carries out the actions of the state machine on a `DataPath`,
+/// which is rebuilt when a primary is demoted or a disk grows:
+///
+///     client -> Volume -> block graph -> SecondaryStack -> ServingFilter -> PairDevice -> WatchedDisk -> disk
+///                  \                                                           \
+///                   forwarded to the primary                                    replicated to the secondary
+@NullMarked
+package dev.lockstep.colo.node;
+
+import org.jspecify.annotations.NullMarked;

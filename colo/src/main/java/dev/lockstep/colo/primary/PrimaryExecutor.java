@@ -1,0 +1,345 @@
+package dev.lockstep.colo.primary;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.quorum.QuorumEvent;
+import dev.lockstep.colo.PairNodes;
+import dev.lockstep.colo.Side;
+import dev.lockstep.colo.Status;
+import dev.lockstep.colo.link.Peer;
+import dev.lockstep.colo.machine.Acknowledgement;
+import dev.lockstep.colo.machine.Action;
+import dev.lockstep.colo.machine.Event;
+import dev.lockstep.colo.machine.Event.FailureSource;
+import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.ReplicaState;
+import dev.lockstep.colo.machine.State;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
+import java.time.Duration;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Consumer;
+import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Carries out a primary's actions on its [PairDevice] and on the guest's gate.
+///
+/// The actor calls [#installed] and [#carryOut]. Long actions run on virtual threads and end in events. An
+/// event about the remote child is posted only while that child is attached, under the lock that detaches
+/// it, so a session that has ended reports nothing.
+///
+/// @hidden
+public final class PrimaryExecutor implements PairListener, AutoCloseable {
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
+    private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(5);
+    private static final long WARN_INTERVAL_NANOS = 1_000_000_000L;
+
+    private final PairNodes nodes;
+    private final Gate guest;
+    private final Supplier<Peer> peer;
+    private final Duration ioTimeout;
+    private final Consumer<Event> post;
+    private final Consumer<QuorumEvent> reports;
+    private final PairDevice pair;
+    private final Pauses pauses = new Pauses();
+    private final AtomicLong warnedNanos = new AtomicLong(System.nanoTime() - WARN_INTERVAL_NANOS);
+
+    /// Guards: wanted, attached, copy.
+    private final ReentrantLock lock = new ReentrantLock();
+
+    /// The session whose remote child is attached or is to be.
+    private @Nullable Nonce wanted;
+
+    private @Nullable Attachment attached;
+    private @Nullable InitialSync copy;
+
+    /// Used only by the actor's thread.
+    private boolean guestShut;
+
+    /// The remote child of one session.
+    private record Attachment(Nonce session, Gate gate) {}
+
+    /// Creates the executor of a primary that has no session yet.
+    ///
+    /// @param local the disk, from which reads are served
+    /// @param guest the gate above the pair device, which only the state machine shuts
+    /// @param peer supplies the secondary's addresses when a session begins
+    /// @param ioTimeout how long a request may stay unanswered before the peer counts as lost
+    /// @param reports receives failures from any thread, and must not block
+    public PrimaryExecutor(
+            PairNodes nodes,
+            Gate local,
+            Lacking lacking,
+            Gate guest,
+            Supplier<Peer> peer,
+            Duration ioTimeout,
+            Consumer<Event> post,
+            Consumer<QuorumEvent> reports) {
+        this.nodes = nodes;
+        this.guest = guest;
+        this.peer = peer;
+        this.ioTimeout = ioTimeout;
+        this.post = post;
+        this.reports = reports;
+        this.pair = new PairDevice(local, lacking, this);
+    }
+
+    /// Returns the device that replicates the guest's writes.
+    public PairDevice pair() {
+        return pair;
+    }
+
+    /// Returns the progress of the resync, if one is running.
+    public Optional<Status.SyncProgress> progress() {
+        lock.lock();
+        try {
+            return Optional.ofNullable(copy).map(InitialSync::progress);
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    /// Returns how long the last checkpoint held the guest.
+    public Side.Pause lastPause() {
+        return pauses.last();
+    }
+
+    /// Applies the acknowledgement rule of a state.
+    public void installed(ReplicaState node) {
+        pair.permit(Acknowledgement.of(node));
+        if (node.state() == State.RUNNING) {
+            pair.copied();
+        }
+    }
+
+    /// Carries out an action, and returns false if it is not a primary's.
+    public boolean carryOut(Action action) {
+        switch (action) {
+            case Action.Flush(long ticket) -> inBackground(ticket, () -> endFlush(ticket, pair.flushNow()));
+            case Action.Drain drain -> inBackground(drain.ticket(), () -> drain(drain.ticket()));
+            case Action.Attach(long ticket, Nonce session) -> {
+                want(session);
+                inBackground(ticket, () -> attach(ticket, session));
+            }
+            case Action.ShutGuest() -> shutGuest();
+            case Action.OpenGuest() -> openGuest();
+            case Action.FailRemote(String reason) -> losePeer(reason).ifPresent(this::release);
+            case Action.StartCopy(boolean partial) -> startCopy(partial);
+            default -> {
+                return false;
+            }
+        }
+        return true;
+    }
+
+    @Override
+    public void peerFailed(Gate gate, Failure failure) {
+        reports.accept(failure.of(PairNodes.REMOTE));
+        lock.lock();
+        try {
+            if (attached != null && attached.gate() == gate) {
+                post.accept(new Event.RemoteFailed(reason(failure.cause())));
+            }
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    @Override
+    public void localFailed(Failure failure) {
+        long now = System.nanoTime();
+        long before = warnedNanos.get();
+        // At most once a second, because a guest retries thousands of times.
+        if (now - before >= WARN_INTERVAL_NANOS && warnedNanos.compareAndSet(before, now)) {
+            LOG.warn("the local disk failed a request of the guest: {}", reason(failure.cause()));
+        }
+        reports.accept(failure.of(PairNodes.LOCAL));
+        reports.accept(new QuorumEvent.Failure(nodes.pair(), failure.offset(), failure.length()));
+    }
+
+    /// Fails the requests that wait for a decision, and detaches the remote child.
+    @Override
+    public void close() {
+        String reason = "this node is no longer the primary";
+        pair.abort(new BlockException(Kind.GONE, reason));
+        losePeer(reason).ifPresent(remote -> {
+            nodes.unlink(remote);
+            nodes.detach(remote);
+        });
+    }
+
+    private void release(Gate remote) {
+        nodes.unlink(remote);
+        Thread.ofVirtual().name("colo-release").start(() -> nodes.detach(remote));
+    }
+
+    private interface Work {
+        void run() throws BlockException;
+    }
+
+    /// Runs work that posts its own outcome, and posts a failure if it throws.
+    private void inBackground(long ticket, Work work) {
+        Thread.ofVirtual().name("colo-action-" + ticket).start(() -> {
+            try {
+                work.run();
+            } catch (BlockException e) {
+                post.accept(new Event.Failed(ticket, FailureSource.LOCAL, reason(e)));
+            } catch (RuntimeException | Error e) {
+                LOG.error("internal error in action {}", ticket, e);
+                post.accept(new Event.Failed(ticket, FailureSource.LOCAL, e.toString()));
+            }
+        });
+    }
+
+    private void drain(long ticket) throws BlockException {
+        if (!guest.awaitQuiet()) {
+            post.accept(new Event.Failed(ticket, FailureSource.LOCAL, "the guest was resumed before it was drained"));
+            return;
+        }
+        pauses.quiet();
+        pair.reconcile();
+        PairDevice.FlushOutcome outcome = pair.flushNow();
+        pauses.flushed();
+        endFlush(ticket, outcome);
+    }
+
+    private void endFlush(long ticket, PairDevice.FlushOutcome outcome) {
+        if (outcome.peerFailure() != null) {
+            post.accept(new Event.Failed(ticket, FailureSource.REMOTE, reason(outcome.peerFailure())));
+        } else if (outcome.localFailure() != null) {
+            post.accept(new Event.Failed(ticket, FailureSource.LOCAL, reason(outcome.localFailure())));
+        } else {
+            post.accept(new Event.Done(ticket));
+        }
+    }
+
+    private void want(Nonce session) {
+        lock.lock();
+        try {
+            wanted = session;
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    private void attach(long ticket, Nonce session) {
+        try {
+            RemoteOptions options = peer.get().options(session.toString()).withDeadlines(CONNECT_TIMEOUT, ioTimeout);
+            attach(session, RemoteDevice.open(options, cause -> connectionLost(session, cause)));
+            endFlush(ticket, pair.flushNow());
+        } catch (BlockException e) {
+            post.accept(new Event.Failed(ticket, FailureSource.REMOTE, reason(e)));
+        }
+    }
+
+    private void attach(Nonce session, RemoteDevice device) throws BlockException {
+        lock.lock();
+        try {
+            if (session.equals(wanted) && device.failure() == null && device.size() >= pair.size()) {
+                Gate gate = nodes.attach(device);
+                attached = new Attachment(session, gate);
+                pair.attach(gate, false);
+                return;
+            }
+        } finally {
+            lock.unlock();
+        }
+        device.close();
+        throw new BlockException(
+                Kind.GONE,
+                device.size() >= pair.size()
+                        ? "the session ended before the secondary's disk was attached"
+                        : "%s has %d bytes, and this disk has %d"
+                                .formatted(device.description(), device.size(), pair.size()));
+    }
+
+    private void connectionLost(Nonce session, BlockException cause) {
+        lock.lock();
+        try {
+            if (attached != null && attached.session().equals(session)) {
+                pair.losePeer(cause);
+                post.accept(new Event.RemoteFailed(reason(cause)));
+            }
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    /// Fails the edge to the peer, and returns it if there was one.
+    private Optional<Gate> losePeer(String reason) {
+        lock.lock();
+        try {
+            wanted = null;
+            Optional<Gate> gone = Optional.ofNullable(attached).map(Attachment::gate);
+            attached = null;
+            if (copy != null) {
+                copy.cancel(reason);
+                copy = null;
+            }
+            pair.losePeer(new BlockException(Kind.GONE, reason));
+            pair.detach();
+            return gone;
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    private void startCopy(boolean partial) {
+        InitialSync sync = new InitialSync(pair, partial);
+        lock.lock();
+        try {
+            if (attached == null) {
+                return;
+            }
+            copy = sync;
+        } finally {
+            lock.unlock();
+        }
+        Thread.ofVirtual().name("colo-copy").start(() -> runCopy(sync));
+    }
+
+    private void runCopy(InitialSync sync) {
+        Event end;
+        try {
+            sync.run();
+            end = new Event.Copied();
+        } catch (BlockException | RuntimeException | Error e) {
+            end = new Event.RemoteFailed("the resync was interrupted: " + reason(e));
+        }
+        lock.lock();
+        try {
+            if (copy == sync) {
+                copy = null;
+                post.accept(end);
+            }
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    private void shutGuest() {
+        if (!guestShut) {
+            pauses.begin();
+            guest.shut();
+            guestShut = true;
+        }
+    }
+
+    private void openGuest() {
+        if (guestShut) {
+            guest.open();
+            guestShut = false;
+            pauses.end().ifPresent(pause -> LOG.info("{}", pause));
+        }
+    }
+
+    private static String reason(Throwable e) {
+        return Objects.requireNonNullElse(e.getMessage(), e.toString());
+    }
+}

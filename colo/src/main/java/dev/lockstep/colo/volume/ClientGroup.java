@@ -1,0 +1,130 @@
+package dev.lockstep.colo.volume;
+
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.colo.Actor;
+import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.Ownership;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicReference;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// The connections of one host that own the volume together. Once the group has lost ownership, their
+/// writes fail for as long as they stay connected.
+final class ClientGroup {
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
+    static final String REVOKED =
+            "another host has written to the volume and owns it now; only one host may write at a time";
+
+    private record Channel(Route route, Route.Writer writer) {}
+
+    private final Nonce id = Actor.nonce();
+
+    /// Lets one thread at a time open a channel, because each new channel fences the one before.
+    private final Semaphore opening = new Semaphore(1);
+
+    private final AtomicReference<@Nullable Channel> channel = new AtomicReference<>();
+    private final AtomicBoolean revoked = new AtomicBoolean();
+    private final AtomicBoolean reported = new AtomicBoolean();
+
+    /// The term in which the group became the owner; 0 before that.
+    private volatile long term;
+
+    boolean isRevoked() {
+        return revoked.get();
+    }
+
+    boolean isOwner() {
+        return term > 0 && !revoked.get();
+    }
+
+    /// Takes note of the primary's owner. While that is this group, the connections that are open join it,
+    /// so that one which has not written yet cannot take the volume back later.
+    void observe(Optional<Ownership> owner, long observedNanos, Set<VolumeClient> clients) {
+        if (owner.isEmpty() || term == 0) {
+            return;
+        }
+        if (owner.get().group().equals(id)) {
+            clients.forEach(client -> client.joinIfOpenAt(this, observedNanos));
+        } else if (owner.get().term() > term) {
+            revoked.set(true);
+        }
+    }
+
+    /// Returns the device for writes to a disk if a channel is open on a route; otherwise null. It does not block.
+    @Nullable
+    BlockDevice openWriter(Route route, int disk) {
+        Channel current = channel.get();
+        return current != null && current.route().equals(route) && !revoked.get()
+                ? current.writer().disks().get(disk)
+                : null;
+    }
+
+    /// Returns the device for writes to a disk, acquiring ownership first if necessary.
+    ///
+    /// @throws BlockException with the kind `DENIED` if the group has lost ownership
+    BlockDevice writer(Route route, int disk) throws BlockException {
+        BlockDevice open = openWriter(route, disk);
+        if (open != null) {
+            return open;
+        }
+        opening.acquireUninterruptibly();
+        try {
+            open = openWriter(route, disk);
+            return open != null ? open : acquire(route).disks().get(disk);
+        } finally {
+            opening.release();
+        }
+    }
+
+    /// Acquires the volume for a connection that has no group yet, and makes it a member.
+    void acquireFor(Route route, AtomicReference<@Nullable ClientGroup> membership) throws BlockException {
+        opening.acquireUninterruptibly();
+        try {
+            if (membership.get() == null) {
+                Route.Writer _ = acquire(route);
+                membership.compareAndSet(null, this);
+            }
+        } finally {
+            opening.release();
+        }
+    }
+
+    private Route.Writer acquire(Route route) throws BlockException {
+        if (revoked.get()) {
+            throw new BlockException(Kind.DENIED, REVOKED);
+        }
+        try {
+            Route.Writer writer = route.openWriter(id, term);
+            term = writer.term();
+            channel.set(new Channel(route, writer));
+            return writer;
+        } catch (BlockException e) {
+            if (e.kind() == Kind.DENIED) {
+                revoked.set(true);
+            }
+            throw e;
+        }
+    }
+
+    /// Logs the first write that fails for lack of ownership. NBD clients see only the error number.
+    void reportRevoked(String volume) {
+        if (reported.compareAndSet(false, true)) {
+            LOG.warn("{}: a write was rejected: {}", volume, REVOKED);
+        }
+    }
+
+    /// Forgets the channel that a device belongs to, so that the next write opens a new one.
+    void dropWriter(BlockDevice failed) {
+        Channel current = channel.get();
+        if (current != null && current.writer().disks().contains(failed)) {
+            channel.compareAndSet(current, null);
+        }
+    }
+}

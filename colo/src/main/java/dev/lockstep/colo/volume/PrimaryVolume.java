@@ -1,0 +1,368 @@
+package dev.lockstep.colo.volume;
+
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.RangeLock;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.colo.Actor;
+import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.Order;
+import dev.lockstep.colo.machine.Ownership;
+import dev.lockstep.colo.machine.ReplicaState;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.nbd.Export;
+import dev.lockstep.nbd.server.NbdServer;
+import java.io.Writer;
+import java.nio.ByteBuffer;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.RejectedExecutionException;
+import java.util.concurrent.Semaphore;
+import java.util.stream.IntStream;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// The volume on its primary: it serves the clients of this host directly and those of other hosts over NBD,
+/// and admits the writes of one channel at a time.
+///
+/// An instance lasts until the node is demoted or its disks are resized.
+///
+/// @hidden
+public final class PrimaryVolume implements Route, AutoCloseable {
+    /// The exports through which another host reads or writes.
+    ///
+    /// @param token the secret part of their names
+    /// @param generation the generation that the host knows the primary to be in
+    record Channel(Nonce token, Nonce generation, List<Export> exports) {}
+
+    /// The open write channel.
+    ///
+    /// @param remote its exports; null if it belongs to this host
+    private record OpenWriter(List<Gate> gates, @Nullable Channel remote) {}
+
+    private final String pair;
+    private final List<VolumeDisk> disks;
+    private final List<BlockDevice> ordered;
+    private final Actor actor;
+    private final NbdServer server;
+
+    /// Lets one thread at a time change the write channel.
+    private final Semaphore changingWriter = new Semaphore(1);
+
+    private volatile @Nullable OpenWriter writer;
+
+    /// Replaced with each generation, so that another host learns of a generation before any of its writes
+    /// is acknowledged in it.
+    private volatile Channel readers;
+
+    private volatile boolean closed;
+
+    /// @param server the `--listen` server, which asks [#export] for the exports of other hosts
+    public PrimaryVolume(String pair, List<VolumeDisk> disks, Actor actor, NbdServer server) {
+        this.pair = pair;
+        this.disks = disks;
+        this.actor = actor;
+        this.server = server;
+        ordered = disks.stream()
+                .<BlockDevice>map(disk -> new OrderedDisk(disk.device()))
+                .toList();
+        readers = channel(ordered, false);
+    }
+
+    private Nonce generation() {
+        return actor.node().durableIdentity().orElseThrow().generation();
+    }
+
+    /// Returns the token of the exports for reads.
+    Nonce token() {
+        return readers.token();
+    }
+
+    /// Follows the state machine into a new generation. Only the actor's thread calls this.
+    public void update() {
+        Channel before = readers;
+        if (!before.generation().equals(generation())) {
+            readers = channel(ordered, false);
+            hangUp(before);
+        }
+    }
+
+    private Channel channel(List<? extends BlockDevice> devices, boolean writable) {
+        Nonce token = Actor.nonce();
+        Nonce generation = generation();
+        List<Export> exports = IntStream.range(0, devices.size())
+                .mapToObj(disk -> new Export(
+                        "%s/%s/%d".formatted(pair, token, disk),
+                        new RemoteAccess(devices.get(disk), generation, writable)))
+                .toList();
+        return new Channel(token, generation, exports);
+    }
+
+    /// Returns the export of this name for another host, or null. It does not block.
+    public @Nullable Export export(String name) {
+        OpenWriter open = writer;
+        Channel remote = open == null ? null : open.remote();
+        return Stream.concat(readers.exports().stream(), remote == null ? Stream.empty() : remote.exports().stream())
+                .filter(export -> export.name().equals(name))
+                .findFirst()
+                .orElse(null);
+    }
+
+    /// Returns what another host needs to use the volume; null while the node holds requests.
+    VolumeProtocol.@Nullable Offer offer() {
+        ReplicaState node = actor.node();
+        Channel current = readers;
+        Identity identity = node.durableIdentity().orElseThrow();
+        if (closed
+                || node.role() != Role.PRIMARY
+                || node.holdsWrites()
+                || !identity.generation().equals(current.generation())) {
+            return null;
+        }
+        OpenWriter open = writer;
+        return new VolumeProtocol.Offer(
+                current.token(),
+                Optional.ofNullable(open == null ? null : open.remote()).map(Channel::token),
+                identity,
+                node.owner(),
+                disks.stream().map(VolumeDisk::describe).toList());
+    }
+
+    @Override
+    public BlockDevice reader(int disk) {
+        return ordered.get(disk);
+    }
+
+    @Override
+    public Writer openWriter(Nonce group, long heldTerm) throws BlockException {
+        return open(group, heldTerm, false).writer();
+    }
+
+    /// A new write channel, and the token of its exports if it is for another host.
+    record Opened(Writer writer, @Nullable Nonce token) {}
+
+    Opened open(Nonce group, long heldTerm, boolean remote) throws BlockException {
+        changingWriter.acquireUninterruptibly();
+        try {
+            long term = acquire(group, heldTerm);
+            OpenWriter before = writer;
+            if (before != null) {
+                fence(before);
+                before.gates().forEach(Gate::drain);
+            }
+            List<Gate> gates = ordered.stream().map(Gate::new).toList();
+            Channel channel = remote ? channel(gates, true) : null;
+            writer = new OpenWriter(gates, channel);
+            requireGeneration(readers.generation());
+            return new Opened(new Writer(term, gates), channel == null ? null : channel.token());
+        } finally {
+            changingWriter.release();
+        }
+    }
+
+    private long acquire(Nonce group, long heldTerm) throws BlockException {
+        Optional<String> refusal;
+        try {
+            refusal = closed
+                    ? Optional.of("this node does not serve the volume")
+                    : actor.ask(new Order.Acquire(group, heldTerm));
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+            throw new BlockException(Kind.GONE, "interrupted while acquiring the volume", e);
+        }
+        Optional<Ownership> owner = actor.node().owner();
+        if (refusal.isEmpty() && owner.filter(it -> it.group().equals(group)).isPresent()) {
+            return owner.get().term();
+        }
+        boolean revoked = heldTerm > 0
+                && owner.filter(it -> !it.group().equals(group) && it.term() >= heldTerm)
+                        .isPresent();
+        throw new BlockException(
+                revoked ? Kind.DENIED : Kind.GONE,
+                revoked ? ClientGroup.REVOKED : refusal.orElse("the owner has changed"));
+    }
+
+    private void fence(OpenWriter open) {
+        open.gates().forEach(gate -> gate.fail(new BlockException(Kind.GONE, "another write channel has been opened")));
+        if (open.remote() != null) {
+            hangUp(open.remote());
+        }
+    }
+
+    private void hangUp(Channel channel) {
+        Thread.ofVirtual().name("colo-hang-up").start(() -> {
+            try {
+                for (Export export : channel.exports()) {
+                    server.hangUp(export);
+                }
+            } catch (InterruptedException | RejectedExecutionException _) {
+                // The server is closing, which ends the connections too.
+            }
+        });
+    }
+
+    private void requireGeneration(Nonce known) throws BlockException {
+        if (closed || !generation().equals(known)) {
+            throw new BlockException(Kind.GONE, "the primary has begun another generation");
+        }
+    }
+
+    @Override
+    public boolean isLocal() {
+        return true;
+    }
+
+    @Override
+    public boolean confirmsFailure(BlockDevice device) {
+        return !closed && !(device instanceof Gate gate && gate.failure() != null);
+    }
+
+    /// Ends the channels of all hosts. It does not block.
+    @Override
+    public void close() {
+        closed = true;
+        hangUp(readers);
+        OpenWriter open = writer;
+        if (open != null) {
+            fence(open);
+        }
+    }
+
+    private interface Request {
+        void run() throws BlockException;
+    }
+
+    /// A disk on which a read waits for overlapping writes, and whose errors wait for the state machine's reaction.
+    private final class OrderedDisk extends FilterDevice {
+        private final RangeLock ranges = new RangeLock();
+
+        OrderedDisk(Gate disk) {
+            super(disk);
+        }
+
+        @Override
+        public void read(long offset, ByteBuffer target) throws BlockException {
+            try (var _ = ranges.shared(offset, target.remaining())) {
+                run(() -> child.read(offset, target));
+            }
+        }
+
+        @Override
+        public boolean readNow(long offset, ByteBuffer target) {
+            int position = target.position();
+            try (RangeLock.Hold hold = ranges.tryShared(offset, target.remaining())) {
+                return hold != null && child.readNow(offset, target);
+            } catch (BlockException _) {
+                target.position(position);
+                return false;
+            }
+        }
+
+        @Override
+        public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+            change(offset, source.remaining(), () -> child.write(offset, source, flags));
+        }
+
+        /// An event loop cannot wait for a role change, so a failure is left to the blocking call.
+        @Override
+        public boolean writeNow(long offset, ByteBuffer source) {
+            int position = source.position();
+            try (RangeLock.Hold hold = ranges.tryExclusive(offset, source.remaining())) {
+                return hold != null && child.writeNow(offset, source);
+            } catch (BlockException _) {
+                source.position(position);
+                return false;
+            }
+        }
+
+        @Override
+        public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
+            change(offset, length, () -> child.zero(offset, length, flags));
+        }
+
+        @Override
+        public void discard(long offset, long length) throws BlockException {
+            change(offset, length, () -> child.discard(offset, length));
+        }
+
+        @Override
+        public void flush() throws BlockException {
+            run(child::flush);
+        }
+
+        @Override
+        public List<Extent> extents(long offset, long length) throws BlockException {
+            List<Extent> extents = new ArrayList<>();
+            run(() -> extents.addAll(child.extents(offset, length)));
+            return extents;
+        }
+
+        private void change(long offset, long length, Request request) throws BlockException {
+            try (var _ = ranges.exclusive(offset, length)) {
+                run(request);
+            }
+        }
+
+        private void run(Request request) throws BlockException {
+            try {
+                request.run();
+            } catch (BlockException e) {
+                // A disk failure has been posted by now. If it demotes the node, this volume is closed after the wait.
+                actor.awaitHandled();
+                throw e;
+            }
+        }
+    }
+
+    /// A disk as another host uses it. A write that completes in a generation which that host does not know
+    /// is reported as failed, and the host sends it again after it has learned of the generation.
+    private final class RemoteAccess extends FilterDevice {
+        private final Nonce generation;
+        private final boolean writable;
+
+        RemoteAccess(BlockDevice disk, Nonce generation, boolean writable) {
+            super(disk);
+            this.generation = generation;
+            this.writable = writable;
+        }
+
+        @Override
+        public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+            change(() -> child.write(offset, source, flags));
+        }
+
+        @Override
+        public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
+            boolean written = writable && child.writeNow(offset, source);
+            if (written) {
+                requireGeneration(generation);
+            }
+            return written;
+        }
+
+        @Override
+        public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
+            change(() -> child.zero(offset, length, flags));
+        }
+
+        @Override
+        public void discard(long offset, long length) throws BlockException {
+            change(() -> child.discard(offset, length));
+        }
+
+        private void change(Request request) throws BlockException {
+            if (!writable) {
+                throw new BlockException(Kind.READ_ONLY, "this channel is for reads; acquire the volume to write");
+            }
+            request.run();
+            requireGeneration(generation);
+        }
+    }
+}

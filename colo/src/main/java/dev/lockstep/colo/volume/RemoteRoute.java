@@ -1,0 +1,220 @@
+package dev.lockstep.colo.volume;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.colo.LinkJson;
+import dev.lockstep.colo.link.Peer;
+import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpClient;
+import java.io.IOException;
+import java.io.Writer;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.Iterator;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Semaphore;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// A route to the primary on another host. It connects on demand, with one NBD connection per disk for
+/// reads and one for writes.
+final class RemoteRoute implements Route, AutoCloseable {
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
+    private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(3);
+
+    /// How long the primary may take to drain the previous writer, or to switch over.
+    private static final Duration COMMAND_TIMEOUT = Duration.ofSeconds(30);
+
+    /// After this time a request is sent again on a new connection, even if the primary's monitor answers.
+    private static final Duration REQUEST_TIMEOUT = Duration.ofSeconds(30);
+
+    private final Forwarder.Candidate node;
+    private final VolumeProtocol.Offer offer;
+    private final boolean takesPrimaryRole;
+
+    /// Lets one thread at a time connect for reads.
+    private final Semaphore connecting = new Semaphore(1);
+
+    private final Map<Integer, Gate> readers = new ConcurrentHashMap<>();
+
+    /// The token of each connection for writes.
+    private final Map<Gate, Nonce> writers = new ConcurrentHashMap<>();
+
+    private final Set<QmpClient> commands = ConcurrentHashMap.newKeySet();
+    private volatile boolean closed;
+
+    RemoteRoute(Forwarder.Candidate node, VolumeProtocol.Offer offer, boolean takesPrimaryRole) {
+        this.node = node;
+        this.offer = offer;
+        this.takesPrimaryRole = takesPrimaryRole;
+    }
+
+    Peer peer() {
+        return node.peer;
+    }
+
+    Nonce token() {
+        return offer.token();
+    }
+
+    Identity identity() {
+        return offer.identity();
+    }
+
+    @Override
+    public boolean isLocal() {
+        return false;
+    }
+
+    @Override
+    public BlockDevice reader(int disk) throws BlockException {
+        Gate open = readers.get(disk);
+        if (open != null && !isLost(open)) {
+            return open;
+        }
+        connecting.acquireUninterruptibly();
+        try {
+            open = readers.get(disk);
+            if (open == null || isLost(open)) {
+                if (open != null) {
+                    release(open);
+                }
+                open = connect(offer.token(), disk);
+                readers.put(disk, open);
+                requireOpen();
+            }
+            return open;
+        } finally {
+            connecting.release();
+        }
+    }
+
+    @Override
+    public Writer openWriter(Nonce group, long heldTerm) throws BlockException {
+        releaseAll(writers.keySet());
+        try {
+            ObjectNode arguments = Json.object()
+                    .put("token", offer.token().toString())
+                    .put("group", group.toString())
+                    .put("term", heldTerm);
+            JsonNode reply = execute(VolumeProtocol.ACQUIRE, arguments);
+            if (reply.path("revoked").asBoolean()) {
+                throw new BlockException(Kind.DENIED, ClientGroup.REVOKED);
+            }
+            Nonce token = LinkJson.nonce(reply, "write-token");
+            List<Gate> disks = new ArrayList<>();
+            for (int disk = 0; disk < offer.disks().size(); disk++) {
+                disks.add(connect(token, disk));
+                writers.put(disks.getLast(), token);
+            }
+            requireOpen();
+            // Only a new owner moves the role, so that an operator's later switchover stays in effect.
+            if (takesPrimaryRole && heldTerm == 0) {
+                Thread.ofVirtual().name("colo-follow-writer").start(this::requestSwitchover);
+            }
+            return new Writer(LinkJson.integer(reply, "term"), disks);
+        } catch (BlockException e) {
+            throw e;
+        } catch (IOException | InterruptedException e) {
+            throw new BlockException(
+                    Kind.GONE, "cannot acquire the volume at %s: %s".formatted(peer().monitor(), e.getMessage()), e);
+        }
+    }
+
+    /// Runs a command on a connection of its own, which the end of the route closes.
+    private JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException {
+        requireOpen();
+        try (QmpClient client = peer().connect(CONNECT_TIMEOUT, new QmpClient.Listener() {})) {
+            commands.add(client);
+            try {
+                requireOpen();
+                return client.execute(command, arguments, COMMAND_TIMEOUT);
+            } finally {
+                commands.remove(client);
+            }
+        }
+    }
+
+    private void requestSwitchover() {
+        try (QmpClient client = peer().connect(CONNECT_TIMEOUT, new QmpClient.Listener() {})) {
+            JsonNode _ = client.execute("colo-switchover", Json.object(), COMMAND_TIMEOUT);
+        } catch (IOException | InterruptedException e) {
+            LOG.warn(
+                    "the primary role did not follow the writer to this host: {}; requests stay forwarded",
+                    e.getMessage());
+        }
+    }
+
+    private Gate connect(Nonce token, int disk) throws BlockException {
+        requireOpen();
+        try {
+            return new Gate(RemoteDevice.open(
+                    peer().options(token + "/" + disk).withDeadlines(CONNECT_TIMEOUT, REQUEST_TIMEOUT)));
+        } catch (BlockException e) {
+            throw new BlockException(Kind.GONE, e.getMessage(), e);
+        }
+    }
+
+    private void requireOpen() throws BlockException {
+        if (closed) {
+            close();
+            throw new BlockException(Kind.GONE, "%s is no longer the primary".formatted(peer().monitor()));
+        }
+    }
+
+    private static boolean isLost(Gate connection) {
+        return connection.failure() != null || ((RemoteDevice) connection.device()).failure() != null;
+    }
+
+    /// An error is the primary's answer if the connection is intact and the primary still offers its export.
+    @Override
+    public boolean confirmsFailure(BlockDevice device) {
+        Gate connection = (Gate) device;
+        if (closed || isLost(connection)) {
+            return false;
+        }
+        Nonce writeToken = writers.get(connection);
+        return node.pollNow()
+                        .filter(now -> now.token().equals(offer.token()))
+                        .filter(now -> writeToken == null || now.writeToken().equals(Optional.of(writeToken)))
+                        .isPresent()
+                && !isLost(connection);
+    }
+
+    private static void releaseAll(Collection<Gate> connections) {
+        for (Iterator<Gate> each = connections.iterator(); each.hasNext(); ) {
+            release(each.next());
+            each.remove();
+        }
+    }
+
+    /// Fails a connection's requests, and closes it in the background when they have ended.
+    private static void release(Gate connection) {
+        connection.fail(new BlockException(Kind.GONE, "the connection to the primary was closed"));
+        Thread.ofVirtual().name("colo-release").start(() -> {
+            connection.drain();
+            ((RemoteDevice) connection.device()).close();
+        });
+    }
+
+    /// Fails all requests. It does not block.
+    @Override
+    public void close() {
+        closed = true;
+        releaseAll(readers.values());
+        releaseAll(writers.keySet());
+        commands.forEach(QmpClient::close);
+    }
+}

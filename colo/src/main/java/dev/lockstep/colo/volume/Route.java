@@ -1,0 +1,33 @@
+package dev.lockstep.colo.volume;
+
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.colo.machine.Nonce;
+import java.util.List;
+
+/// A way to the primary's disks, valid until that primary stops serving or cannot be reached.
+///
+/// @hidden
+public interface Route {
+    /// A channel on which one client group writes.
+    ///
+    /// @param disks a device for each disk, which fails once another channel has been opened
+    record Writer(long term, List<? extends BlockDevice> disks) {}
+
+    /// Returns a device for the reads, flushes and block status of a disk. It may block to connect.
+    BlockDevice reader(int disk) throws BlockException;
+
+    /// Makes a group the owner, and opens a channel for it after all earlier channels are fenced and drained.
+    ///
+    /// @param heldTerm the term in which the group has been the owner; 0 if it never was
+    /// @throws BlockException with the kind `DENIED` if the group has lost ownership
+    Writer openWriter(Nonce group, long heldTerm) throws BlockException;
+
+    /// Whether requests may be tried without blocking, because the disks are on this host.
+    boolean isLocal();
+
+    /// Whether the error of a request is the primary's answer. Otherwise the request is sent again. It may block.
+    ///
+    /// @param device the device of this route that failed
+    boolean confirmsFailure(BlockDevice device);
+}

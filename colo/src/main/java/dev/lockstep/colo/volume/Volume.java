@@ -1,0 +1,289 @@
+package dev.lockstep.colo.volume;
+
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.RangeLock;
+import dev.lockstep.colo.Signal;
+import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.Ownership;
+import dev.lockstep.nbd.Export;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Supplier;
+import java.util.stream.IntStream;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// The disks of a pair as the clients of one host use them, wherever the primary is.
+///
+/// A request that finds no route, or whose route ends, waits for the next route and is sent again. It fails
+/// when the time-out expires, or when the new primary lacks writes that this host's clients were told are
+/// complete. All methods are thread-safe.
+///
+/// @hidden
+public final class Volume implements AutoCloseable {
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
+
+    /// The pause before a request is sent again on the route that has just failed it.
+    private static final long RETRY_NANOS = TimeUnit.MILLISECONDS.toNanos(20);
+
+    /// A request on a route.
+    interface Request {
+        void run(BlockDevice device) throws BlockException;
+    }
+
+    private final long timeoutNanos;
+    private final ClientServer server;
+    private final Supplier<@Nullable String> waitingFor;
+    private final Runnable exportsChanged;
+    private final Signal routeChanged = new Signal();
+    private final AtomicInteger waiting = new AtomicInteger();
+    private final Set<VolumeClient> clients = ConcurrentHashMap.newKeySet();
+    private final Map<String, RangeLock> writeOrder = new ConcurrentHashMap<>();
+
+    /// Guards: changes of route, history, disks and group. It is never held across I/O.
+    private final ReentrantLock lock = new ReentrantLock();
+
+    private volatile @Nullable Route route;
+    private volatile List<VolumeDisk.Description> disks = List.of();
+
+    /// The history of the last primary that a route led to.
+    private @Nullable Identity history;
+
+    /// The connections that own the volume or are about to acquire it; null if there are none.
+    private volatile @Nullable ClientGroup group;
+
+    private volatile Runnable demand = () -> {};
+    private volatile boolean closed;
+
+    /// @param timeoutNanos how long a request waits for a route
+    /// @param waitingFor describes what keeps the volume from serving, for error messages
+    /// @param exportsChanged runs after the server has been given new exports
+    public Volume(
+            ClientServer server, long timeoutNanos, Supplier<@Nullable String> waitingFor, Runnable exportsChanged) {
+        this.server = server;
+        this.timeoutNanos = timeoutNanos;
+        this.waitingFor = waitingFor;
+        this.exportsChanged = exportsChanged;
+    }
+
+    /// Sets the disks that new clients see. Connected clients keep the size that they were given.
+    public void offer(List<VolumeDisk.Description> described) {
+        lock.lock();
+        try {
+            if (!described.equals(disks)) {
+                disks = List.copyOf(described);
+                server.offer(
+                        IntStream.range(0, described.size())
+                                .mapToObj(this::export)
+                                .toList(),
+                        this::connect);
+            }
+            exportsChanged.run();
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    private Export export(int disk) {
+        Export fresh = new Export(disks.get(disk).name(), new VolumeClient(this, disk, disks.get(disk)));
+        return server.list().stream()
+                .filter(old -> old.name().equals(fresh.name()))
+                .findFirst()
+                .map(old ->
+                        new Export(fresh.name(), "", fresh.root(), false, 1, false, fresh.contexts(), old.statistics()))
+                .orElse(fresh);
+    }
+
+    private VolumeClient connect(Export export) {
+        VolumeClient client = ((VolumeClient) export.root().device()).forConnection();
+        clients.add(client);
+        return client;
+    }
+
+    void disconnected(VolumeClient client) {
+        clients.remove(client);
+    }
+
+    /// Sends requests along a route from now on.
+    ///
+    /// @param identity the history of the primary that it leads to
+    /// @param owner the volume's owner there
+    /// @param observedNanos a time at which, or after which, the primary had that owner
+    public void useRoute(Route next, Identity identity, Optional<Ownership> owner, long observedNanos) {
+        lock.lock();
+        try {
+            if (history != null
+                    && !history.generation().equals(identity.generation())
+                    && !identity.keepsWritesOf(history)) {
+                disconnectClients("the new primary may lack writes that were acknowledged");
+            }
+            history = identity;
+            ClientGroup current = group;
+            if (current != null) {
+                current.observe(owner, observedNanos, clients);
+            }
+            if (next.equals(route)) {
+                return;
+            }
+            route = next;
+        } finally {
+            lock.unlock();
+        }
+        routeChanged.signal();
+    }
+
+    /// Whether a primary's history is older than that of the last route, so that it has been replaced.
+    boolean isSuperseded(Identity identity) {
+        lock.lock();
+        try {
+            return history != null && history.descendsFrom(identity);
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    /// Makes requests wait, if this route is the current one.
+    public void endRoute(Route ended) {
+        lock.lock();
+        try {
+            if (ended.equals(route)) {
+                route = null;
+            }
+        } finally {
+            lock.unlock();
+        }
+        routeChanged.signal();
+    }
+
+    /// Closes the connections of all clients, and fails their requests.
+    void disconnectClients(String reason) {
+        if (!clients.isEmpty()) {
+            LOG.warn("disconnecting the clients of the volume: {}", reason);
+            server.disconnectAll();
+            clients.forEach(VolumeClient::close);
+            routeChanged.signal();
+        }
+    }
+
+    /// Sets what runs, without blocking, when a request begins to wait for a route.
+    void onDemand(Runnable action) {
+        demand = action;
+    }
+
+    boolean hasClients() {
+        return !clients.isEmpty();
+    }
+
+    /// Returns how many requests wait for a route.
+    public int waiting() {
+        return waiting.get();
+    }
+
+    /// Whether clients of this host own the volume.
+    public boolean isOwner() {
+        ClientGroup current = group;
+        return current != null && current.isOwner();
+    }
+
+    /// Returns the lock that orders the writes of this host to a disk.
+    RangeLock writeOrder(String disk) {
+        return writeOrder.computeIfAbsent(disk, _ -> new RangeLock());
+    }
+
+    /// Returns the route if it leads to this host's disks; otherwise null.
+    @Nullable
+    Route localRoute() {
+        Route current = route;
+        return current != null && current.isLocal() ? current : null;
+    }
+
+    /// Returns the group for a connection's first write: the one that is writing, or a new one.
+    ClientGroup join() {
+        lock.lock();
+        try {
+            ClientGroup current = group;
+            if (current == null || current.isRevoked()) {
+                current = new ClientGroup();
+                group = current;
+            }
+            return current;
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    /// Carries out a request, on as many routes as it takes.
+    ///
+    /// @param write whether it changes the disk, and so needs ownership
+    void execute(VolumeClient client, boolean write, Request request) throws BlockException {
+        long begin = System.nanoTime();
+        while (true) {
+            Route current = awaitRoute(client, begin);
+            BlockDevice device = null;
+            try {
+                device = write ? client.writer(current) : current.reader(client.disk());
+                request.run(device);
+                return;
+            } catch (BlockException e) {
+                if (device == null ? e.kind() == Kind.DENIED : current.confirmsFailure(device)) {
+                    throw e;
+                }
+                if (write && device != null) {
+                    client.dropWriter(device);
+                }
+                LOG.debug("{}: a request is sent again: {}", client.description(), e.getMessage());
+                pause(current);
+            }
+        }
+    }
+
+    private void pause(Route failed) {
+        waiting.incrementAndGet();
+        demand.run();
+        boolean _ = routeChanged.await(() -> !failed.equals(route), RETRY_NANOS);
+        waiting.decrementAndGet();
+    }
+
+    private Route awaitRoute(VolumeClient client, long beginNanos) throws BlockException {
+        while (true) {
+            Route current = route;
+            if (closed || client.isClosed()) {
+                throw new BlockException(Kind.GONE, "%s: the client was disconnected".formatted(client.description()));
+            }
+            long left = timeoutNanos - (System.nanoTime() - beginNanos);
+            if (left <= 0) {
+                throw new BlockException(
+                        Kind.TIMEOUT,
+                        "%s: no node could serve the request for %d s; it waited for %s"
+                                .formatted(
+                                        client.description(),
+                                        TimeUnit.NANOSECONDS.toSeconds(timeoutNanos),
+                                        Objects.requireNonNullElse(waitingFor.get(), "the primary")));
+            }
+            if (current != null) {
+                return current;
+            }
+            waiting.incrementAndGet();
+            demand.run();
+            boolean _ = routeChanged.await(() -> route != null || closed || client.isClosed(), left);
+            waiting.decrementAndGet();
+        }
+    }
+
+    /// Fails the requests that wait, and all later ones.
+    @Override
+    public void close() {
+        closed = true;
+        routeChanged.signal();
+    }
+}

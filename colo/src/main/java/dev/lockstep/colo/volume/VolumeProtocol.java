@@ -1,0 +1,150 @@
+package dev.lockstep.colo.volume;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.colo.LinkJson;
+import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.Ownership;
+import dev.lockstep.control.command.Argument;
+import dev.lockstep.control.command.Command;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.TimeUnit;
+import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
+
+/// The monitor commands with which another host finds the primary and acquires the volume. The data then
+/// travels over NBD, to the exports `PAIR/TOKEN/DISK` of the primary's `--listen` address.
+///
+/// @hidden
+public final class VolumeProtocol {
+    static final String QUERY = "colo-query-volume";
+    static final String ACQUIRE = "colo-acquire-volume";
+
+    /// How long a host counts as having clients after its last query.
+    private static final long CLIENTS_NANOS = TimeUnit.SECONDS.toNanos(2);
+
+    /// What a primary offers.
+    ///
+    /// @param token names the exports for reads; it changes with the generation, and when the disks are resized
+    /// @param writeToken names the exports of the open write channel, if another host has it
+    record Offer(
+            Nonce token,
+            Optional<Nonce> writeToken,
+            Identity identity,
+            Optional<Ownership> owner,
+            List<VolumeDisk.Description> disks) {}
+
+    private record Query(
+            @Argument("Whether the host that asks has clients.")
+            boolean clients) {}
+
+    private record Acquire(
+            @Argument("The `token` from `colo-query-volume`.")
+            String token,
+
+            @Argument("The client group that wants to write.")
+            String group,
+
+            @Argument("The term in which the group has been the owner, or 0.")
+            long term) {}
+
+    private final String pair;
+    private final Supplier<@Nullable PrimaryVolume> primary;
+    private volatile long clientsSeenNanos = System.nanoTime() - CLIENTS_NANOS;
+
+    /// @param primary supplies the node's volume, or null while the node is not a serving primary
+    public VolumeProtocol(String pair, Supplier<@Nullable PrimaryVolume> primary) {
+        this.pair = pair;
+        this.primary = primary;
+    }
+
+    /// Whether another host that has clients is watching this node.
+    public boolean hasRemoteClients() {
+        return System.nanoTime() - clientsSeenNanos < CLIENTS_NANOS;
+    }
+
+    public List<Command<?>> commands() {
+        return List.of(
+                new Command<>(
+                        QUERY,
+                        "Between hosts: returns whether this node serves the volume, and the names of its exports.",
+                        Query.class,
+                        this::query),
+                new Command<>(
+                        ACQUIRE,
+                        "Between hosts: makes a client group the only writer, and returns the name of its exports.",
+                        Acquire.class,
+                        this::acquire));
+    }
+
+    private JsonNode query(Query query) {
+        if (query.clients()) {
+            clientsSeenNanos = System.nanoTime();
+        }
+        PrimaryVolume volume = primary.get();
+        Offer offer = volume == null ? null : volume.offer();
+        ObjectNode json = Json.object().put("pair", pair).put("serving", offer != null);
+        if (offer != null) {
+            json.put("token", offer.token().toString()).set("identity", LinkJson.encode(offer.identity()));
+            offer.writeToken().ifPresent(token -> json.put("write-token", token.toString()));
+            offer.owner().ifPresent(owner -> json.set("owner", LinkJson.encode(owner)));
+            ArrayNode disks = json.putArray("disks");
+            offer.disks()
+                    .forEach(disk -> disks.addObject()
+                            .put("name", disk.name())
+                            .put("size", disk.sizeBytes())
+                            .put("block-size", disk.preferredBlockBytes()));
+        }
+        return json;
+    }
+
+    private JsonNode acquire(Acquire request) throws IOException {
+        PrimaryVolume volume = primary.get();
+        Offer offer = volume == null ? null : volume.offer();
+        if (volume == null || offer == null || !offer.token().equals(Nonce.parse(request.token()))) {
+            throw new QmpException("this node does not serve the volume under that token");
+        }
+        try {
+            PrimaryVolume.Opened opened = volume.open(Nonce.parse(request.group()), request.term(), true);
+            if (!offer.token().equals(volume.token())) {
+                throw new QmpException("the primary has begun another generation");
+            }
+            return Json.object().put("term", opened.writer().term()).put("write-token", String.valueOf(opened.token()));
+        } catch (BlockException e) {
+            if (e.kind() == BlockException.Kind.DENIED) {
+                return Json.object().put("revoked", true);
+            }
+            throw e;
+        }
+    }
+
+    /// Reads the return value of `colo-query-volume`; empty if the node does not serve.
+    static Optional<Offer> decodeOffer(JsonNode json) throws QmpException {
+        if (!json.path("serving").asBoolean()) {
+            return Optional.empty();
+        }
+        List<VolumeDisk.Description> disks = new ArrayList<>();
+        for (JsonNode disk : LinkJson.member(json, "disks")) {
+            long size = LinkJson.integer(disk, "size");
+            long block = LinkJson.integer(disk, "block-size");
+            if (size < 0 || block < 1 || block > Integer.MAX_VALUE || Long.bitCount(block) != 1) {
+                throw new QmpException("this disk is impossible: " + disk);
+            }
+            disks.add(new VolumeDisk.Description(LinkJson.member(disk, "name").asText(), size, (int) block));
+        }
+        return Optional.of(new Offer(
+                LinkJson.nonce(json, "token"),
+                json.has("write-token") ? Optional.of(LinkJson.nonce(json, "write-token")) : Optional.empty(),
+                LinkJson.identity(LinkJson.member(json, "identity")),
+                LinkJson.ownership(json.get("owner")),
+                disks));
+    }
+}

@@ -1,0 +1,275 @@
+package dev.lockstep.colo.machine;
+
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// Clients on three hosts that use the volume through either node, and the check of what they see.
+///
+/// Ownership and the read lease are the real state machine's. The forwarder is modelled: a request may be
+/// delayed for any time, its reply may be lost, and a client may give up its channel at any moment, acquire
+/// the volume again and resend. A host has one request outstanding.
+final class Clients {
+    private static final long NEVER = Long.MAX_VALUE;
+    private static final int HOSTS = 3;
+
+    /// A read or a write, from its invocation to its response. Times count moves.
+    private static final class Request {
+        final int block;
+        final boolean write;
+        final long begin;
+        int value;
+        long end = NEVER;
+
+        Request(int block, boolean write, int value, long begin) {
+            this.block = block;
+            this.write = write;
+            this.value = value;
+            this.begin = begin;
+        }
+    }
+
+    /// A write channel on one data path of a node.
+    private record Channel(Host node, int pathNumber, long id) {}
+
+    /// A request on its way to a node. A read has no channel.
+    private record Packet(
+            Client client,
+            Request request,
+            Host node,
+            @Nullable Channel channel) {}
+
+    private static final class Client {
+        Nonce group = new Nonce(0, 0);
+        long term;
+        long acquisition;
+
+        @Nullable
+        Request request;
+
+        @Nullable
+        Channel channel;
+    }
+
+    /// The writes that were sent again, and those that were rejected for lack of ownership.
+    int resent;
+
+    int revoked;
+
+    private final World world;
+    private final List<Client> clients = new ArrayList<>();
+    private final List<Request> history = new ArrayList<>();
+    private final List<Packet> packets = new ArrayList<>();
+    private final Map<Host.Write, Packet> executing = new HashMap<>();
+    private final Map<Host, Channel> channels = new HashMap<>();
+    private final List<Runnable> grants = new ArrayList<>();
+    /// The disks hold a stamp that increases with each execution of a write, which the other rules rely on.
+    private final Map<Integer, Integer> valueOfStamp = new HashMap<>();
+
+    private long time;
+
+    /// The highest term in which a write has been acknowledged, and the time of its first acknowledgement.
+    private long ownerTerm;
+
+    private long ownerSince;
+
+    /// The highest term that has been granted.
+    private long grantedTerm;
+
+    /// Whether both nodes have lost their memory of the owner, after which ownership is not guaranteed.
+    private boolean ownerForgotten;
+
+    Clients(World world) {
+        this.world = world;
+    }
+
+    boolean areActive() {
+        return !clients.isEmpty();
+    }
+
+    void start() {
+        for (int host = 0; host < HOSTS; host++) {
+            clients.add(new Client());
+            clients.getLast().group = world.nonce();
+        }
+    }
+
+    void move(Moves play) {
+        ownerForgotten |= grantedTerm > 0 && Stream.of(world.a, world.b).noneMatch(this::remembersOwner);
+        if (ownerForgotten) {
+            return;
+        }
+        time++;
+        Client client = clients.get(world.random.nextInt(HOSTS));
+        int dice = world.random.nextInt(10);
+        if (dice < 4 && !packets.isEmpty()) {
+            deliver(play, world.random.nextInt(packets.size()));
+        } else if (dice < 6 && !grants.isEmpty()) {
+            grants.removeFirst().run();
+        } else if (client.request == null) {
+            // The first host writes most, so that ownership does not move with every write.
+            boolean write = world.chance(client.equals(clients.getFirst()) ? 70 : 10);
+            client.request = new Request(world.random.nextInt(Host.BLOCKS), write, write ? world.value() : 0, time);
+            history.add(client.request);
+            send(client, client.request);
+        } else if (world.chance(15)) {
+            client.channel = null;
+            resent += client.request.write ? 1 : 0;
+            send(client, client.request);
+        }
+    }
+
+    /// Whether a node that can still become the primary knows the last owner.
+    private boolean remembersOwner(Host node) {
+        boolean eligible = node.is(Role.PRIMARY) || !world.peer(node).is(Role.PRIMARY);
+        return node.isUp() && eligible && Ownership.termOf(node.up().owner()) >= grantedTerm;
+    }
+
+    private void send(Client client, Request request) {
+        Host node = world.chance(50) ? world.a : world.b;
+        if (!request.write) {
+            packets.add(new Packet(client, request, node, null));
+        } else if (client.channel != null) {
+            packets.add(new Packet(client, request, client.channel.node(), client.channel));
+        } else if (node.is(Role.PRIMARY)) {
+            client.acquisition = world.id();
+            world.runtime.step(
+                    node, new Event.OperatorCommand(client.acquisition, new Order.Acquire(client.group, client.term)));
+        }
+    }
+
+    /// A node has answered a command, which may be an acquisition.
+    void answered(Host node, Action.Answer answer) {
+        for (Client client : clients) {
+            if (client.acquisition != answer.request()) {
+                continue;
+            }
+            if (answer.refusal().equals(Optional.of(VolumeOwnership.REVOKED))) {
+                // The write fails, and a new client starts on that host.
+                revoked++;
+                client.request = null;
+                client.group = world.nonce();
+                client.term = 0;
+            } else if (answer.refusal().isEmpty()) {
+                long term = node.up().owner().orElseThrow().term();
+                grantedTerm = Math.max(grantedTerm, term);
+                open(client, new Channel(node, node.pathNumber, answer.request()), term);
+            }
+        }
+    }
+
+    /// Fences the node's last channel, and hands the new one to the client when the last has drained.
+    private void open(Client client, Channel channel, long term) {
+        channels.put(channel.node(), channel);
+        grants.add(new Runnable() {
+            @Override
+            public void run() {
+                if (channel.node().writes.stream().anyMatch(executing::containsKey)) {
+                    grants.add(this);
+                } else if (client.acquisition == channel.id() && client.request != null && client.request.write) {
+                    client.term = term;
+                    client.channel = channel;
+                    send(client, client.request);
+                }
+            }
+        });
+    }
+
+    private void deliver(Moves play, int index) {
+        Packet packet = packets.get(index);
+        Host node = packet.node();
+        Request request = packet.request();
+        boolean serving = node.is(Role.PRIMARY) && node.up().state() != State.FAILED;
+        if (serving && (!node.admitsWrites() || node.isBusy(request.block) || world.chance(30))) {
+            return;
+        }
+        packets.remove(index);
+        Channel channel = packet.channel();
+        if (!serving) {
+            return;
+        }
+        if (channel == null) {
+            if (request.equals(packet.client().request) && world.twist.mayRead(node.up(), world.nanos())) {
+                request.value = valueOfStamp.getOrDefault(node.view(request.block), 0);
+                respond(packet);
+            }
+        } else if (!world.twist.fencesWriters()
+                || (channel.equals(channels.get(node)) && channel.pathNumber() == node.pathNumber)) {
+            int stamp = world.value();
+            valueOfStamp.put(stamp, request.value);
+            executing.put(play.send(node, request.block, stamp, false), packet);
+        }
+    }
+
+    /// A primary has acknowledged a write.
+    void acknowledged(Host.Write write) {
+        Packet packet = executing.remove(write);
+        if (packet == null
+                || world.chance(10)
+                || !packet.request().equals(packet.client().request)
+                || !Objects.equals(packet.channel(), packet.client().channel)) {
+            return;
+        }
+        long term = packet.client().term;
+        Rules.require(
+                ownerForgotten || term >= ownerTerm || packet.request().begin <= ownerSince,
+                "a former owner's writes fail");
+        if (term > ownerTerm) {
+            ownerTerm = term;
+            ownerSince = time;
+        }
+        respond(packet);
+    }
+
+    private void respond(Packet packet) {
+        packet.request().end = ++time;
+        packet.client().request = null;
+        world.say(() -> "a client's %s of %d in block %d completes"
+                .formatted(packet.request().write ? "write" : "read", packet.request().value, packet.request().block));
+    }
+
+    /// The interval in which one value must be the register's: from the earliest response to the latest
+    /// invocation of its write and its reads. It is forward if that response comes first.
+    private record Zone(long earliestEnd, long latestBegin) {
+        boolean isForward() {
+            return earliestEnd < latestBegin;
+        }
+
+        boolean conflictsWith(Zone other) {
+            return earliestEnd < other.latestBegin && other.earliestEnd < latestBegin;
+        }
+    }
+
+    /// Checks that each block is a linearizable register. With distinct values, that holds if no read ends
+    /// before its write begins and no two zones conflict (Gibbons and Korach, "Testing Shared Memories").
+    void check() {
+        for (int block = 0; block < Host.BLOCKS; block++) {
+            Map<Integer, Zone> zones = new HashMap<>(Map.of(0, new Zone(-1, -1)));
+            for (Request request : history) {
+                if (request.block == block && request.write) {
+                    zones.put(request.value, new Zone(request.end, request.begin));
+                }
+            }
+            for (Request request : history) {
+                if (request.block == block && !request.write && request.end != NEVER) {
+                    Zone zone = zones.get(request.value);
+                    Rules.require(zone != null, "a read returns a value that was written");
+                    zones.merge(
+                            request.value,
+                            new Zone(request.end, request.begin),
+                            (one, other) -> new Zone(
+                                    Math.min(one.earliestEnd(), other.earliestEnd()),
+                                    Math.max(one.latestBegin(), other.latestBegin())));
+                }
+            }
+            zones.forEach((value, zone) -> zones.forEach((otherValue, other) -> Rules.require(
+                    value.equals(otherValue) || !zone.isForward() || !zone.conflictsWith(other),
+                    "every block is a linearizable register")));
+        }
+    }
+}

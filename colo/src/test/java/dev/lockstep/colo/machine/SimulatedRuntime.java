@@ -1,0 +1,322 @@
+package dev.lockstep.colo.machine;
+
+import java.util.Arrays;
+import java.util.List;
+import java.util.Optional;
+
+/// The runtime of a simulated host: it steps the real state machine and carries out its actions.
+final class SimulatedRuntime {
+    private final World world;
+
+    SimulatedRuntime(World world) {
+        this.world = world;
+    }
+
+    void step(Host host, Event event) {
+        boolean present = host.guestAttached || world.clients.areActive();
+        if (present != host.up().hasClients() && !(event instanceof Event.Clients)) {
+            step(host, new Event.Clients(present));
+        }
+        if (!host.isUp()) {
+            return;
+        }
+        ReplicaState before = host.up();
+        Event seen = world.twist.before(before, event);
+        world.say(() -> host.name + " <- " + seen);
+        run(host, before, Machine.step(before, seen, world.input()));
+    }
+
+    void run(Host host, ReplicaState before, Step decided) {
+        Step step = world.twist.after(before, decided);
+        host.node = step.node();
+        for (Action action : step.actions()) {
+            if (!host.isUp()) {
+                return;
+            }
+            if (!world.calm && world.random.nextInt(500) == 0) {
+                world.crash(host, world.chance(50));
+                return;
+            }
+            world.say(() -> "   " + host.name + " -> " + action);
+            carryOut(host, action);
+        }
+    }
+
+    private void carryOut(Host host, Action action) {
+        switch (action) {
+            case Action.Store it -> host.pending.add(it);
+            case Action.Flush it -> host.pending.add(it);
+            case Action.Drain it -> host.pending.add(it);
+            case Action.Attach it -> host.pending.add(it);
+            case Action.Commit it -> host.pending.add(it);
+            case Action.AskArbiter it -> {
+                Rules.require(
+                        !host.diskFailed || it.claim().terms() == Claim.Terms.IN_ANY_CASE,
+                        "a node with a failed disk does not claim");
+                host.pending.add(it);
+            }
+            case Action.TestDisk it -> host.pending.add(it);
+            case Action.Demote it -> retirePath(host, it);
+            case Action.Grow it -> retirePath(host, it);
+            case Action.DisconnectClients it -> host.guestAttached = false;
+            case Action.RoleChanged it -> world.rules.roleChanged(host, it);
+            case Action.Fence it -> {
+                if (world.twist.fences()) {
+                    host.target = null;
+                }
+                host.pending.add(it);
+            }
+            case Action.ShutGuest it -> host.guestOpen = false;
+            case Action.OpenGuest it -> host.guestOpen = true;
+            case Action.FailRemote it -> world.failWrites(host);
+            case Action.Send it -> send(host, it);
+            case Action.Reply it -> answer(host, it.call(), it.reply());
+            case Action.Refuse it -> refuse(it.call(), it.refusal());
+            case Action.OpenTarget it -> openTarget(host, it);
+            case Action.SwapBuffers it -> world.rules.swapped(host);
+            case Action.StopSaving it -> {
+                host.inconsistent &= host.stored.orElseThrow().standing() == Standing.INCONSISTENT;
+                host.emptyBuffers();
+                host.saving = false;
+                host.buffersOf = Optional.empty();
+                world.hit(Probe.STATE_BEFORE_A_SYNC_FORGOTTEN);
+            }
+            case Action.DropBuffers it -> world.rules.dropped(host);
+            case Action.StartCopy(boolean onlyLacking) -> {
+                Rules.require(!host.diskFailed, "a failed disk is no resync source");
+                host.copyAt = world.twist.copies() ? 0 : Host.BLOCKS;
+                host.copiesAll = !onlyLacking;
+                if (onlyLacking) {
+                    world.hit(Probe.ONLY_WHAT_WAS_LACKING_COPIED);
+                    if (host.knowsByItsLog) {
+                        world.hit(Probe.ONLY_WHAT_A_CRASH_LEFT_IN_THE_LOG_COPIED);
+                    }
+                }
+            }
+            case Action.Answer it -> {
+                world.rules.answered(host, it);
+                world.clients.answered(host, it);
+            }
+            case Action.Ready it -> {}
+            case Action.Changed it -> world.rules.changed(host, it);
+            case Action.Warn it -> {}
+            case Action.Exit it -> {
+                if (it.failure().orElse("").contains("--sync none")) {
+                    world.hit(Probe.JOIN_REFUSED);
+                }
+                if (it.failure().equals(Optional.of("not granted"))) {
+                    world.hit(Probe.OUTRANKED_BY_ITS_SECONDARY);
+                }
+                world.crash(host, false);
+            }
+        }
+    }
+
+    /// Fails the requests in the data path. The new path has no buffers, and its guest is held.
+    private void retirePath(Host host, Action action) {
+        host.guestOpen = false;
+        host.pathNumber++;
+        world.failWrites(host);
+        host.writes.clear();
+        host.pending.removeIf(
+                it -> it instanceof Action.Drain || it instanceof Action.Flush || it instanceof Action.Attach);
+        host.pending.add(action);
+    }
+
+    private void rebuildPath(Host host, long ticket) {
+        host.emptyBuffers();
+        host.expectDisk();
+        host.guestWrote = false;
+        host.nextBuffersOf = Optional.empty();
+        host.buffersOf = host.stored.filter(_ -> host.up().hasCheckpoint()).map(DurableRecord::identity);
+        host.readLog(false);
+        step(host, new Event.Done(ticket));
+    }
+
+    private void openTarget(Host host, Action.OpenTarget open) {
+        host.target = open.session();
+        host.saving = open.saving();
+        DurableRecord record = host.stored.orElseThrow();
+        if (!open.saving()) {
+            host.emptyBuffers();
+        }
+        world.rules.joined(host, open.session(), record.standing() == Standing.INCONSISTENT);
+    }
+
+    private void send(Host host, Action.Send send) {
+        Host peer = world.peer(host);
+        if (!world.linkUp || !peer.isUp()) {
+            world.post(host, new Event.Unreachable(send.call(), "no route"));
+            return;
+        }
+        long call = world.id();
+        host.calls.add(send.call());
+        world.callers.put(
+                call, new World.Caller(host, host.up().incarnation, send.call(), world.connection, send.request()));
+        if (send.request() instanceof Message.Checkpoint && host.lastAsked.equals(Optional.of(send.request()))) {
+            world.hit(Probe.CHECKPOINT_ASKED_TWICE);
+        }
+        world.rules.asked(host, send.request());
+        host.lastAsked = Optional.of(send.request());
+        world.mail(peer, peer.up().incarnation, new Event.PeerRequest(call, send.request()));
+    }
+
+    private void answer(Host host, long call, Message.Reply said) {
+        world.rules.replied(host, said);
+        Message.Reply reply = said instanceof Message.Known known ? known.with(host.diverged()) : said;
+        World.Caller caller = world.callers.get(call);
+        if (caller != null && caller.connection() == world.connection) {
+            world.mail(caller.host(), caller.incarnation(), new Event.Replied(caller.call(), reply));
+        }
+    }
+
+    private void refuse(long call, Refusal refusal) {
+        String reason = refusal.reason();
+        World.Caller caller = world.callers.get(call);
+        if (caller == null) {
+            return;
+        }
+        if (caller.connection() == world.connection) {
+            world.mail(caller.host(), caller.incarnation(), new Event.Refused(caller.call(), refusal));
+        }
+        switch (caller.request()) {
+            case Message.Join join
+            when reason.contains("through this session already") -> world.hit(Probe.LATE_JOIN_REFUSED);
+            case Message.Checkpoint checkpoint -> world.hit(Probe.LATE_CHECKPOINT_REFUSED);
+            case Message.Leave leave -> world.hit(Probe.LATE_LEAVE_REFUSED);
+            case Message.Query query -> world.hit(Probe.PRIMARY_REFUSED_TO_BE_ASKED);
+            case Message.PeerStale stale
+            when reason.contains("a primary itself") -> world.hit(Probe.PROMOTED_SIDE_REFUSED_TO_BE_TOLD);
+            default -> {}
+        }
+    }
+
+    /// Ends one long action if it can end now.
+    void finish(Host host, int index) {
+        Action action = host.pending.get(index);
+        switch (action) {
+            case Action.Demote(long ticket) -> {
+                host.pending.remove(index);
+                rebuildPath(host, ticket);
+            }
+            case Action.Grow grow -> {
+                host.pending.remove(index);
+                world.hit(Probe.DISK_GROWN);
+                rebuildPath(host, grow.ticket());
+            }
+            case Action.TestDisk(long ticket) -> {
+                host.pending.remove(index);
+                boolean works = world.calm || world.chance(30);
+                Event outcome = works
+                        ? new Event.Done(ticket)
+                        : new Event.Failed(ticket, Event.FailureSource.LOCAL, "still broken");
+                step(host, outcome);
+                host.diskFailed &= host.isUp() && host.up().diskFailure.isPresent();
+            }
+            case Action.Store(long ticket, DurableRecord record, Optional<Nonce> lastSynced, DiskIdentity disk) -> {
+                host.disowned = disk == DiskIdentity.CHANGED || (host.disowned && disk != DiskIdentity.SAME);
+                host.pending.remove(index);
+                host.log(lastSynced);
+                if (!world.calm && world.random.nextInt(500) == 0) {
+                    world.crash(host, world.chance(50));
+                    return;
+                }
+                world.rules.stored(host, record);
+                if (world.chance(50)) {
+                    host.tidyLog();
+                }
+                step(host, new Event.Stored(ticket, record));
+            }
+            case Action.Flush(long ticket) -> {
+                host.pending.remove(index);
+                flushBoth(host, ticket);
+            }
+            case Action.Drain(long ticket, Optional<Identity> next) -> drain(host, ticket, next, index);
+            case Action.Fence(long ticket) -> {
+                host.pending.remove(index);
+                host.flush();
+                step(host, new Event.Done(ticket));
+            }
+            case Action.Attach(long ticket, Nonce session) -> attach(host, ticket, session, index);
+            case Action.AskArbiter(long ticket, Claim claim) -> {
+                host.pending.remove(index);
+                world.arbitrate(host, ticket, claim);
+            }
+            case Action.Commit(long ticket) -> {
+                if (!host.commitBlock()) {
+                    host.diskFailed = false;
+                    host.pending.remove(index);
+                    step(host, new Event.Done(ticket));
+                }
+            }
+            default -> throw new IllegalStateException("not a long action: " + action);
+        }
+    }
+
+    private void drain(Host host, long ticket, Optional<Identity> next, int index) {
+        if (host.guestOpen) {
+            host.pending.remove(index);
+            step(host, new Event.Failed(ticket, Event.FailureSource.LOCAL, "the guest was let in"));
+            return;
+        }
+        if (!host.writes.isEmpty() && world.twist.drains()) {
+            return;
+        }
+        host.pending.remove(index);
+        host.nextBuffersOf = next;
+        flushBoth(host, ticket);
+    }
+
+    /// A flush of the remote needs the link; a secondary, or a side alone, has only its disk.
+    private void flushBoth(Host host, long ticket) {
+        host.flush();
+        boolean paired = host.up().role() == Role.PRIMARY && host.up().session().isPresent();
+        if (paired) {
+            Host peer = world.peer(host);
+            if (host.remote == null || !world.linkUp || !host.remote.equals(peer.target)) {
+                world.failWrites(host);
+                step(host, new Event.Failed(ticket, Event.FailureSource.REMOTE, "flush failed"));
+                return;
+            }
+            peer.flush();
+            if (host.peerIsWhole) {
+                Arrays.fill(host.lacking, false);
+            }
+        }
+        step(host, new Event.Done(ticket));
+    }
+
+    private void attach(Host host, long ticket, Nonce session, int index) {
+        host.pending.remove(index);
+        if (world.linkUp && session.equals(world.peer(host).target)) {
+            host.remote = session;
+            host.peerIsWhole = false;
+            host.flush();
+            world.peer(host).flush();
+            step(host, new Event.Done(ticket));
+        } else {
+            step(host, new Event.Failed(ticket, Event.FailureSource.REMOTE, "cannot attach"));
+        }
+    }
+
+    private static boolean isOrdered(Action action) {
+        return action instanceof Action.Store || action instanceof Action.Demote || action instanceof Action.Grow;
+    }
+
+    /// Ends one long action. Stores and rebuilds of the data path end in order, all others at any time.
+    boolean finishOne(Host host) {
+        List<Action> pending = host.pending;
+        if (pending.isEmpty()) {
+            return false;
+        }
+        int index = world.random.nextInt(pending.size());
+        if (isOrdered(pending.get(index))) {
+            index = 0;
+            while (!isOrdered(pending.get(index))) {
+                index++;
+            }
+        }
+        finish(host, index);
+        return true;
+    }
+}
