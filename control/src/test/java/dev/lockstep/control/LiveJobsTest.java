@@ -240,7 +240,7 @@ class LiveJobsTest extends WrittenDisk {
             {'driver': 'copy-before-write', 'node-name': 'filter', 'file': 'below', 'detect-zeroes': 'on',
              'target': {'driver': 'null-co'}}""");
         assertEquals(
-                "node 'below' keeps its length as long as a 'copy-before-write' is above it",
+                "cannot resize node 'below' while a 'copy-before-write' filter is above it",
                 daemon.refusal("block_resize", "{'node-name': 'below', 'size': 4294967296}"));
     }
 
@@ -259,7 +259,7 @@ class LiveJobsTest extends WrittenDisk {
                 "Job ID 'disk' already in use",
                 daemon.refusal("blockdev-backup", "{'device': 'disk', 'target': 'target', 'sync': 'full'}"));
         assertEquals(
-                "node 'source' keeps its length as long as a 'copy-before-write' is above it",
+                "cannot resize node 'source' while a 'copy-before-write' filter is above it",
                 daemon.refusal("block_resize", "{'node-name': 'source', 'size': 16777216}"));
         assertEquals("Job not found", daemon.refusal("job-pause", "{'id': 'other'}"));
         run("job-cancel", "{'id': 'disk'}");

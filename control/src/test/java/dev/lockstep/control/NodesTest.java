@@ -9,6 +9,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import java.io.IOException;
@@ -166,6 +167,7 @@ class NodesTest {
     }
 
     @Test
+    @Slow
     void encrypted_images_are_made_and_opened_with_a_secret() throws Exception {
         try (Monitored daemon = new Monitored(folder)) {
             JsonNode _ = daemon.run("object-add", "{'qom-type': 'secret', 'id': 's', 'data': 'password'}");

@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.fail;
 
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.control.GraphHistory.Step;
 import java.io.IOException;
 import java.io.PrintWriter;
@@ -27,6 +28,7 @@ import org.junit.jupiter.api.io.TempDir;
 ///
 /// `-Dlockstep.proof.seconds=3600` does it for an hour. What fails is made short: steps that the
 /// failure can do without are left out, as far as a few attempts tell.
+@Slow
 class RandomGraphTest {
 
     private static final int STEPS = 25;

@@ -3,6 +3,7 @@ package dev.lockstep.control;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.Slow;
 import java.nio.file.Files;
 import java.util.List;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -23,6 +24,7 @@ blockdev-mirror | copy | 'target': 'copy', 'sync': 'top'
 block-commit    | base | 'base-node': 'base'
 block-stream    | top  | 'speed': 0
 """)
+    @Slow
     void a_job_on_a_huge_empty_disk_ends_and_keeps_the_images_small(String command, String result, String arguments)
             throws Exception {
         addImage("base", "qcow2", HUGE, "'backing': null");

@@ -6,6 +6,7 @@ import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.crash.CrashStates;
 import dev.lockstep.block.crash.RecordingDevice;
 import dev.lockstep.block.graph.Gate;
@@ -32,6 +33,7 @@ class OverlayCrashTest {
     /// Few sectors are not zero, so that the subsets of them that a crash may leave are few, and
     /// all are tried.
     @Test
+    @Slow
     void every_crash_of_every_short_history_leaves_what_was_promised() throws Exception {
         int kinds = OverlayHistory.MOVES.size() * USED.length;
         int histories = (int) Math.pow(kinds, LENGTH);

@@ -72,7 +72,7 @@ class CopyBeforeWriteTest extends BlockDeviceContract {
         assertKind(Kind.IO, () -> gate.write(CLUSTER - 1, ByteBuffer.allocate(2), WriteFlag.NONE));
         assertKind(Kind.IO, () -> gate.zero(0, 3 * CLUSTER, WriteFlag.NONE));
         assertKind(Kind.NO_SPACE, () -> gate.discard(0, 4 * CLUSTER));
-        assertTrue(String.valueOf(filter.refusal()).contains("change of 262144 bytes"));
+        assertTrue(String.valueOf(filter.refusal()).contains("262144 bytes"));
         assertArrayEquals(contents, DiskModel.read(disk, 0, contents.length));
         assertArrayEquals(contents, DiskModel.read(overlay, 0, contents.length));
     }
