@@ -1,0 +1,341 @@
+"""Starts replicated pairs on this host for it/bench/pair and it/bench/link: Lockstep's, and QEMU 10's for comparison.
+
+Each pair uses the disks P.raw (primary) and S.raw (secondary) that it finds in a directory, and keeps its
+other files in a subdirectory that is removed when it stops. The nodes talk over TCP on loopback.
+"""
+
+import contextlib
+import functools
+import json
+import os
+import pathlib
+import queue
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+LOCKSTEP = os.environ.get("LOCKSTEP", str(ROOT / "lockstep"))
+
+# A program of QEMU's, and the options that attach its QMP monitor to the character device "monitor".
+STORAGE_DAEMON = ("qemu-storage-daemon", "--monitor", "monitor")
+SYSTEM_EMULATOR = ("qemu-system-x86_64", "-mon", "monitor,mode=control", "-machine", "none", "-nodefaults", "-display", "none")
+
+
+@functools.cache
+def qemu(program):
+    rig = subprocess.run([ROOT / "it/rigs/debian13"], stdout=subprocess.PIPE, text=True, check=True)
+    return f"{rig.stdout.strip()}/bin/{program}"
+
+
+def free_port():
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        return probe.getsockname()[1]
+
+
+def background(work, *arguments):
+    threading.Thread(target=work, args=arguments, daemon=True).start()
+
+
+def wait_for(what, condition, seconds=300):
+    """Polls until the condition returns something true, and returns that. An OSError counts as false."""
+    deadline = time.monotonic() + seconds
+    while time.monotonic() < deadline:
+        try:
+            if result := condition():
+                return result
+        except OSError:
+            pass
+        time.sleep(0.01)
+    sys.exit(f"timed out waiting for {what}")
+
+
+@contextlib.contextmanager
+def disks(parent, size, filled):
+    """Creates P.raw and S.raw with equal contents, and yields their directory."""
+    with tempfile.TemporaryDirectory(dir=parent) as name:
+        directory = pathlib.Path(name)
+        block = os.urandom(16 << 20)
+        for disk in ("P.raw", "S.raw"):
+            with open(directory / disk, "wb") as file:
+                for _ in range(size // len(block) if filled else 0):
+                    file.write(block)
+                file.truncate(size)
+        yield directory
+
+
+def fio(pair, *options):
+    """Runs fio as the guest of a pair, and returns its write statistics."""
+    result = subprocess.run(
+        ["fio", "--name=guest", "--ioengine=nbd", f"--uri={pair.uri}", "--output-format=json", *options],
+        capture_output=True, text=True, check=False)
+    if result.returncode != 0:
+        sys.exit(f"fio failed: {result.stderr}")
+    return json.loads(result.stdout[result.stdout.index("{"):])["jobs"][0]["write"]
+
+
+class Monitor:
+    """A QMP client for a Unix socket's path or a TCP port on loopback."""
+
+    def __init__(self, address):
+        is_port = isinstance(address, int)
+        self.socket = socket.socket(socket.AF_INET if is_port else socket.AF_UNIX)
+        self.socket.settimeout(300)
+        self.socket.connect(("127.0.0.1", address) if is_port else address)
+        self.stream = self.socket.makefile("rw")
+        self.stream.readline()
+        self.execute("qmp_capabilities")
+
+    def execute(self, command, **arguments):
+        arguments = {name.replace("_", "-"): value for name, value in arguments.items()}
+        self.stream.write(json.dumps({"execute": command, "arguments": arguments}) + "\n")
+        self.stream.flush()
+        while line := self.stream.readline():
+            reply = json.loads(line)
+            if "return" in reply:
+                return reply["return"]
+            if "error" in reply:
+                sys.exit(f"{command}: {reply['error']['desc']}")
+        raise ConnectionError("the monitor closed the connection")
+
+
+class Relay:
+    """Forwards a TCP port on loopback and counts the bytes of both directions.
+
+    Setting `round_trip` (seconds) and `bytes_per_second` makes it behave like a slow link.
+    """
+
+    def __init__(self, target):
+        self.target = target
+        self.counts = []
+        self.round_trip = 0
+        self.bytes_per_second = float("inf")
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.port = self.listener.getsockname()[1]
+        background(self.accept)
+
+    def accept(self):
+        while True:
+            client, _ = self.listener.accept()
+            try:
+                server = socket.create_connection(("127.0.0.1", self.target))
+            except OSError:
+                client.close()
+                continue
+            for source, sink in ((client, server), (server, client)):
+                sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                in_flight = queue.Queue()
+                background(self.receive, source, in_flight)
+                background(self.deliver, sink, in_flight)
+
+    def receive(self, source, in_flight):
+        sent = 0
+        with contextlib.suppress(OSError):
+            while data := source.recv(1 << 16):
+                self.counts.append(len(data))
+                sent = max(sent, time.monotonic()) + len(data) / self.bytes_per_second
+                in_flight.put((sent + self.round_trip / 2, data))
+        in_flight.put(None)
+
+    def deliver(self, sink, in_flight):
+        with contextlib.suppress(OSError):
+            for due, data in iter(in_flight.get, None):
+                time.sleep(max(0, due - time.monotonic()))
+                sink.sendall(data)
+            sink.shutdown(socket.SHUT_WR)
+
+
+class Pair:
+    """The processes of a pair, as a context manager. The guest attaches to `uri`."""
+
+    def __init__(self, disks):
+        self.disks = disks
+        self.run = pathlib.Path(tempfile.mkdtemp(dir=disks))
+        self.processes = []
+        self.uri = f"nbd+unix:///vm1?socket={self.run}/P.sock"
+
+    def __enter__(self):
+        try:
+            self.start()
+        except BaseException:
+            self.__exit__(True)
+            raise
+        return self
+
+    def __exit__(self, failed, *_):
+        for process in self.processes:
+            process.kill()
+            process.wait()
+        if failed:
+            for log in sorted(self.run.glob("*.log")):
+                print(f"{log.name}:\n{log.read_text()[-2000:]}", file=sys.stderr)
+        shutil.rmtree(self.run)
+
+    def spawn(self, *command):
+        with open(self.run / f"{len(self.processes)}.log", "w") as log:
+            process = subprocess.Popen(map(str, command), stdout=subprocess.PIPE, stderr=log, text=True)
+        self.processes.append(process)
+        return process
+
+    def checkpoint(self):
+        """Empties the buffers, if the pair has any."""
+
+
+class Lockstep(Pair):
+    """`colo primary` and `colo secondary`. `mode` is sync, checkpoint or colo."""
+
+    def __init__(self, disks, mode, durable=False):
+        super().__init__(disks)
+        self.mode = mode
+        self.options = ["--mode", mode] + (["--checkpoint-every", 30] if mode == "checkpoint" else [])
+        self.buffers = [] if mode == "sync" else ["--buffers", self.run / "buffers"] + ["--durable"] * durable
+
+    def node(self, command, name, *options):
+        process = self.spawn(
+            LOCKSTEP, "colo", command, "--name", "vm1", "--disk", self.disks / f"{name}.raw", "-f", "raw",
+            "--state", self.run / f"{name}.state", "--export", f"unix:{self.run}/{name}.sock", *self.options, *options)
+        if not process.stdout.readline().startswith("ready: "):
+            sys.exit(f"lockstep colo {command} did not start")
+        return process
+
+    def start(self):
+        target, monitor = free_port(), free_port()
+        self.secondary = self.node(
+            "secondary", "S", *self.buffers, "--listen", f"127.0.0.1:{target}", "--monitor", f"127.0.0.1:{monitor}")
+        self.node(
+            "primary", "P", "--secondary", f"nbd://127.0.0.1:{target}/vm1", "--secondary-monitor", f"127.0.0.1:{monitor}",
+            "--monitor", f"unix:{self.run}/P.mon", "--sync", "none", "--auto-resync")
+        self.monitor = Monitor(f"{self.run}/P.mon")
+
+    def state(self):
+        return self.monitor.execute("colo-status")["state"]
+
+    def checkpoint(self):
+        if self.mode != "sync":
+            self.monitor.execute("colo-checkpoint-now")
+
+
+class Nodes(Lockstep):
+    """Two `colo node` processes in sync mode, optionally with an etcd, and with relays between them."""
+
+    def __init__(self, disks, arbitrated=False, relayed=False):
+        super().__init__(disks, "sync")
+        self.arbitrated = arbitrated
+        self.ports = {name: (free_port(), free_port()) for name in "PS"}
+        self.relays = {name: [Relay(port) for port in ports] for name, ports in self.ports.items() if relayed}
+        self.nodes = {}
+
+    def start_etcd(self):
+        client, peer = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
+        self.spawn(
+            "etcd", f"--data-dir={self.run}/etcd", f"--listen-client-urls={client}",
+            f"--advertise-client-urls={client}", f"--listen-peer-urls={peer}",
+            f"--initial-advertise-peer-urls={peer}", f"--initial-cluster=default={peer}")
+        self.options += ["--arbiter", client.replace("http", "etcd")]
+
+    def start(self):
+        if self.arbitrated:
+            self.start_etcd()
+        for name in "PS":
+            self.start_node(name)
+        self.connect("P").execute("colo-failover", to="latest", force=True)
+        self.await_state("P", "running")
+
+    def start_node(self, name):
+        target, monitor = self.ports[name]
+        other = "S" if name == "P" else "P"
+        peer, peer_monitor = (relay.port for relay in self.relays[other]) if self.relays else self.ports[other]
+        self.nodes[name] = self.node(
+            "node", name, "--listen", f"127.0.0.1:{target}", "--monitor", f"127.0.0.1:{monitor}",
+            "--peer", f"127.0.0.1:{peer}", "--peer-monitor", f"127.0.0.1:{peer_monitor}")
+
+    def connect(self, name):
+        return wait_for("a monitor", lambda: Monitor(self.ports[name][1]))
+
+    def await_state(self, primary, *states):
+        monitor = self.connect(primary)
+
+        def reached():
+            status = monitor.execute("colo-status")
+            return status["role"] == "primary" and status["state"] in states
+
+        wait_for(f"{primary} to be the primary", reached)
+
+    def bytes_sent(self):
+        return sum(sum(relay.counts) for relays in self.relays.values() for relay in relays)
+
+
+class Quorum(Pair):
+    """QEMU's synchronous mirror: a quorum of a local file and an NBD client."""
+
+    GUEST_NODE = "pair"
+
+    def serve(self, name, program, nodes, address, export):
+        """Starts a QEMU with the node `disk` and further nodes, exports one of them, and returns its monitor."""
+        nodes = [f"driver=file,node-name=file,filename={self.disks}/{name}.raw", "driver=raw,node-name=disk,file=file", *nodes]
+        self.spawn(
+            qemu(program[0]), *(word for node in nodes for word in ("--blockdev", node)),
+            "--chardev", f"socket,id=monitor,path={self.run}/{name}.mon,server=on,wait=off", *program[1:])
+        monitor = wait_for("QEMU", lambda: Monitor(f"{self.run}/{name}.mon"))
+        monitor.execute("nbd-server-start", addr=address)
+        monitor.execute("block-export-add", type="nbd", id="export", node_name=export, name="vm1", writable=True)
+        return monitor
+
+    def start(self):
+        port = free_port()
+        self.start_secondary({"type": "inet", "data": {"host": "127.0.0.1", "port": str(port)}})
+        nodes = [f"driver=nbd,node-name=remote,server.type=inet,server.host=127.0.0.1,server.port={port},export=vm1"]
+        if self.GUEST_NODE == "pair":
+            nodes.append("driver=quorum,node-name=pair,read-pattern=fifo,vote-threshold=1,children.0=disk,children.1=remote")
+        address = {"type": "unix", "data": {"path": f"{self.run}/P.sock"}}
+        self.monitor = self.serve("P", STORAGE_DAEMON, nodes, address, self.GUEST_NODE)
+
+    def start_secondary(self, address):
+        self.serve("S", STORAGE_DAEMON, [], address, "disk")
+
+
+class Replication(Quorum):
+    """QEMU's COLO block replication: the secondary has the `replication` driver, with qcow2 hidden and active disks.
+
+    The secondary is the system emulator without a machine, because the storage daemon cannot start replication.
+    """
+
+    def start_secondary(self, address):
+        for image in ("active", "hidden"):
+            size = str((self.disks / "S.raw").stat().st_size)
+            subprocess.run([qemu("qemu-img"), "create", "-q", "-f", "qcow2", self.run / f"{image}.qcow2", size], check=True)
+        nodes = [
+            "driver=replication,node-name=buffers,mode=secondary,top-id=top,"
+            f"file.driver=qcow2,file.file.driver=file,file.file.filename={self.run}/active.qcow2,"
+            f"file.backing.driver=qcow2,file.backing.file.driver=file,file.backing.file.filename={self.run}/hidden.qcow2,"
+            "file.backing.backing=disk",
+            "driver=quorum,node-name=top,read-pattern=fifo,vote-threshold=1,children.0=buffers"]
+        self.secondary = self.serve("S", SYSTEM_EMULATOR, nodes, address, "disk")
+        self.secondary.execute("xen-set-replication", enable=True, primary=False)
+
+    def checkpoint(self):
+        self.secondary.execute("xen-colo-do-checkpoint")
+
+
+class Mirror(Quorum):
+    """A QEMU mirror job from a local file to an NBD client. It has reached the ready state."""
+
+    GUEST_NODE = "disk"
+
+    def start(self):
+        super().start()
+        self.monitor.execute("blockdev-mirror", job_id="mirror", device="disk", target="remote", sync="none")
+        self.await_status("ready")
+
+    def await_status(self, *statuses):
+        """Waits until the job has one of the statuses; without any, until it has ended."""
+        def reached():
+            jobs = self.monitor.execute("query-jobs")
+            return jobs[0]["status"] in statuses if jobs else not statuses
+
+        wait_for("the mirror job", reached)
