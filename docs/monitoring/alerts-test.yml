@@ -55,6 +55,8 @@ tests:
     input_series:
       - {series: 'lockstep_pair_role{instance="a", pair="vm1", role="primary"}', values: 1x10}
       - {series: 'lockstep_pair_role{instance="b", pair="vm1", role="primary"}', values: _ _ 1x8}
+      - {series: 'lockstep_pair_connection{instance="c", pair="vm4", connection="split-brain"}', values: _ _ 1x8}
+      - {series: 'lockstep_pair_arbiter{instance="a", pair="vm1", arbiter="unavailable"}', values: _ _ 1x8}
       - {series: 'lockstep_pair_in_sync{instance="a", pair="vm1"}', values: 1 1 0x8}
       - {series: 'lockstep_pair_holds_writes{instance="a", pair="vm1"}', values: 0 0 1x8}
       - {series: 'lockstep_pair_buffer_use_bytes{instance="a", pair="vm1"}', values: 10 10 90x8}
@@ -67,7 +69,8 @@ tests:
       - eval_time: 10m
         expr: *firing
         exp_samples:
-          - {labels: '{alertname="LockstepPairSplitBrain"}', value: 1}
+          - {labels: '{alertname="LockstepPairSplitBrain"}', value: 2}
+          - {labels: '{alertname="LockstepArbiterUnavailable"}', value: 1}
           - {labels: '{alertname="LockstepPairNotInSync"}', value: 1}
           - {labels: '{alertname="LockstepPairHoldsWrites"}', value: 1}
           - {labels: '{alertname="LockstepPairBuffersFill"}', value: 1}

@@ -34,11 +34,13 @@ groups:
           summary: 'The pair {{ $labels.pair }} has no working primary. Run `lockstep colo status` on both hosts.'
 
       - alert: LockstepPairSplitBrain
-        expr: count by (pair) (lockstep_pair_role{role="primary"}) > 1
+        expr: |
+          count by (pair) (lockstep_pair_role{role="primary"}) > 1
+          or group by (pair) (lockstep_pair_connection{connection="split-brain"})
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: 'Both nodes of {{ $labels.pair }} are primary. Run `lockstep colo status` on both hosts.'
+          summary: 'The pair {{ $labels.pair }} is in split brain. Run `lockstep colo status` on both hosts.'
 
       - alert: LockstepPairNotInSync
         expr: lockstep_pair_in_sync == 0
@@ -46,6 +48,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'The pair {{ $labels.pair }} has only one up-to-date disk. Run `lockstep colo status` on {{ $labels.instance }}.'
+
+      - alert: LockstepArbiterUnavailable
+        expr: lockstep_pair_arbiter{arbiter="unavailable"}
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} cannot reach the arbiter of {{ $labels.pair }}, so automatic failover is not possible. Check etcd.'
 
       - alert: LockstepPairHoldsWrites
         expr: lockstep_pair_holds_writes == 1

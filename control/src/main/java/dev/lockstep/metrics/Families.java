@@ -27,7 +27,8 @@ import java.util.TreeMap;
 /// labels, the second is therefore dropped.
 final class Families {
     /// JSON keys whose text value is exported as a label.
-    private static final Set<String> STATES = Set.of("state", "status", "role");
+    private static final Set<String> STATES =
+            Set.of("state", "status", "role", "mode", "disk", "connection", "arbiter", "result");
 
     private static final String MILLIS = "_ms";
     private static final double MILLIS_PER_SECOND = 1000;
@@ -80,7 +81,7 @@ final class Families {
                 gauge(seconds, labels, value.doubleValue() / MILLIS_PER_SECOND);
             } else if (value.isNumber()) {
                 gauge(name, labels, value.doubleValue());
-            } else if (STATES.contains(key)) {
+            } else if (STATES.contains(key) && value.isTextual()) {
                 gauge(name, labels.add(key, value.asText()), 1);
             }
         });

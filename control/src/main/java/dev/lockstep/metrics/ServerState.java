@@ -86,7 +86,8 @@ record ServerState(Queries monitor) {
             String name = pair.path("name").asText();
             if (!pair.path("role").asText().equals("primary")) {
                 reasons.add(name + ": this node is not the primary");
-            } else if (pair.path("holdsWrites").asBoolean()) {
+            } else if (pair.path("holdsWrites").asBoolean()
+                    || !pair.path("canServe").asBoolean(true)) {
                 reasons.add(name + ": writes are suspended");
             }
         }

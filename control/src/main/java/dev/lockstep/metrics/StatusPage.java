@@ -21,7 +21,7 @@ record StatusPage(ServerState server) {
     private static final Pattern RESOURCE = Pattern.compile("/[a-z]+\\.(html|css|js|svg)");
     private static final Map<String, String> TYPES =
             Map.of("html", "text/html", "css", "text/css", "js", "text/javascript", "svg", "image/svg+xml");
-    private static final int EVENTS_SHOWN = 12;
+    private static final int EVENTS_SHOWN = 30;
     private static final int TIMELINE_BARS = 60;
 
     /// The content of a file.
@@ -62,7 +62,10 @@ record StatusPage(ServerState server) {
         status.put("clockMs", TimeUnit.NANOSECONDS.toMillis(System.nanoTime()));
         status.put("timeMs", Instant.now().toEpochMilli());
         status.putArray("jobs").addAll(server.list("query-jobs"));
-        List<JsonNode> events = server.list("query-recent-events");
+        // An event for each checkpoint would soon displace the state changes.
+        List<JsonNode> events = server.list("query-recent-events").stream()
+                .filter(event -> !event.path("event").asText().equals("COLO_EPOCH"))
+                .toList();
         status.putArray("events").addAll(events.subList(Math.max(0, events.size() - EVENTS_SHOWN), events.size()));
         server.list("x-debug-query-block-graph").forEach(graph -> status.set("graph", graph));
         server.list("colo-status").forEach(pair -> status.set("pair", pair));

@@ -160,6 +160,15 @@ class MetricsServerTest {
     }
 
     @Test
+    void the_state_of_the_arbiter_is_exported_only_if_there_is_one() throws Exception {
+        var status = Json.object().put("name", "vm1").putNull("arbiter");
+        monitor.register("colo-status", List.of(), (_, _) -> status);
+        assertFalse(get("/metrics").body().contains("lockstep_pair_arbiter"));
+        status.put("arbiter", "unavailable");
+        assertTrue(get("/metrics").body().contains("lockstep_pair_arbiter{arbiter=\"unavailable\",pair=\"vm1\"} 1.0"));
+    }
+
+    @Test
     void only_the_files_of_the_page_are_served() throws Exception {
         assertTrue(get("/").body().contains("<title>Lockstep</title>"));
         assertEquals(200, get("/page.js").statusCode());

@@ -61,7 +61,7 @@ class CommandLineIT {
         assertRefused("lockstep nbd --help", "nbd", "--persistant", "x");
         assertRefused("FILE", "nbd");
         assertRefused("unknown command 'server'", "server");
-        assertRefused("say what to do", "colo");
+        assertRefused("a command is required", "colo");
         assertRefused("--monitor", "colo", "status");
         assertRefused("unix:PATH", "colo", "status", "--monitor", "nonsense");
         assertRefused("unknown format 'bochs'", "nbd", "-f", "bochs", disk.toString());

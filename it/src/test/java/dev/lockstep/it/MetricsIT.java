@@ -37,6 +37,8 @@ class MetricsIT {
         for (String file : Set.of("monitoring.md", "monitoring/alerts.yml", "monitoring/grafana.json")) {
             wanted.addAll(names(Files.readString(Lockstep.ROOT.resolve("docs").resolve(file))));
         }
+        // This pair has no arbiter. MetricsServerTest covers that metric.
+        wanted.remove("lockstep_pair_arbiter");
         assertTrue(wanted.size() > 10, wanted::toString);
         try (Pair pair = new Pair(folder, 16 << 20);
                 Lockstep hub = Lockstep.start(

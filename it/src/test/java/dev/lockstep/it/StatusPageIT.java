@@ -27,22 +27,21 @@ class StatusPageIT {
     @TempDir
     private Path directory;
 
-    /// Returns the document after the page has polled a few times. Chromium can resolve no host name.
-    static String render(String url, Path profile) {
-        return Peer.run(
-                        "chromium",
-                        "--headless",
-                        "--no-sandbox",
-                        "--disable-gpu",
-                        "--no-proxy-server",
-                        "--disable-background-networking",
-                        "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
-                        "--user-data-dir=" + profile,
-                        "--virtual-time-budget=3500",
-                        "--dump-dom",
-                        url)
-                .expectSuccess()
-                .output();
+    /// Returns the command that prints the document after a few updates. It can resolve no host name.
+    static String[] chromium(String url, Path profile) {
+        return new String[] {
+            "chromium",
+            "--headless",
+            "--no-sandbox",
+            "--disable-gpu",
+            "--no-proxy-server",
+            "--disable-background-networking",
+            "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+            "--user-data-dir=" + profile,
+            "--virtual-time-budget=3500",
+            "--dump-dom",
+            url
+        };
     }
 
     static void assertShows(String page, String... texts) {
@@ -70,7 +69,10 @@ class StatusPageIT {
             agent.putArray("volumes").add(MARKUP);
             monitor.register("query-agent", List.of(), (_, _) -> agent);
 
-            String page = render("http://127.0.0.1:" + http.address().getPort(), directory.resolve("profile"));
+            String page = Peer.run(
+                            chromium("http://127.0.0.1:" + http.address().getPort(), directory.resolve("profile")))
+                    .expectSuccess()
+                    .output();
             assertShows(
                     page,
                     ">Needs attention<",

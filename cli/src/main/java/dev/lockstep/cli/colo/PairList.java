@@ -67,6 +67,8 @@ final class PairList {
                     .put("PAIR", name)
                     .put("ROLE", pair.path("role").asText("-"))
                     .put("STATE", pair.path("state").asText())
+                    .put("DISK", pair.path("disk").asText("-"))
+                    .put("CONNECTION", pair.path("connection").asText("-"))
                     .put("PEER", pair.path("peer").path("address").asText("-"));
             for (String key : List.of("error", "advice")) {
                 if (pair.path(key).isTextual()) {

@@ -6,22 +6,22 @@ import java.io.IOException;
 import java.time.Duration;
 import java.util.concurrent.locks.LockSupport;
 
-/// Waits until a pair runs: for as long as it copies, and a minute for anything else.
+/// Waits until a pair is running: without limit during a resync, and otherwise for one minute.
 final class RunningPair {
     private static final long POLL_NANOS = 100_000_000L;
-    private static final Duration PATIENCE = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
-    /// Asks a side for its status.
+    /// Queries the status of a node.
     interface Question {
         JsonNode ask() throws IOException, InterruptedException;
     }
 
     private RunningPair() {}
 
-    /// Tells on standard error how far a copy is.
+    /// Waits, and prints resync progress to standard error.
     ///
-    /// @param command who tells it
-    /// @return the status in which the pair runs
+    /// @param command the prefix of the progress lines
+    /// @return the status of the running pair
     static JsonNode await(String command, Question side) throws IOException, InterruptedException {
         SyncReport report = new SyncReport(command);
         long since = System.nanoTime();
@@ -36,8 +36,9 @@ final class RunningPair {
             }
             if (state.equals(State.SYNCING.label())) {
                 since = System.nanoTime();
-            } else if (System.nanoTime() - since >= PATIENCE.toNanos()) {
-                throw new IOException("the pair has not come to run in a minute; `lockstep colo status` says why");
+            } else if (System.nanoTime() - since >= TIMEOUT.toNanos()) {
+                throw new IOException(
+                        "the pair is not running after one minute; `lockstep colo status` shows the cause");
             }
             LockSupport.parkNanos(POLL_NANOS);
         }

@@ -1,7 +1,7 @@
 // Polls status.json and shows the sections that apply to this kind of server.
 import {HISTORY, ioCard, jobsCard} from './activity.js';
 import {graphCard} from './graph.js';
-import {advice, agentCard, hubCard, pairCard} from './replication.js';
+import {advice, agentCard, hubCard, isRedundant, pairCard} from './replication.js';
 import {badge, card, clock, html, notice, show} from './ui.js';
 
 const INTERVAL_MS = 1000, TIMEOUT_MS = 10000;
@@ -15,18 +15,29 @@ async function get(file) {
   return response.json();
 }
 
+/** Returns the title and the details of an event. */
+function describe({event, data = {}}) {
+  if (event.endsWith('_STATE_CHANGED')) return [`${data.what ?? data.machine}: ${data.from} → ${data.to}`, data.cause];
+  return [event, Object.entries(data)
+    .map(([key, value]) => `${key}: ${typeof value === 'string' ? value : JSON.stringify(value)}`).join(', ')];
+}
+
 function eventsCard(events) {
-  const items = events.toReversed().map(({timestamp, event, data = {}}) => html('li', {},
-    html('time', 'muted mono', clock(timestamp.seconds * 1000)),
-    html('div', {}, html('b', {}, event), html('span', 'muted', Object.entries(data)
-      .map(([key, value]) => `${key}: ${typeof value === 'string' ? value : JSON.stringify(value)}`).join(', ')))));
+  const items = events.toReversed().map(event => {
+    const [title, details] = describe(event);
+    return html('li', {},
+      html('time', 'muted mono', clock(event.timestamp.seconds * 1000)),
+      html('div', {}, html('b', {}, title), ' ', html('span', 'muted', details)));
+  });
   return card('Recent events', items.length ? html('ol', 'events', items) : html('p', 'muted', 'No events since the server started.'));
 }
 
 function render(status) {
   const subject = status.pair ? `Pair ${status.pair.name}` : status.agent ? `Agent of ${status.agent.machine}` : status.machines ? 'Hub' : 'NBD server';
   const actions = advice(status);
-  const [tone, health] = status.failures.length ? ['bad', 'Disk failure'] : actions.length ? ['warn', 'Needs attention'] : ['ok', 'Healthy'];
+  const [tone, health] = status.failures.length ? ['bad', 'Disk failure']
+    : actions.length ? ['warn', 'Needs attention']
+    : isRedundant(status) ? ['ok', 'Healthy'] : ['warn', 'Degraded'];
   document.title = `${subject}: ${health} – Lockstep`;
   show('subject', `${subject} at ${location.host}`);
   show('health', badge(tone, health));

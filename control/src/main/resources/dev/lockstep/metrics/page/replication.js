@@ -2,14 +2,21 @@
 import {badge, bytes, card, clock, count, duration, facts, html, notice, progress} from './ui.js';
 
 const TONES = {
-  ok: ['running', 'protected', 'testing', 'up-to-date', 'connected'],
+  ok: ['running', 'protected', 'testing', 'up-to-date', 'connected', 'available'],
   busy: ['syncing', 'synchronising', 'failing-over', 'returning', 'recovered'],
-  bad: ['failed', 'paused', 'stale', 'disconnected', 'unreachable'],
-  idle: ['empty', 'unknown', 'none'],
+  bad: ['failed', 'paused', 'stale', 'disconnected', 'split-brain', 'unavailable'],
+  idle: ['empty', 'unknown'],
 };
 
-/** A state as a badge. States that are not listed in TONES are warnings. */
-const state = label => badge(Object.keys(TONES).find(tone => TONES[tone].includes(label)) ?? 'warn', label);
+/** States that are not listed in TONES are warnings. */
+const tone = label => Object.keys(TONES).find(each => TONES[each].includes(label)) ?? 'warn';
+const state = label => badge(tone(label), label);
+
+/** Returns whether the data is replicated as configured. */
+export function isRedundant({pair, agent, machines = []}) {
+  return [pair?.state, pair?.arbiter, agent?.state, ...machines.map(machine => machine.state)]
+    .every(label => !label || tone(label) === 'ok');
+}
 
 /** Returns a notice for each error and each recommended action. */
 export function advice({pair, agent, machines = [], failures}) {
@@ -19,6 +26,7 @@ export function advice({pair, agent, machines = [], failures}) {
     if (action) notices.push(notice('warn', `Recommended action for ${name}`, action));
   };
   if (pair) add(pair.name, pair.error, pair.advice);
+  if (pair?.hook?.error) add(`Hook ${pair.hook.name}`, pair.hook.error);
   if (agent) add(agent.machine, agent.problem, agent.advice);
   for (const machine of machines) {
     const needsAction = !['protected', 'synchronising'].includes(machine.state) || machine.damagedFiles > 0;
@@ -34,21 +42,33 @@ function host(label, role, diskState, address) {
     html('div', 'muted mono', address));
 }
 
-const link = connected => html('div', `link ${connected ? 'ok' : 'bad'}`, state(connected ? 'connected' : 'disconnected'));
+const link = connection => html('div', `link ${tone(connection)}`, state(connection));
+
+/** The peer's role and disk state, as far as they follow from this node's status. */
+function peerOf({role, state, connection, inSync}) {
+  if (connection !== 'connected') return ['unknown', 'unknown'];
+  if (role !== 'primary') return ['primary', 'up-to-date'];
+  return ['secondary', inSync ? 'up-to-date' : state === 'syncing' ? 'inconsistent' : 'outdated'];
+}
 
 export function pairCard(pair) {
-  const connected = pair.peer?.connected;
-  const peerRole = pair.role === 'primary' ? 'secondary' : 'primary';
+  const [peerRole, peerDisk] = peerOf(pair);
+  const disk = label => [html('span', 'label', 'disk '), state(label)];
   return card([`Pair ${pair.name}`, state(pair.state)],
     html('div', 'hosts',
-      host('This node', pair.role, null, pair.monitor),
-      link(connected),
-      host('Peer', connected ? peerRole : 'unknown', null, pair.peer?.address)),
+      host('This node', pair.role, disk(pair.disk), pair.monitor),
+      link(pair.connection),
+      host('Peer', peerRole, disk(peerDisk), pair.peer?.address)),
     pair.sync && progress(html('b', {}, 'Resync'), pair.sync.copiedBytes, pair.sync.totalBytes, pair.sync.secondsLeft),
     facts({
+      'Mode': pair.mode,
+      'Out of sync': pair.outOfSyncBytes != null && bytes(pair.outOfSyncBytes),
+      'Arbiter': pair.arbiter ? state(pair.arbiter) : 'none',
+      'Clients': pair.clients?.connections,
+      'Waiting requests': pair.clients?.waitingRequests > 0 && pair.clients.waitingRequests,
+      'Writes': pair.holdsWrites && badge('bad', 'suspended'),
       'Checkpoint buffers': pair.bufferUse && `${bytes(pair.bufferUse.bytes)} of ${bytes(pair.bufferUse.limitBytes)}`,
-      'Writes': pair.holdsWrites && 'suspended',
-      ...Object.fromEntries(pair.disks.map(disk => [`Disk ${disk.name}`, `${disk.file}, ${bytes(disk.sizeBytes)}`])),
+      ...Object.fromEntries(pair.disks.map(each => [`Disk ${each.name}`, `${each.file}, ${bytes(each.sizeBytes)}`])),
     }));
 }
 
@@ -56,7 +76,7 @@ export function agentCard(agent) {
   return card([`Machine ${agent.machine}`, state(agent.state)],
     html('div', 'hosts',
       host('This host', 'agent', null, agent.volumes.join(', ')),
-      link(agent.state !== 'away'),
+      link(agent.state === 'away' ? 'disconnected' : 'connected'),
       host('Replica', 'hub', null, agent.hub)),
     facts({
       'Replication lag': agent['behind-ms'] < 0 ? 'no recovery point yet' : duration(agent['behind-ms'] / 1000),

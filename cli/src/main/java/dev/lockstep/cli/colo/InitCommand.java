@@ -1,0 +1,327 @@
+package dev.lockstep.cli.colo;
+
+import dev.lockstep.cli.common.ServerConfig;
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.colo.Disks.Disk;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.LinkOption;
+import java.nio.file.Path;
+import java.nio.file.attribute.PosixFilePermissions;
+import java.security.SecureRandom;
+import java.util.ArrayList;
+import java.util.HashSet;
+import java.util.HexFormat;
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.Callable;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import java.util.stream.IntStream;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Command;
+import picocli.CommandLine.Option;
+import picocli.CommandLine.Parameters;
+
+/// `lockstep colo init`.
+@Command(
+        name = "init",
+        description = {
+            "Write the configuration and the key for a new synchronous pair.",
+            "",
+            "Run this on HOST_A. It writes that host's files to DIR and the files for HOST_B to"
+                    + " DIR/NAME.peer, and prints the remaining steps. It starts nothing, does not"
+                    + " touch the disks, and never overwrites a file."
+        },
+        footer = {"", "Example:", "  lockstep colo init --name vm1 --disk /dev/vg0/vm1 alpha bravo"})
+final class InitCommand implements Callable<Integer> {
+    private static final Pattern NAME = Pattern.compile("[A-Za-z][A-Za-z0-9._-]{0,30}");
+    private static final Pattern HOST_NAME = Pattern.compile("\\w[\\w.-]*");
+    private static final Pattern IPV4 = Pattern.compile("[0-9.]+");
+    private static final Pattern IPV6 = Pattern.compile("\\[?([\\p{XDigit}.]*:[\\p{XDigit}.]*:[\\p{XDigit}:.]*)]?");
+
+    /// An image that is not a path, such as `rbd:pool/image`.
+    private static final Pattern PROTOCOL = Pattern.compile("(?s)[\\w+]+:.*");
+
+    private static final Pattern NEEDS_NO_QUOTES = Pattern.compile("[\\w./:=@+\\[\\]-]+");
+    private static final Path SERVICE_DATA = Path.of("/var/lib/lockstep");
+    private static final Path SERVICE_SOCKETS = Path.of("/run/lockstep");
+    private static final int FIRST_PORT = 10820;
+    private static final int PORTS = 3;
+    private static final int PORT_MAX = 65_535;
+    private static final int KEY_BYTES = 32;
+
+    @Option(
+            names = "--name",
+            required = true,
+            paramLabel = "NAME",
+            description = "The pair's name: a letter, then up to 30 letters, digits, '.', '_' and '-'.")
+    private String name = "";
+
+    @Option(
+            names = "--disk",
+            required = true,
+            paramLabel = "[NAME[:FMT]=]IMAGE",
+            description = "The disk on HOST_A, as for 'colo node'. Repeat the option for several disks.")
+    private List<Disk> disks = new ArrayList<>();
+
+    @Option(
+            names = "--peer-disk",
+            paramLabel = "[NAME[:FMT]=]IMAGE",
+            description = "The disk on HOST_B, once for each --disk. Default: the same path.")
+    private List<Disk> peerDisks = new ArrayList<>();
+
+    @Option(
+            names = {"-f", "--format"},
+            paramLabel = "FMT",
+            description =
+                    "The format of the disks. Default: raw for devices and *.raw; otherwise detected at start-up.")
+    private @Nullable String format;
+
+    @Option(
+            names = "--port",
+            paramLabel = "PORT",
+            description = "The first of three ports: replication, monitor, and the local status page. Default: the"
+                    + " first three from " + FIRST_PORT + " on that no pair in DIR uses.")
+    private @Nullable Integer port;
+
+    @Option(
+            names = "--arbiter",
+            paramLabel = "etcd://HOST:PORT,...",
+            description = "An etcd cluster, for automatic failover. Default: manual failover.")
+    private @Nullable String arbiter;
+
+    @Option(
+            names = "--dir",
+            paramLabel = "DIR",
+            description = "The configuration directory, on both hosts. Default: $LOCKSTEP_CONFIG_DIR or"
+                    + " /etc/lockstep if it exists, or else the current directory.")
+    private @Nullable Path chosenDirectory;
+
+    @Parameters(index = "0", paramLabel = "HOST_A", description = "The name or IP address of this host.")
+    private String hostA = "";
+
+    @Parameters(index = "1", paramLabel = "HOST_B", description = "The name or IP address of the other host.")
+    private String hostB = "";
+
+    @Override
+    public Integer call() throws IOException {
+        checkArguments();
+        Path directory = directory();
+        Path peerDirectory = directory.resolve(name + ".peer");
+        for (String suffix : List.of(ServerConfig.PAIR_SUFFIX, ".psk", ".conf", ".peer")) {
+            if (Files.exists(directory.resolve(name + suffix), LinkOption.NOFOLLOW_LINKS)) {
+                throw new IOException("cannot create the pair '%s': %s exists; choose another name, or remove the file"
+                        .formatted(name, directory.resolve(name + suffix)));
+            }
+        }
+        int first = port == null ? freePorts(directory) : port;
+        String own = options(hostA, hostB, disks, first);
+        String other = options(hostB, hostA, peerDisks.isEmpty() ? disks : peerDisks, first);
+        byte[] random = new byte[KEY_BYTES];
+        new SecureRandom().nextBytes(random);
+        String key = name + ":" + HexFormat.of().formatHex(random) + "\n";
+        Files.createDirectories(peerDirectory);
+        write(peerDirectory, other, key);
+        write(directory, own, key);
+        printSteps(peerDirectory, first);
+        return 0;
+    }
+
+    private void checkArguments() {
+        if (!NAME.matcher(name).matches()) {
+            throw new UsageError("--name '%s' is invalid: use a letter, then up to 30 letters, digits, '.', '_' and '-'"
+                    .formatted(name));
+        }
+        if (host(hostA).equalsIgnoreCase(host(hostB))) {
+            throw new UsageError("HOST_A and HOST_B are both '%s': name two different hosts".formatted(hostA));
+        }
+        if (!peerDisks.isEmpty() && peerDisks.size() != disks.size()) {
+            throw new UsageError("pass --peer-disk once for each --disk, or not at all");
+        }
+        if (port != null && (port < 1 || port > PORT_MAX - PORTS + 1)) {
+            throw new UsageError("--port must be between 1 and %d".formatted(PORT_MAX - PORTS + 1));
+        }
+    }
+
+    private Path directory() {
+        Path usual = Files.isDirectory(ServerConfig.directory()) ? ServerConfig.directory() : Path.of("");
+        return (chosenDirectory == null ? usual : chosenDirectory)
+                .toAbsolutePath()
+                .normalize();
+    }
+
+    /// Returns whether the nodes will run as the packaged systemd service.
+    private boolean isService() {
+        return directory().equals(ServerConfig.SYSTEM_DIRECTORY);
+    }
+
+    /// Returns a host as it is written before `:PORT`.
+    private static String host(String text) {
+        Matcher ipv6 = IPV6.matcher(text);
+        if (ipv6.matches()) {
+            return "[" + ipv6.group(1) + "]";
+        }
+        if (!HOST_NAME.matcher(text).matches()) {
+            throw new UsageError(
+                    "'%s' is not a host name or an IP address; to choose ports, use --port".formatted(text));
+        }
+        return text;
+    }
+
+    private static int freePorts(Path directory) throws IOException {
+        Set<String> used = new HashSet<>();
+        for (Path file : ServerConfig.pairFiles(directory)) {
+            ServerConfig config = ServerConfig.read(file);
+            for (String option : List.of("--listen", "--monitor", "--metrics")) {
+                used.add(String.valueOf(config.get(option)).replaceFirst(".*:", ""));
+            }
+        }
+        return IntStream.iterate(FIRST_PORT, first -> first + PORTS)
+                .filter(first -> IntStream.range(first, first + PORTS).noneMatch(each -> used.contains("" + each)))
+                .findFirst()
+                .orElseThrow();
+    }
+
+    /// Returns the configuration file of the node on the host `self`.
+    private String options(String self, String peer, List<Disk> given, int first) {
+        // A host's own name often resolves to a loopback address there, so a name is not bound.
+        String local = IPV4.matcher(self).matches() || IPV6.matcher(self).matches() ? host(self) : "0.0.0.0";
+        List<String> images = given.stream().map(InitCommand::image).toList();
+        List<String> lines = new ArrayList<>();
+        lines.add("# Options of `lockstep colo node` on %s. Its peer is %s.".formatted(self, peer));
+        lines.add(line("name", name));
+        lines.add(line("mode", "sync"));
+        given.forEach(disk -> lines.add(line("disk", argument(disk))));
+        if (format != null || images.stream().allMatch(image -> image.startsWith("/dev/") || image.endsWith(".raw"))) {
+            lines.add(line("format", format == null ? "raw" : format));
+        }
+        if (!isFile(images.getFirst())) {
+            lines.add(line("state", (isService() ? SERVICE_DATA : directory()).resolve(name + ".state")));
+        }
+        lines.add(line("export", "unix:" + socket()));
+        lines.add("");
+        lines.add(line("listen", local + ":" + first));
+        lines.add(line("monitor", local + ":" + (first + 1)));
+        lines.add(line("peer", host(peer) + ":" + first));
+        lines.add(line("peer-monitor", host(peer) + ":" + (first + 1)));
+        lines.add(line("tls-psk", directory().resolve(name + ".psk")));
+        lines.add(line("tls-username", name));
+        if (arbiter != null) {
+            lines.add(line("arbiter", arbiter));
+        }
+        lines.add("");
+        lines.add("# Status page, /metrics and /healthz");
+        lines.add(line("metrics", (local.startsWith("127.") ? local : "127.0.0.1") + ":" + (first + 2)));
+        return String.join("\n", lines) + "\n";
+    }
+
+    private Path socket() {
+        return (isService() ? SERVICE_SOCKETS : directory()).resolve(name + ".sock");
+    }
+
+    /// Returns the value of a `disk` line.
+    private static String argument(Disk disk) {
+        String format = disk.format() == null ? "" : ":" + disk.format();
+        return (disk.name().isEmpty() ? "" : disk.name() + format + "=") + image(disk);
+    }
+
+    /// Returns the image of a `--disk`, with an absolute path.
+    private static String image(Disk disk) {
+        String image = disk.image();
+        if (image.isEmpty()) {
+            throw new UsageError("--disk '%s' names no image".formatted(disk.name() + "="));
+        }
+        return PROTOCOL.matcher(image).matches()
+                ? image
+                : Path.of(image).toAbsolutePath().toString();
+    }
+
+    private static boolean isFile(String image) {
+        return image.startsWith("/") && !image.startsWith("/dev/");
+    }
+
+    private static String line(String key, Object value) {
+        return key + " = " + quote(value);
+    }
+
+    /// Quotes a value for a configuration file or a shell.
+    private static String quote(Object value) {
+        String text = value.toString();
+        if (text.contains("'") || text.lines().count() > 1) {
+            throw new UsageError(
+                    "cannot write %s to the configuration: it contains a quote or a line break".formatted(text));
+        }
+        return NEEDS_NO_QUOTES.matcher(text).matches() ? text : "'" + text + "'";
+    }
+
+    private void write(Path target, String options, String key) throws IOException {
+        // In /etc/lockstep the files inherit the service's group.
+        create(target.resolve(name + ".psk"), key, isService() ? "rw-r-----" : "rw-------");
+        create(target.resolve(name + ServerConfig.PAIR_SUFFIX), options, "rw-r--r--");
+        if (isService()) {
+            create(
+                    target.resolve(name + ".conf"),
+                    "COMMAND=\"colo node --config %s\"\n".formatted(config()),
+                    "rw-r--r--");
+        }
+    }
+
+    private static void create(Path file, String text, String mode) throws IOException {
+        var permissions = PosixFilePermissions.fromString(mode);
+        Files.createFile(file, PosixFilePermissions.asFileAttribute(permissions));
+        // The umask must not hide the file from the service.
+        Files.setPosixFilePermissions(file, permissions);
+        Files.writeString(file, text);
+    }
+
+    private String config() {
+        return quote(directory().resolve(name + ServerConfig.PAIR_SUFFIX));
+    }
+
+    private void printSteps(Path peerDirectory, int first) {
+        String start =
+                isService() ? "systemctl enable --now lockstep@" + name : "lockstep colo node --config " + config();
+        String pair = directory().equals(ServerConfig.directory()) ? name : "--config " + config();
+        System.out.printf(
+                """
+                Wrote the configuration of %1$s to %3$s, and that of %2$s to %4$s.
+                The disks must exist on both hosts and have the same size. Allow TCP ports %9$d and %10$d between the hosts.
+
+                1. Copy the configuration and the key to %2$s:
+                     scp -p %4$s/* %5$s:%3$s/
+                2. Start the node on %1$s:
+                     %6$s
+                3. Start the node on %2$s:
+                     %6$s
+                4. Promote the node whose data you want to keep. Warning: this overwrites the other host's disk.
+                     lockstep colo failover %7$s
+
+                Then connect the guest to %8$s on the primary.
+                'lockstep colo status %7$s' and the status page on port %11$d show the progress of the first resync.
+                """,
+                hostA,
+                hostB,
+                quote(directory()),
+                quote(peerDirectory),
+                host(hostB),
+                start,
+                pair,
+                socket(),
+                first,
+                first + 1,
+                first + 2);
+        if (isService()) {
+            disks.stream()
+                    .map(InitCommand::image)
+                    .filter(InitCommand::isFile)
+                    .forEach(image -> System.out.printf(
+                            "The user lockstep must be able to write %s and its directory.%s%n",
+                            image,
+                            Path.of(image).startsWith(SERVICE_DATA)
+                                    ? ""
+                                    : " Add the directory to ReadWritePaths with 'systemctl edit lockstep@%s'."
+                                            .formatted(name)));
+        }
+    }
+}

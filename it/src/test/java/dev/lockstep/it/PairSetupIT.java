@@ -1,0 +1,76 @@
+package dev.lockstep.it;
+
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.NeedsRoot;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.attribute.PosixFilePermissions;
+import java.util.Random;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+/// From `colo init` to a running pair. Both hosts are loopback addresses in a network namespace.
+@NeedsRoot
+class PairSetupIT {
+    @TempDir
+    private Path directory;
+
+    /// Runs a command with `directory` as the configuration directory.
+    private Peer.Result run(Namespace network, String command) {
+        ProcessBuilder builder = new ProcessBuilder(network.lockstep(command.split(" ", -1)));
+        builder.environment().put("LOCKSTEP_CONFIG_DIR", directory.toString());
+        return Peer.run(builder.directory(directory.toFile()), Lockstep.RUN_LIMIT);
+    }
+
+    @Test
+    void the_written_files_run_a_pair_that_is_controlled_by_name() throws Exception {
+        byte[] data = new byte[1 << 20];
+        new Random(1).nextBytes(data);
+        Files.write(directory.resolve("a.raw"), data);
+        Path copy = Files.write(directory.resolve("b.raw"), new byte[data.length]);
+        try (Namespace network = new Namespace()) {
+            network.run("ip", "link", "set", "lo", "up").expectSuccess();
+            String init = "colo init --name vm1 --disk a.raw --peer-disk b.raw 127.0.0.1 127.0.0.2";
+            assertTrue(run(network, init).expectSuccess().output().contains("lockstep colo failover vm1\n"));
+            assertEquals(
+                    "rw-------",
+                    PosixFilePermissions.toString(Files.getPosixFilePermissions(directory.resolve("vm1.psk"))));
+            assertTrue(run(network, init).expectOneSentence().contains("vm1.pair exists"));
+            run(network, init.replace("vm1", "vm2")).expectSuccess();
+            assertTrue(Files.readString(directory.resolve("vm2.pair")).contains("listen = 127.0.0.1:10823"));
+
+            try (Lockstep _ = Lockstep.start(network, "colo", "node", "--config", directory + "/vm1.pair");
+                    Lockstep _ = Lockstep.start(
+                            network,
+                            "colo",
+                            "node",
+                            "--config=" + directory + "/vm1.peer/vm1.pair",
+                            "--export=unix:" + directory + "/b.sock")) {
+                run(network, "colo failover vm1").expectSuccess();
+                run(network, "colo status vm1 --wait").expectSuccess();
+                assertArrayEquals(data, Files.readAllBytes(copy));
+
+                String list = run(network, "colo status").expectSuccess().output();
+                assertTrue(
+                        list.matches("(?s).*vm1 +primary +running +up-to-date +connected.*vm2 +- +unreachable.*"),
+                        list);
+                assertEquals(
+                        0,
+                        network.run("curl", "-f", "--noproxy", "*", "127.0.0.1:10822/healthz?primary")
+                                .exit());
+                assertEquals(
+                        22,
+                        network.run("curl", "-f", "--noproxy", "*", "127.0.0.2:10822/healthz?primary")
+                                .exit());
+                String page = network.run(
+                                StatusPageIT.chromium("http://127.0.0.1:10822/", directory.resolve("profile")))
+                        .expectSuccess()
+                        .output();
+                StatusPageIT.assertShows(page, ">Healthy<", ">primary<", ">secondary<", ">up-to-date<", ">connected<");
+            }
+        }
+    }
+}
