@@ -15,6 +15,7 @@
     <module>control</module>
     <module>repagent</module>
     <module>colo</module>
+    <module>colo-junit</module>
     <module>cli</module>
     <module>it</module>
   </modules>

@@ -42,6 +42,13 @@
       <scope>test</scope>
     </dependency>
     <dependency>
+      <!-- ApiTest reads the classes of every library module, so all must be built first. -->
+      <groupId>dev.lockstep</groupId>
+      <artifactId>colo-junit</artifactId>
+      <version>${project.version}</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
       <groupId>com.github.siom79.japicmp</groupId>
       <artifactId>japicmp</artifactId>
       <version>0.27.0</version>

@@ -16,10 +16,13 @@ import java.lang.reflect.Modifier;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
+import java.util.zip.ZipFile;
 import javassist.CtClass;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
@@ -35,10 +38,13 @@ class ApiTest {
     private static final Path BASELINES = ROOT.resolve("it/api");
 
     private static byte[] current = {};
+    private static List<String> types = List.of();
 
     @BeforeAll
     static void readClasses() throws IOException {
-        current = new ApiStubs(ROOT).jar();
+        ApiStubs stubs = new ApiStubs(ROOT);
+        current = stubs.jar();
+        types = stubs.apiTypes();
     }
 
     static List<Path> releases() throws IOException {
@@ -52,10 +58,7 @@ class ApiTest {
     @ParameterizedTest
     @MethodSource("releases")
     void programs_written_against_a_release_still_compile_and_link(Path release) throws IOException {
-        List<String> exceptions = Files.readAllLines(BASELINES.resolve("exceptions.txt")).stream()
-                .filter(line -> !line.isBlank() && !line.startsWith("#"))
-                .map(String::strip)
-                .toList();
+        List<String> exceptions = exceptions();
         List<String> breaks = breaks(Files.readAllBytes(release), current).stream()
                 .filter(found -> exceptions.stream().noneMatch(name -> covers(name, found)))
                 .toList();
@@ -74,6 +77,37 @@ class ApiTest {
                 List.of("block.open.ByteCount", "nbd.Export#Export", "colo.Side#quit", "block.graph.Graph#drain")) {
             assertTrue(breaks.stream().anyMatch(found -> covers("dev.lockstep." + name, found)), name);
         }
+    }
+
+    @Test
+    void the_javadoc_shows_only_released_and_documented_types() throws IOException {
+        Set<String> released = new HashSet<>();
+        for (Path release : releases()) {
+            try (ZipFile jar = new ZipFile(release.toFile())) {
+                jar.stream()
+                        .forEach(entry -> released.add(
+                                entry.getName().replace(".class", "").replace('/', '.')));
+            }
+        }
+        exceptions().forEach(released::remove);
+        Set<String> documented = Set.copyOf(
+                List.of(Files.readString(ROOT.resolve("docs/library.md")).split("\\W+")));
+        List<String> unmarked = types.stream()
+                .map(name -> name.replace('/', '.'))
+                .filter(name ->
+                        !name.contains("$") && !released.contains(name) && !documented.contains(simpleName(name)))
+                .toList();
+        assertTrue(
+                unmarked.isEmpty(),
+                () -> "End the class comment of these types with `/// @hidden`, or document them in docs/library.md:\n"
+                        + String.join("\n", unmarked));
+    }
+
+    private static List<String> exceptions() throws IOException {
+        return Files.readAllLines(BASELINES.resolve("exceptions.txt")).stream()
+                .filter(line -> !line.isBlank() && !line.startsWith("#"))
+                .map(String::strip)
+                .toList();
     }
 
     /// An exception for a type also covers its members and nested types.

@@ -30,7 +30,7 @@ class HouseRulesTest {
     private static JavaClasses classes(String folder) {
         return new ClassFileImporter()
                 .importPaths(
-                        Stream.of("block-core", "nbd-server", "nbd-junit", "control", "repagent", "colo", "cli", "it")
+                        Stream.of("block-core", "nbd-server", "nbd-junit", "control", "repagent", "colo", "colo-junit", "cli", "it")
                                 .map(module -> ROOT.resolve(module).resolve(folder))
                                 .filter(Files::exists)
                                 .toList());

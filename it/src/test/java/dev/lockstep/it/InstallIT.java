@@ -193,24 +193,9 @@ class InstallIT {
               </plugins></build>
             </project>""".formatted(
                         blocks("install", "xml").getFirst()));
-        String imports = """
-            import dev.lockstep.block.*;
-            import dev.lockstep.block.memory.*;
-            import dev.lockstep.nbd.*;
-            import dev.lockstep.nbd.client.*;
-            import dev.lockstep.nbd.server.*;
-            import java.nio.*;
-            """;
-        List<String> examples = blocks("testing", "java");
-        Files.writeString(
-                folder.resolve("src/main/java/Example.java"),
-                imports + "class Example { static void serve() throws Exception { %s } }".formatted(examples.get(1)));
-        Files.writeString(folder.resolve("src/test/java/ReadTest.java"), imports + """
-            import static org.junit.jupiter.api.Assertions.*;
-            import dev.lockstep.nbd.junit.*;
-            import org.junit.jupiter.api.*;
-            class ExampleTest { @Test void serves() throws Exception { Example.serve(); } }
-            """ + examples.getFirst());
+List<String> examples = blocks("library", "java");
+Files.writeString(folder.resolve("src/main/java/Serve.java"), examples.getFirst());
+Files.writeString(folder.resolve("src/test/java/ReadTest.java"), examples.stream().filter(code -> code.contains("class ReadTest")).findFirst().orElseThrow() + "class ExampleTest { @Test void serves() throws Exception { Serve.main(new String[0]); } }");
         String output = shell(folder, repository + """
             program=example here='%s'
             . "$here/cli/src/build/toolchain.sh"; need_jdk; need_maven

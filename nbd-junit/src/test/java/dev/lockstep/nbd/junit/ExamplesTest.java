@@ -24,10 +24,9 @@ import org.junit.jupiter.api.DynamicTest;
 import org.junit.jupiter.api.TestFactory;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Compiles and runs every example in the comments of the library, so that none of them lies.
+/// Compiles and runs the Java examples in the library's comments and in the guide to adding a driver.
 ///
-/// An example is what stands between ```` ```java ```` and its end. One that declares a class is a
-/// test class; any other is the body of a method that has a `folder` to itself.
+/// An example that declares a class is a test class. Any other is the body of a method with the variable `folder`.
 @NeedsPeers
 class ExamplesTest {
     private static final Pattern EXAMPLE =
@@ -37,7 +36,7 @@ class ExamplesTest {
 
     private static final String PAGE = "../docs/design/add-a-driver.md";
 
-    /// What a reader's editor would add.
+    /// The imports that the examples omit.
     private static final String IMPORTS = """
         import static org.junit.jupiter.api.Assertions.*;
         import dev.lockstep.block.*;
@@ -78,13 +77,10 @@ class ExamplesTest {
         }
         assertTrue(tests.size() >= 4, "the examples were not found");
         tests.add(DynamicTest.dynamicTest(PAGE, () -> run(String.join("", blocks(PAGE)))));
-        for (String code : blocks("../docs/testing.md")) {
-            tests.add(DynamicTest.dynamicTest("testing.md", () -> run(code)));
-        }
         return tests;
     }
 
-    /// The Java that a page shows.
+    /// Returns the Java code blocks of a page.
     private static List<String> blocks(String page) throws IOException {
         return Pattern.compile("^```java\\R(.*?)^```$", Pattern.DOTALL | Pattern.MULTILINE)
                 .matcher(Files.readString(Path.of(page)))

@@ -1,0 +1,87 @@
+package dev.lockstep.colo.junit;
+
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import dev.lockstep.block.Slow;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.State;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import org.junit.jupiter.api.Nested;
+import org.junit.jupiter.api.Test;
+
+/// Crashes, partitions and switchovers of the pair that [WithPair] provides.
+@WithPair(size = 1 << 20)
+@Slow
+class WithPairTest {
+    private static void write(TestNode node, long offset, int value) throws IOException {
+        try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(node.uri()))) {
+            disk.write(offset, ByteBuffer.wrap(new byte[] {(byte) value}), WriteFlag.DURABLE);
+        }
+    }
+
+    @Test
+    void a_crashed_primary_rejoins_as_the_secondary_at_the_same_address(TestPair pair) throws Exception {
+        NbdUri uri = pair.a().uri();
+        write(pair.primary(), 0, 1);
+        assertThrows(IllegalStateException.class, pair.a()::restart);
+        pair.a().crash();
+        assertThrows(IllegalStateException.class, pair.a()::status);
+        assertThrows(IllegalStateException.class, pair::primary);
+        pair.b().promote();
+        write(pair.b(), 1, 2);
+
+        pair.a().restart();
+        pair.awaitInSync();
+        assertEquals(pair.a(), pair.secondary());
+        assertEquals(uri, pair.a().uri());
+        assertArrayEquals(new byte[] {1, 2}, pair.a().bytes(0, 2));
+    }
+
+    @Test
+    void a_partition_keeps_writes_from_the_secondary_until_it_heals(TestPair pair) throws Exception {
+        pair.partition();
+        write(pair.a(), 0, 1);
+        assertEquals(State.DEGRADED, pair.a().status().state());
+        pair.b().await(status -> status.state() != State.RUNNING);
+        assertEquals(0, pair.b().bytes(0, 1)[0]);
+
+        pair.heal();
+        pair.awaitInSync();
+        assertEquals(1, pair.b().bytes(0, 1)[0]);
+    }
+
+    @Nested
+    class NestedTests {
+        @Test
+        void use_the_annotation_of_the_enclosing_class(TestPair pair) throws Exception {
+            assertEquals(1 << 20, pair.a().status().disks().getFirst().sizeBytes());
+            pair.a().node().switchover();
+            pair.awaitInSync();
+            assertEquals(pair.b(), pair.primary());
+            pair.b().stop();
+            assertFalse(pair.b().isRunning());
+        }
+    }
+
+    @Test
+    @WithPair(size = 2 << 20, mode = Mode.CHECKPOINT)
+    void the_annotation_of_a_method_selects_another_mode(TestPair pair) throws Exception {
+        write(pair.a(), 1 << 20, 1);
+        pair.a().node().checkpoint();
+        write(pair.a(), 1 << 20, 2);
+        pair.a().crash();
+        pair.b().awaitState(State.DEGRADED);
+        pair.b().node().failover(FailoverTo.CHECKPOINT, false);
+        pair.b().await(status -> status.state() != State.FAILING_OVER);
+        assertEquals(1, pair.b().bytes(1 << 20, 1)[0]);
+    }
+}

@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.colo.junit;
+
+import org.jspecify.annotations.NullMarked;
