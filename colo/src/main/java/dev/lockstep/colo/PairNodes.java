@@ -43,6 +43,8 @@ import org.slf4j.LoggerFactory;
 /// Other users can read the nodes and put nodes above them. Only the pair writes to them, because other writes
 /// would not be replicated. A primary allows filters between the guest and the pair. A secondary does not,
 /// because a checkpoint changes what its guest sees without a write that the filter could observe.
+///
+/// @hidden
 public final class PairNodes implements AutoCloseable {
     /// What the peer's disk is called.
     public static final String REMOTE = "remote";

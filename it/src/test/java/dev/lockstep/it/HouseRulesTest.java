@@ -29,11 +29,19 @@ class HouseRulesTest {
 
     private static JavaClasses classes(String folder) {
         return new ClassFileImporter()
-                .importPaths(
-                        Stream.of("block-core", "nbd-server", "nbd-junit", "control", "repagent", "colo", "colo-junit", "cli", "it")
-                                .map(module -> ROOT.resolve(module).resolve(folder))
-                                .filter(Files::exists)
-                                .toList());
+                .importPaths(Stream.of(
+                                "block-core",
+                                "nbd-server",
+                                "nbd-junit",
+                                "control",
+                                "repagent",
+                                "colo",
+                                "colo-junit",
+                                "cli",
+                                "it")
+                        .map(module -> ROOT.resolve(module).resolve(folder))
+                        .filter(Files::exists)
+                        .toList());
     }
 
     @Test

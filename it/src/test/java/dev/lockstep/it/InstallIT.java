@@ -193,9 +193,15 @@ class InstallIT {
               </plugins></build>
             </project>""".formatted(
                         blocks("install", "xml").getFirst()));
-List<String> examples = blocks("library", "java");
-Files.writeString(folder.resolve("src/main/java/Serve.java"), examples.getFirst());
-Files.writeString(folder.resolve("src/test/java/ReadTest.java"), examples.stream().filter(code -> code.contains("class ReadTest")).findFirst().orElseThrow() + "class ExampleTest { @Test void serves() throws Exception { Serve.main(new String[0]); } }");
+        List<String> examples = blocks("library", "java");
+        Files.writeString(folder.resolve("src/main/java/Serve.java"), examples.getFirst());
+        Files.writeString(
+                folder.resolve("src/test/java/ReadTest.java"),
+                examples.stream()
+                                .filter(code -> code.contains("class ReadTest"))
+                                .findFirst()
+                                .orElseThrow()
+                        + "class ExampleTest { @Test void serves() throws Exception { Serve.main(new String[0]); } }");
         String output = shell(folder, repository + """
             program=example here='%s'
             . "$here/cli/src/build/toolchain.sh"; need_jdk; need_maven

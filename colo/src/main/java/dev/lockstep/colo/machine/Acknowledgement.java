@@ -4,6 +4,8 @@ package dev.lockstep.colo.machine;
 ///
 /// It depends on the durable record. Between the loss of the peer and the record that marks it as
 /// outdated, nothing is acknowledged that the peer lacks.
+///
+/// @hidden
 public enum Acknowledgement {
     /// Both disks have completed the request.
     BOTH,

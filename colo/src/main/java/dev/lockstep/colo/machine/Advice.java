@@ -8,6 +8,7 @@ import java.util.Optional;
 /// @param text the sentence that the status shows
 /// @param order the command for this node that the text recommends
 /// @param warnsOfLoss whether the text says that following it may lose acknowledged writes
+/// @hidden
 public record Advice(String text, Optional<Order> order, boolean warnsOfLoss) {
     /// Why a node that reconnects automatically does not resynchronise its peer.
     static final String UNKNOWN_DISK =

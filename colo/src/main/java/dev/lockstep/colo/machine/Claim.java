@@ -8,6 +8,7 @@ import java.util.Optional;
 ///
 /// @param history what both nodes hold
 /// @param role the node's role in that history
+/// @hidden
 public record Claim(Identity history, Role role, Terms terms) {
     /// The conditions for granting a claim.
     public enum Terms {

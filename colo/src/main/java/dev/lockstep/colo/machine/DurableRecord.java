@@ -10,6 +10,8 @@ import java.util.function.Function;
 /// `open` says that requests may have been in flight: it is stored before the first write of a run
 /// and cleared only by a clean stop, after both disks were flushed. `volatileBuffers` says that the
 /// secondary's buffers lived in memory, so that a restart has lost the checkpoint with them.
+///
+/// @hidden
 public record DurableRecord(Standing standing, Identity identity, boolean open, boolean volatileBuffers) {
 
     /// The same record with another standing.

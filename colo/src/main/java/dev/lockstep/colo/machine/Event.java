@@ -1,6 +1,8 @@
 package dev.lockstep.colo.machine;
 
 /// An input of the state machine. A node handles one event at a time.
+///
+/// @hidden
 public sealed interface Event {
     /// The node's own clock, every [Timing#TICK_NANOS].
     record Clock() implements Event {}

@@ -3,6 +3,8 @@ package dev.lockstep.colo.machine;
 import java.util.Optional;
 
 /// The entry points of the state machine. All are pure functions.
+///
+/// @hidden
 public final class Machine {
     private Machine() {}
 

@@ -1,6 +1,8 @@
 package dev.lockstep.colo.machine;
 
 /// A command of an operator, a manager or a client.
+///
+/// @hidden
 public sealed interface Order {
     /// Takes a checkpoint.
     record Checkpoint() implements Order {}

@@ -7,6 +7,7 @@ package dev.lockstep.colo.machine;
 /// @param ioTimeoutNanos how long a request may stay unanswered by a peer that is alive
 /// @param heartbeatTimeoutNanos how long the peer may be silent before it counts as lost
 /// @param arbitrated whether an arbiter decides which node continues without the other
+/// @hidden
 public record Settings(
         ModeChoice mode,
         OnPeerLoss onPeerLoss,

@@ -1,6 +1,8 @@
 package dev.lockstep.colo.machine;
 
 /// What a disk is, as far as its own side knows: the heart of a [DurableRecord].
+///
+/// @hidden
 public enum Standing {
     /// A primary whose peer has every write that it acknowledged.
     PAIRED(Role.PRIMARY),

@@ -27,6 +27,8 @@ import org.jspecify.annotations.Nullable;
 /// has succeeded on both sides that set is forgotten, and otherwise it is taken back.
 ///
 /// A log on stable storage names more coarsely what a process after a crash has to begin with.
+///
+/// @hidden
 public final class Lacking implements MarkedBytes, AutoCloseable {
     /// The grain at which two disks are compared and copied.
     static final int CLUSTER_BYTES = 64 << 10;

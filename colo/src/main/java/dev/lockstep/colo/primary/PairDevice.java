@@ -40,6 +40,8 @@ import org.jspecify.annotations.Nullable;
 ///
 /// **The peer comes and goes.** A request looks once, while it holds its range, whether there is a
 /// peer. So a copy of a range made under its lock after [#attach] misses nothing.
+///
+/// @hidden
 public final class PairDevice implements BlockDevice, Abortable {
     /// The longest write that is awaited on an event loop: copying it costs nothing to speak of.
     private static final int ALONE_BYTES_MAX = 16 << 10;

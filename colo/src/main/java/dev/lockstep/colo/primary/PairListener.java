@@ -6,6 +6,8 @@ import dev.lockstep.block.quorum.QuorumEvent;
 
 /// What a [PairDevice] tells its runtime. Both calls come from the threads of requests, so they
 /// return at once: they post an event and leave.
+///
+/// @hidden
 public interface PairListener {
     /// What a request was, for events.
     enum Operation {

@@ -32,6 +32,8 @@ import org.slf4j.LoggerFactory;
 ///
 /// **Threads.** [#drain], [#fence], [#serve], [#commit] and [#settle] wait for requests and belong
 /// on threads that may wait. The other calls return at once, and are made one after the other.
+///
+/// @hidden
 public final class SecondaryStack implements AutoCloseable {
     /// Hears of what happens under requests, on their threads, so it returns at once.
     public interface Listener {

@@ -36,6 +36,8 @@ import org.slf4j.LoggerFactory;
 ///
 /// One thread at a time may use it. After a failed store every later one fails, because the file's content
 /// is unknown until the next start reads it.
+///
+/// @hidden
 public final class StateFile implements AutoCloseable {
     private static final int SLOTS = 2;
 

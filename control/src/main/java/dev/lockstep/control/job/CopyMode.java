@@ -1,6 +1,8 @@
 package dev.lockstep.control.job;
 
 /// When a mirror writes guest data to its target.
+///
+/// @hidden
 public enum CopyMode {
     BACKGROUND,
     WRITE_BLOCKING
