@@ -73,7 +73,7 @@ class CommitTest {
         open("2 2 2", "'read-only': true");
         finish("block-commit", "'top-node': 'b'");
         String refusal = daemon.refusal("blockdev-reopen", "{'options': [%s]}".formatted(image("a", false, "null")));
-        assertTrue(refusal.contains("reopen that too"), refusal);
+        assertTrue(refusal.contains("reopen the file too"), refusal);
     }
 
     @Test
