@@ -157,7 +157,10 @@ class Pair:
         self.disks = disks
         self.run = pathlib.Path(tempfile.mkdtemp(dir=disks))
         self.processes = []
-        self.uri = f"nbd+unix:///vm1?socket={self.run}/P.sock"
+        self.attach_guest("P")
+
+    def attach_guest(self, node):
+        self.uri = f"nbd+unix:///vm1?socket={self.run}/{node}.sock"
 
     def __enter__(self):
         try:
