@@ -15,7 +15,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: 'A disk of {{ $labels.instance }} has failed. /healthz shows the error.'
+          summary: '{{ $labels.instance }} has a failed disk or cannot serve clients. /healthz shows the cause.'
 
       - alert: LockstepRequestsFail
         expr: rate(lockstep_failed_requests_total[5m]) > 0

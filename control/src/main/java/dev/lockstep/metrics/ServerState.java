@@ -50,7 +50,7 @@ record ServerState(Queries monitor) {
         return byId.values();
     }
 
-    /// Returns one message per failed disk; nothing if the server is healthy.
+    /// Returns one message per failure; nothing if the server is healthy.
     List<String> failures() throws IOException, InterruptedException {
         List<String> failures = new ArrayList<>();
         List<JsonNode> pairs = list("colo-status");
@@ -60,6 +60,17 @@ record ServerState(Queries monitor) {
                 pairs.stream()
                         .filter(pair -> pair.path("error").isTextual())
                         .forEach(pair -> failures.add(message(pair, "name")));
+            }
+        }
+        for (JsonNode pair : pairs) {
+            String name = pair.path("name").asText();
+            if (failures.isEmpty() && pair.path("disk").asText().equals("failed")) {
+                failures.add(name + ": the disk has failed");
+            }
+            if (!pair.path("canServe").asBoolean(true)) {
+                JsonNode cause = pair.path("clients").path("waitingFor");
+                failures.add(
+                        name + ": cannot serve clients" + (cause.isTextual() ? " (%s)".formatted(cause.asText()) : ""));
             }
         }
         // A node of a pair reports its own disk state. Its export may reject or hold requests by design.
@@ -86,8 +97,7 @@ record ServerState(Queries monitor) {
             String name = pair.path("name").asText();
             if (!pair.path("role").asText().equals("primary")) {
                 reasons.add(name + ": this node is not the primary");
-            } else if (pair.path("holdsWrites").asBoolean()
-                    || !pair.path("canServe").asBoolean(true)) {
+            } else if (pair.path("holdsWrites").asBoolean()) {
                 reasons.add(name + ": writes are suspended");
             }
         }

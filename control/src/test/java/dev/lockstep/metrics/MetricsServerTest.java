@@ -160,6 +160,17 @@ class MetricsServerTest {
     }
 
     @Test
+    void a_node_is_unhealthy_if_its_disk_has_failed_or_it_cannot_serve() throws Exception {
+        var status = Json.object().put("name", "vm1").put("disk", "up-to-date").putNull("canServe");
+        monitor.register("colo-status", List.of(), (_, _) -> status);
+        assertEquals(200, health());
+        status.put("canServe", false);
+        assertEquals(503, health());
+        status.put("canServe", true).put("disk", "failed");
+        assertEquals(503, health());
+    }
+
+    @Test
     void the_state_of_the_arbiter_is_exported_only_if_there_is_one() throws Exception {
         var status = Json.object().put("name", "vm1").putNull("arbiter");
         monitor.register("colo-status", List.of(), (_, _) -> status);

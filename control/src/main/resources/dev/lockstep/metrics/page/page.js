@@ -35,7 +35,7 @@ function eventsCard(events) {
 function render(status) {
   const subject = status.pair ? `Pair ${status.pair.name}` : status.agent ? `Agent of ${status.agent.machine}` : status.machines ? 'Hub' : 'NBD server';
   const actions = advice(status);
-  const [tone, health] = status.failures.length ? ['bad', 'Disk failure']
+  const [tone, health] = status.failures.length ? ['bad', 'Unhealthy']
     : actions.length ? ['warn', 'Needs attention']
     : isRedundant(status) ? ['ok', 'Healthy'] : ['warn', 'Degraded'];
   document.title = `${subject}: ${health} – Lockstep`;
