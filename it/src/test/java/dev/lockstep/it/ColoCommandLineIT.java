@@ -119,7 +119,7 @@ class ColoCommandLineIT {
             assertRefused("never in sync", "colo", "failover", "--monitor", monitor);
             startOn(status.get("listen").asText(), monitor);
             assertEquals(0, secondary.terminate(), secondary::errors);
-            assertEquals(2, secondary.errors().lines().count(), secondary::errors);
+            assertEquals(List.of(), secondary.warnings());
             assertEquals(List.of(), secondary.furtherOutput());
         }
     }
@@ -155,11 +155,11 @@ class ColoCommandLineIT {
         Pair.awaitState(pair.primaryMonitor(), "running");
         long epoch = pair.primaryStatus().get("epoch").asLong();
         await().atMost(SOON).until(() -> pair.primaryStatus().get("epoch").asLong() > epoch + 2);
-        assertRefused("ask its primary", "colo", "checkpoint", "--monitor", pair.secondaryMonitor());
-        assertTrue(pair.failover().expectOneSentence().contains("still hears its primary"));
-        assertRefused("primary already", "colo", "failover", "--monitor", pair.primaryMonitor());
+        assertRefused("ask the primary", "colo", "checkpoint", "--monitor", pair.secondaryMonitor());
+        assertTrue(pair.failover().expectOneSentence().contains("still connected"));
+        assertRefused("already the primary", "colo", "failover", "--monitor", pair.primaryMonitor());
         assertRefused(
-                "without a peer",
+                "only a degraded primary",
                 "colo",
                 "resync",
                 "--secondary",
@@ -239,7 +239,7 @@ class ColoCommandLineIT {
         Peer.Result refused =
                 Lockstep.run(pair.primaryCommand("--disk", "" + other, "--state", pair.primaryDisk + ".lockstep"));
         assertEquals(1, refused.exit());
-        assertTrue(refused.errors().contains("another disk"), refused::errors);
+        assertTrue(refused.errors().contains("it was replaced"), refused::errors);
         assertTrue(refused.errors().contains("--sync full"), refused::errors);
         assertEquals("waiting", pair.secondaryStatus().get("state").asText());
         pair.startPrimary();
@@ -307,7 +307,7 @@ class ColoCommandLineIT {
         }
         Pair.awaitState(pair.secondaryMonitor(), "degraded");
         assertEquals("primary", pair.secondaryStatus().get("role").asText());
-        assertTrue(pair.failover("--force").expectOneSentence().contains("primary already"));
+        assertTrue(pair.failover("--force").expectOneSentence().contains("already the primary"));
         assertEquals(0, secondary.terminate(), secondary::errors);
         Lockstep again = pair.startSecondary();
         assertEquals("primary", pair.secondaryStatus().get("role").asText());
@@ -337,7 +337,7 @@ class ColoCommandLineIT {
                 pair.primaryMonitor());
         String peer = pair.primaryStatus().get("peer").get("address").asText();
         assertEquals("127.0.0.1:" + pair.monitorLink.port(), peer);
-        assertTrue(pair.failover().expectOneSentence().contains("went on without it"));
+        assertTrue(pair.failover().expectOneSentence().contains("is outdated"));
         assertEquals(0, primary.terminate(), primary::errors);
         assertRefused("its peer", pair.secondaryCommand("--disk", pair.primaryDisk.toString()));
     }

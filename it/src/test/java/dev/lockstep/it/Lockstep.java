@@ -156,6 +156,13 @@ final class Lockstep implements AutoCloseable {
         }
     }
 
+    /// Returns the log lines of level WARN and ERROR so far.
+    List<String> warnings() {
+        return errors().lines()
+                .filter(line -> line.contains("] WARN ") || line.contains("] ERROR "))
+                .toList();
+    }
+
     /// What it printed on standard output after the ready line.
     List<String> furtherOutput() {
         return List.copyOf(outputLines);

@@ -64,7 +64,7 @@ class PairBreakIT {
         Pair.awaitState(pair.primaryMonitor(), "degraded");
         Lockstep again = pair.startSecondary();
         Pair.awaitState(pair.secondaryMonitor(), "inconsistent");
-        assertSays(pair.failover(), "half a copy");
+        assertSays(pair.failover(), "is inconsistent");
         Guest.runFailing(again.uri(), "read 0 64k");
         Guest.run(primary.uri(), "write -P 2 1M 1M");
         pair.resync().expectSuccess();
@@ -82,7 +82,7 @@ class PairBreakIT {
             primary.kill9();
         }
         Pair.awaitState(pair.secondaryMonitor(), "inconsistent");
-        assertSays(pair.failover(), "half a copy");
+        assertSays(pair.failover(), "is inconsistent");
         assertSays(Lockstep.run(pair.primaryCommand()), "--sync full");
         pair.startPrimary("--sync", "full");
         Pair.awaitState(pair.primaryMonitor(), "running");
@@ -164,7 +164,7 @@ class PairBreakIT {
         Pair.awaitState(pair.secondaryMonitor(), "stale");
         assertFalse(pair.primaryStatus().get("inSync").asBoolean());
         assertFalse(pair.secondaryStatus().get("inSync").asBoolean());
-        assertSays(pair.failover(), "went on without it");
+        assertSays(pair.failover(), "is outdated");
     }
 
     @Test
@@ -185,7 +185,7 @@ class PairBreakIT {
         assertFalse(acknowledged.get(), "acknowledged although the peer is lost");
         assertTrue(pair.primaryStatus().get("holdsWrites").asBoolean());
         String told = Lockstep.succeed("colo", "status", "--monitor", pair.primaryMonitor());
-        assertTrue(told.contains("holds its guest's writes"), told);
+        assertTrue(told.contains("is holding writes"), told);
         pair.resync().expectSuccess();
         writer.join();
         assertTrue(acknowledged.get());
@@ -206,7 +206,7 @@ class PairBreakIT {
             secondary.signal("CONT");
         }
         Pair.awaitState(pair.secondaryMonitor(), "stale");
-        assertSays(pair.failover(), "went on without it");
+        assertSays(pair.failover(), "is outdated");
         assertEquals("degraded", pair.primaryStatus().get("state").asText());
     }
 

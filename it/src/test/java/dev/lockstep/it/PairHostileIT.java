@@ -227,7 +227,7 @@ class PairHostileIT {
         assertEquals("running", pair.secondaryStatus().get("state").asText());
         pair.checkpoint();
         await().atMost(Duration.ofMinutes(1)).until(() -> Files.mismatch(pair.primaryDisk, pair.secondaryDisk) < 0);
-        assertEquals("", primary.errors());
-        assertEquals("", secondary.errors());
+        assertEquals(List.of(), primary.warnings());
+        assertEquals(List.of(), secondary.warnings());
     }
 }

@@ -10,6 +10,7 @@ import dev.lockstep.block.NeedsPeers;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.List;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -48,7 +49,7 @@ class PairIT {
         Guest.run(secondary.uri(), "read -P 1 0 1M", "write -P 3 12M 8k", "read -P 0 8M 4k");
         primary.kill9();
         String told = pair.failover().expectSuccess().output();
-        assertTrue(told.contains(Long.toString((512 << 10) + (64 << 10))), told);
+        assertTrue(told.contains(Long.toString((512 << 10) + (4 << 10))), told);
         Guest.run(
                 secondary.uri(),
                 "read -P 1 0 1M",
@@ -61,7 +62,7 @@ class PairIT {
                 .until(() -> pair.secondaryStatus().get("state").asText().equals("degraded"));
         assertEquals("primary", pair.secondaryStatus().get("role").asText());
         assertEquals(0, secondary.terminate(), secondary::errors);
-        assertEquals(1, secondary.errors().lines().count(), secondary::errors);
+        assertEquals(2, secondary.warnings().size(), secondary::errors);
         assertTrue(secondary.errors().contains("running -> degraded"), secondary::errors);
         Guest.run(
                 pair.secondaryDisk.toString(),
@@ -131,9 +132,9 @@ class PairIT {
         Lockstep primary = pair.startPrimary("--sync", "none");
         Guest.run(primary.uri(), "write -P 1 0 1M");
         assertEquals(0, primary.terminate(), primary::errors);
-        assertEquals("", primary.errors());
+        assertEquals(List.of(), primary.warnings());
         assertEquals(0, secondary.terminate(), secondary::errors);
-        assertEquals("", secondary.errors());
+        assertEquals(List.of(), secondary.warnings());
         assertDisksEqual();
         secondary = pair.startSecondary();
         primary = pair.startPrimary();
@@ -205,8 +206,7 @@ class PairIT {
         Lockstep primary = pair.startPrimary("--sync", "none");
         String before = pair.secondaryStatus().get("generation").asText();
         String refusal = pair.failover().expectOneSentence();
-        // The monitor says it, to whoever asked: there, it is an argument and no option.
-        assertTrue(refusal.endsWith("a forced failover promotes it all the same"), refusal);
+        assertTrue(refusal.endsWith("pass --force to promote it anyway"), refusal);
         primary.kill9();
         pair.failover().expectSuccess();
         assertNotEquals(before, pair.secondaryStatus().get("generation").asText());

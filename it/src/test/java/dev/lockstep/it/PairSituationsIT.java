@@ -230,14 +230,15 @@ class PairSituationsIT {
 
     /// `migrate`, `may-promote`.
     @Test
-    void sides_change_places_and_the_follower_lets_no_guest_in() throws IOException {
-        assertTrue(follower.colo("failover").expectOneSentence().contains("still hears"));
+    void after_a_switchover_the_secondary_forwards_its_clients() throws IOException {
+        assertTrue(follower.colo("failover").expectOneSentence().contains("still connected"));
         try (Writers _ = guest()) {
             leader.colo("switchover").expectSuccess();
         }
         awaitChange();
         follower.awaitStatus("state:running");
-        assertTrue(Guest.runFailing(follower.uri("vdb"), "write 0 4k").contains("does not lead"));
+        Guest.run(follower.uri("vdb"), "write -P 7 0 4k");
+        Guest.run(leader.uri("vdb"), "read -P 7 0 4k");
     }
 
     /// `connect-differing-sizes`.

@@ -11,15 +11,14 @@ import picocli.CommandLine.Option;
 @Command(
         name = "demo",
         description = {
-            "Run a pair through its whole life, and verify every byte.",
+            "Run a pair through a crash and a failover, and verify every byte.",
             "",
-            "A secondary and a primary, as processes of their own, on this host, in a temporary"
-                    + " folder: the first copy, writes, a checkpoint, more writes, kill -9 of the"
-                    + " primary, the failover, and every byte of the surviving disk compared with"
-                    + " what it has to be. Each step is told with its command and its time.",
+            "Starts two nodes on this host, in a temporary directory. While a client writes on one connection, the"
+                    + " primary is killed, the secondary is promoted, the old primary returns and is resynchronised,"
+                    + " and the roles are switched back. Each step is shown with its command and its time.",
             "",
-            "It needs nothing but the JDK and this build, cleans up after itself, also when it is"
-                    + " interrupted, and exits 0 only if the bytes are right."
+            "The demo removes its files, also when it is interrupted. It exits with status 0 only if no request"
+                    + " failed and both disks contain what the client wrote."
         },
         footer = {"", "Example:", "  lockstep demo"})
 public final class DemoCommand implements Callable<Integer> {

@@ -19,8 +19,8 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
 import java.util.stream.Stream;
 
-/// What the demo plays on: a temporary folder, processes of this same program, and a voice. All of
-/// it is gone when the stage is closed or this process ends, however it does.
+/// The demo's temporary directory, child processes and output. The directory and the processes are removed when
+/// the stage is closed or this process exits.
 final class DemoStage implements AutoCloseable {
     private static final long START_LIMIT_SECONDS = 60;
     private static final long END_LIMIT_SECONDS = 60;
@@ -139,7 +139,7 @@ final class DemoStage implements AutoCloseable {
         try {
             Runtime.getRuntime().removeShutdownHook(cleaner);
         } catch (IllegalStateException _) {
-            // Somebody ends the process: the hook cleans up, and how the play broke off is no news.
+            // The JVM is exiting and its hook cleans up. Errors that this causes must not be reported.
             while (true) {
                 LockSupport.park();
             }

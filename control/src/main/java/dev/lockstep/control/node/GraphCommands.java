@@ -82,8 +82,12 @@ public final class GraphCommands {
                             : "The parameters child and node are in conflict");
         }
         if (!(parent.bare() instanceof QuorumDevice quorum)) {
-            throw new QmpException("The node %s does not support adding or removing a child: only a quorum does"
-                    .formatted(parent.name()));
+            // The primary of a pair reports the driver that QEMU's COLO set-up has in its place.
+            String reason = parent.driver().equals("quorum")
+                    ? "the pair manages its children; use colo-resync or x-colo-lost-heartbeat"
+                    : "only a quorum does";
+            throw new QmpException(
+                    "The node %s does not support adding or removing a child: %s".formatted(parent.name(), reason));
         }
         if (asked.node() != null) {
             add(parent, quorum, names.node(names.nodeNameOf(asked.node())));

@@ -1,0 +1,320 @@
+package dev.lockstep.colo.node;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.filter.fault.Fault;
+import dev.lockstep.block.filter.fault.Fault.Operation;
+import dev.lockstep.block.filter.fault.FaultDevice;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.colo.Disks;
+import dev.lockstep.colo.PairTls;
+import dev.lockstep.colo.SecondaryOptions;
+import dev.lockstep.colo.Status;
+import dev.lockstep.colo.link.Peer;
+import dev.lockstep.colo.machine.DiskState;
+import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.volume.AttachedVolume;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.UnaryOperator;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.EnumSource;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// What the clients of a pair see when its nodes change roles, fail and return.
+class ReplicaNodeTest {
+    private static final int SIZE = 4 << 20;
+    private static final Duration SOON = Duration.ofMinutes(1);
+
+    @TempDir
+    Path folder;
+
+    private final Map<String, ReplicaNode> nodes = new HashMap<>();
+    private final Map<String, FaultDevice> faults = new ConcurrentHashMap<>();
+
+    @BeforeEach
+    void createDisks() throws IOException {
+        Files.write(disk("a"), new byte[SIZE]);
+        Files.write(disk("b"), new byte[SIZE]);
+    }
+
+    @AfterEach
+    void crashAll() throws IOException {
+        for (ReplicaNode node : nodes.values()) {
+            node.crash();
+        }
+    }
+
+    @ParameterizedTest
+    @EnumSource(names = {"SYNC", "CHECKPOINT"})
+    void a_client_keeps_its_connection_through_switchovers_a_resize_and_a_failover(Mode mode) throws Exception {
+        startPair(it -> mode == Mode.SYNC ? it : it.mode(mode).buffers(new SecondaryOptions.Buffers.Ram()));
+        try (VerifyingClient client = new VerifyingClient(export("b"))) {
+            switchOver("a", "b");
+            client.awaitProgress();
+            switchOver("b", "a");
+            client.awaitProgress();
+            assertEquals(2 * SIZE, node("a").grow("", 2 * SIZE));
+            awaitPair("a", "b");
+            client.awaitProgress();
+
+            crash("a");
+            await().atMost(SOON).until(() -> health("b").clients().waitingRequests() > 0);
+            assertEquals(false, health("b").canServe());
+            node("b").failover(FailoverTo.LATEST, false);
+            client.awaitProgress();
+        }
+        start("a", it -> mode == Mode.SYNC ? it : it.mode(mode).buffers(new SecondaryOptions.Buffers.Ram()));
+        awaitPair("b", "a");
+        assertEqualDisks();
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"a", "b"})
+    void a_client_on_either_host_does_not_notice_that_the_primarys_disk_fails(String host) throws Exception {
+        startPair(it -> it);
+        try (VerifyingClient client = new VerifyingClient(export(host))) {
+            FaultDevice.Rule rule = fault("a").add(Fault.error(Kind.IO).on(Operation.WRITE));
+            await().atMost(SOON).until(() -> node("b").status().role() == Role.PRIMARY);
+            client.awaitProgress();
+            assertEquals(DiskState.FAILED, health("a").disk());
+
+            rule.remove();
+            awaitPair("b", "a");
+            client.awaitProgress();
+        }
+        assertEqualDisks();
+    }
+
+    @Test
+    void a_client_on_the_secondary_does_not_notice_that_its_hosts_disk_fails() throws Exception {
+        startPair(it -> it);
+        try (VerifyingClient client = new VerifyingClient(export("b"))) {
+            fault("b").add(Fault.error(Kind.NO_SPACE).on(Operation.WRITE));
+            await().atMost(SOON).until(() -> node("a").status().state() == State.DEGRADED);
+            client.awaitProgress();
+        }
+    }
+
+    @Test
+    void a_third_host_follows_the_primary() throws Exception {
+        startPair(it -> it);
+        try (AttachedVolume attached = AttachedVolume.start(
+                        List.of(peer("a"), peer("b")), socket("c", "guest"), null, PairTls.NONE, SOON);
+                VerifyingClient client = new VerifyingClient(attached.exports().getFirst())) {
+            switchOver("a", "b");
+            client.awaitProgress();
+            crash("b");
+            await().atMost(SOON).until(() -> node("a").status().state() == State.DEGRADED);
+            node("a").failover(FailoverTo.LATEST, false);
+            client.awaitProgress();
+        }
+    }
+
+    @Test
+    void the_first_write_on_another_host_ends_the_previous_hosts_writes() throws Exception {
+        startPair(it -> it);
+        try (RemoteDevice destination = open("b")) {
+            try (RemoteDevice source = open("a")) {
+                write(source, 1);
+                assertEquals(1, read(destination));
+                write(source, 2);
+                write(destination, 3);
+                assertThrows(BlockException.class, () -> write(source, 4));
+                switchOver("a", "b");
+                assertThrows(BlockException.class, () -> write(source, 5));
+                assertEquals(3, read(source));
+            }
+
+            // A migration back starts a new QEMU on the first host.
+            await().atMost(SOON).until(() -> health("a").clients().connections() == 0);
+            try (RemoteDevice back = open("a")) {
+                write(back, 6);
+                assertThrows(BlockException.class, () -> write(destination, 7));
+                assertEquals(6, read(back));
+            }
+        }
+    }
+
+    @Test
+    void the_primary_role_can_follow_the_writer() throws Exception {
+        startPair(it -> it.primaryFollowsWriter(true));
+        try (VerifyingClient client = new VerifyingClient(export("b"))) {
+            awaitPair("b", "a");
+            client.awaitProgress();
+        }
+    }
+
+    @Test
+    void requests_fail_when_no_node_has_served_them_within_the_client_timeout() throws Exception {
+        startPair(it -> it.clientTimeout(Duration.ofSeconds(2)));
+        try (RemoteDevice client = open("b")) {
+            crash("a");
+            assertEquals(
+                    Kind.IO,
+                    assertThrows(BlockException.class, () -> write(client, 1)).kind());
+            assertNotNull(health("b").clients().waitingFor());
+        }
+    }
+
+    @Test
+    void hooks_get_the_role_change_and_their_failure_is_in_the_status() throws Exception {
+        Path log = folder.resolve("hooks");
+        startPair(it -> it.onPromote("echo $LOCKSTEP_PAIR $LOCKSTEP_ROLE $LOCKSTEP_CAUSE >> " + log)
+                .onDemote("exit 3"));
+        await().atMost(SOON).until(() -> hookResult("a").equals("succeeded"));
+        switchOver("a", "b");
+        await().atMost(SOON).until(() -> hookResult("b").equals("succeeded"));
+        await().atMost(SOON).until(() -> hookResult("a").equals("failed"));
+        assertEquals(List.of("vm1 primary start", "vm1 primary switchover"), Files.readAllLines(log));
+    }
+
+    @Test
+    void a_secondary_whose_disk_was_replaced_while_it_was_stopped_gets_a_full_resync() throws Exception {
+        startPair(it -> it);
+        try (RemoteDevice client = open("a")) {
+            write(client, 1);
+        }
+        Objects.requireNonNull(nodes.remove("a")).close();
+        Objects.requireNonNull(nodes.remove("b")).close();
+        Files.move(Files.write(folder.resolve("new"), new byte[SIZE]), disk("b"), StandardCopyOption.REPLACE_EXISTING);
+        start("b", it -> it);
+        start("a", it -> it);
+        awaitPair("a", "b");
+        assertEquals(1, Files.readAllBytes(disk("b"))[0]);
+    }
+
+    @Test
+    void nodes_in_different_modes_do_not_pair() throws Exception {
+        start("a", it -> it);
+        start("b", it -> it.mode(Mode.CHECKPOINT).buffers(new SecondaryOptions.Buffers.Ram()));
+        node("a").failover(FailoverTo.LATEST, false);
+        await().atMost(SOON).untilAsserted(() -> {
+            String status = node("a").status().toString();
+            assertTrue(status.contains("--mode"), status);
+        });
+        assertEquals(State.DEGRADED, node("a").status().state());
+    }
+
+    private void startPair(UnaryOperator<NodeOptions.Builder> options) throws Exception {
+        start("a", options);
+        start("b", options);
+        node("a").failover(FailoverTo.LATEST, false);
+        awaitPair("a", "b");
+    }
+
+    private void start(String host, UnaryOperator<NodeOptions.Builder> options) throws Exception {
+        String other = host.equals("a") ? "b" : "a";
+        NodeOptions.Builder builder = NodeOptions.builder("vm1", Disks.lone(disk(host), "raw"))
+                .mode(Mode.SYNC)
+                .state(folder.resolve(host + ".state"))
+                .export(socket(host, "guest"))
+                .listen(socket(host, "target"))
+                .monitor(socket(host, "monitor"))
+                .peer(socket(other, "target"), socket(other, "monitor"))
+                .heartbeatTimeout(Duration.ofSeconds(10))
+                .diskDecorator(disk -> {
+                    FaultDevice device = new FaultDevice(disk);
+                    faults.put(host, device);
+                    return new Gate(device);
+                });
+        nodes.put(host, ReplicaNode.start(options.apply(builder).build()));
+    }
+
+    private void switchOver(String from, String to) throws IOException {
+        node(from).switchover();
+        awaitPair(to, from);
+    }
+
+    private void crash(String host) throws IOException {
+        Objects.requireNonNull(nodes.remove(host)).crash();
+    }
+
+    private void awaitPair(String primary, String secondary) {
+        await().atMost(SOON).until(() -> runsAs(primary, Role.PRIMARY) && runsAs(secondary, Role.SECONDARY));
+    }
+
+    private boolean runsAs(String host, Role role) {
+        Status status = node(host).status();
+        return status.state() == State.RUNNING && status.role() == role;
+    }
+
+    private ReplicaNode node(String host) {
+        return Objects.requireNonNull(nodes.get(host));
+    }
+
+    private FaultDevice fault(String host) {
+        return Objects.requireNonNull(faults.get(host));
+    }
+
+    private Status.Health health(String host) {
+        return Objects.requireNonNull(node(host).status().health());
+    }
+
+    private String hookResult(String host) {
+        Status.Hook hook = health(host).hook();
+        return hook == null ? "" : hook.result();
+    }
+
+    private Path disk(String host) {
+        return folder.resolve(host + ".raw");
+    }
+
+    private Address socket(String host, String name) {
+        return new Address.Unix(folder.resolve(host + "." + name));
+    }
+
+    private Peer peer(String host) {
+        return new Peer(new NbdUri(socket(host, "target"), "vm1"), socket(host, "monitor"), PairTls.NONE);
+    }
+
+    private NbdUri export(String host) {
+        return node(host).guestExports().getFirst();
+    }
+
+    private RemoteDevice open(String host) throws BlockException {
+        return RemoteDevice.open(RemoteOptions.of(export(host)));
+    }
+
+    private static void write(RemoteDevice client, int value) throws BlockException {
+        client.write(0, ByteBuffer.allocate(512).put(0, (byte) value), WriteFlag.NONE);
+    }
+
+    private static int read(RemoteDevice client) throws BlockException {
+        ByteBuffer bytes = ByteBuffer.allocate(512);
+        client.read(0, bytes);
+        return bytes.get(0);
+    }
+
+    private void assertEqualDisks() throws IOException {
+        assertArrayEquals(Files.readAllBytes(disk("a")), Files.readAllBytes(disk("b")));
+    }
+}
