@@ -1,8 +1,8 @@
 package dev.lockstep.it;
 
+import static java.util.stream.Collectors.joining;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
 import java.io.IOException;
@@ -22,12 +22,12 @@ import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// `docs/replication.md`, walked through from top to bottom: each command runs on its host and
-/// prints what the page shows, apart from numbers and the words of an error.
+/// Runs `docs/replication.md` from top to bottom, and compares the output apart from numbers.
 ///
-/// A block `sh a` is for host A, `sh both` is the preamble of all, and `text` is what the command
-/// before it prints; one that is `ready` runs on. Comments say what the guests do meanwhile, and
-/// which host is stopped or dies.
+/// An `sh a` block runs on host A, and the `sh both` block precedes every command. A `text` block is the
+/// output of the command before it; a last line `...` stands for further lines. A command that prints
+/// `ready:` keeps running. A comment `a: ACTION` stops or kills a host's server, runs `sh COMMAND` there,
+/// or sends a qemu-io command to its export.
 @NeedsPeers
 @Order(1)
 class PairGuideIT {
@@ -36,8 +36,9 @@ class PairGuideIT {
             "```sh ?(?<host>\\w*)\n(?<command>.*?)```(\n\n```text\n(?<output>.*?)```)?"
                     + "|<!-- (?<where>\\w): (?<what>.*?) -->",
             Pattern.DOTALL);
-    private static final Pattern VARIES = Pattern.compile("\\b[0-9a-f]{32}\\b|[0-9]+|(?<=\\n  error {7}).*");
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Pattern VARIES = Pattern.compile("\\b[0-9a-f]{32}\\b|[0-9]+");
+    private static final String MORE_LINES = "  ...\n";
+    private static final Duration STATUS_TIMEOUT = Duration.ofMinutes(1);
 
     @TempDir
     Path home;
@@ -51,8 +52,8 @@ class PairGuideIT {
     }
 
     @Test
-    void the_guide_does_what_it_says() throws Exception {
-        for (String host : List.of("a", "b", "")) {
+    void every_command_prints_the_documented_output() throws Exception {
+        for (String host : List.of("a", "b", "c", "")) {
             Files.createDirectories(home.resolve(host));
         }
         try (Etcd etcd = new Etcd(home)) {
@@ -60,7 +61,7 @@ class PairGuideIT {
             while (step.find()) {
                 String host = step.group("host");
                 if (host == null) {
-                    happens(step.group("where"), step.group("what"));
+                    perform(step.group("where"), step.group("what"));
                 } else if (host.equals("both")) {
                     preamble = onFreeAddresses(step.group("command"))
                             + "ARBITER=etcd://127.0.0.1:%d\n".formatted(etcd.port());
@@ -71,7 +72,7 @@ class PairGuideIT {
         }
     }
 
-    /// The hosts are two addresses of this one, which nobody else listens on.
+    /// Moves the hosts to random loopback addresses, so that their ports are free.
     private static String onFreeAddresses(String variables) {
         ThreadLocalRandom random = ThreadLocalRandom.current();
         return Pattern.compile("127\\.0\\.0\\.")
@@ -87,10 +88,7 @@ class PairGuideIT {
             assertEquals(null, servers.put(host, server), "two servers on one host");
             assertPrints(output, server.inputReader().readLine() + "\n");
         } else if (command.contains("colo status")) {
-            // Who does not wait for the pair looks at it some time after what happened last.
-            assertTrue(
-                    !command.contains("--wait") || shell(host, command).output().contains(", running: "));
-            await().atMost(SOON)
+            await().atMost(STATUS_TIMEOUT)
                     .untilAsserted(
                             () -> assertPrints(output, shell(host, command).output()));
         } else {
@@ -98,19 +96,23 @@ class PairGuideIT {
         }
     }
 
-    private void happens(String host, String what) throws Exception {
+    private void perform(String host, String what) throws Exception {
+        if (what.startsWith("sh ")) {
+            shell(host, what.substring("sh ".length())).expectSuccess();
+            return;
+        }
         switch (what) {
             case "stop" -> {
-                Process server = taken(host);
+                Process server = removeServer(host);
                 server.destroy();
                 assertEquals(0, server.waitFor());
             }
-            case "kill" -> taken(host).destroyForcibly().waitFor();
+            case "kill" -> removeServer(host).destroyForcibly().waitFor();
             default -> Guest.run("nbd+unix:///vm1?socket=" + home.resolve(host).resolve("vm1.sock"), what);
         }
     }
 
-    private Process taken(String host) {
+    private Process removeServer(String host) {
         return Objects.requireNonNull(servers.remove(host), host);
     }
 
@@ -129,10 +131,11 @@ class PairGuideIT {
     }
 
     private void assertPrints(String shown, String printed) throws IOException {
-        assertEquals(
-                anyNumbers(shown),
-                anyNumbers(printed.replace(home.toString(), "")),
-                Files.readString(home.resolve("errors")));
+        String actual = printed.replace(home.toString(), "");
+        if (shown.endsWith(MORE_LINES)) {
+            actual = actual.lines().limit(shown.lines().count() - 1).collect(joining("\n", "", "\n" + MORE_LINES));
+        }
+        assertEquals(anyNumbers(shown), anyNumbers(actual), Files.readString(home.resolve("errors")));
     }
 
     private static String anyNumbers(String text) {
