@@ -47,10 +47,12 @@ record PairCommands(Supplier<Side> side) {
             boolean force) {}
 
     private record Resync(
-            @Argument("The NBD URI of the secondary's replication export.")
+            @Argument(
+                    "The NBD URI of the secondary's replication export. The default is the node's last or configured peer.")
+            @Nullable
             String secondary,
 
-            @Argument("The address of the secondary's monitor.")
+            @Argument("The address of the secondary's monitor. Required with `secondary`, and only then.") @Nullable
             String secondaryMonitor,
 
             @Argument(value = "Overwrite a secondary that was promoted or has newer data.", otherwise = "false")
@@ -113,13 +115,9 @@ record PairCommands(Supplier<Side> side) {
                         this::failover),
                 Command.action(
                         "colo-resync",
-                        "Connects a primary that has no peer to a secondary and starts a resync.",
+                        "Connects a degraded primary to a secondary and starts a resync.",
                         Resync.class,
-                        given -> side.get()
-                                .resync(
-                                        NbdUri.parse(given.secondary()),
-                                        Address.parse(given.secondaryMonitor()),
-                                        given.force())),
+                        this::resync),
                 new Command<>(
                         "colo-verify",
                         "Compares the disks of both nodes for about one second and returns the ranges that differ.",
@@ -144,6 +142,16 @@ record PairCommands(Supplier<Side> side) {
         FailoverTo to = given.to() == null ? defaultTarget() : given.to();
         ObjectNode outcome = Json.of(side.get().failover(to, given.force()));
         return given.to() == null ? outcome.put("to", LinkJson.label(to)) : outcome;
+    }
+
+    private void resync(Resync given) throws IOException, InterruptedException {
+        if (given.secondary() != null && given.secondaryMonitor() != null) {
+            side.get().resync(NbdUri.parse(given.secondary()), Address.parse(given.secondaryMonitor()), given.force());
+        } else if (given.secondary() == null && given.secondaryMonitor() == null) {
+            side.get().resync(given.force());
+        } else {
+            throw new QmpException("Parameters 'secondary' and 'secondary-monitor' must be given together");
+        }
     }
 
     private FailoverTo defaultTarget() {
@@ -172,7 +180,7 @@ record PairCommands(Supplier<Side> side) {
         Status status = side.get().status();
         boolean primary = status.role() == Role.PRIMARY;
         if (given.primary() != primary) {
-            throw new QmpException("this node is the  " + status.roleLabel());
+            throw new QmpException("this node is the " + status.roleLabel());
         }
         if (!given.enable()) {
             stop(primary, Boolean.TRUE.equals(given.failover()));

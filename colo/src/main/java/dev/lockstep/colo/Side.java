@@ -67,6 +67,14 @@ public interface Side extends AutoCloseable {
     /// @param force overwrite even a secondary that was promoted or is newer
     void resync(NbdUri secondary, Address secondaryMonitor, boolean force) throws IOException, InterruptedException;
 
+    /// Starts a resync of the last peer of a degraded primary, or of its configured peer if it has had no
+    /// other. Rejected if the node knows no peer.
+    ///
+    /// @param force overwrite even a secondary that was promoted or is newer
+    default void resync(boolean force) throws IOException, InterruptedException {
+        throw SideQueries.unsupported("colo-resync without a secondary");
+    }
+
     /// Compares both disks of a running pair from an offset on, for about a second. Refused on a
     /// secondary.
     ///

@@ -124,6 +124,7 @@ class ColoMonitorTest {
             {"xen-set-replication", "{'enable':true,'primary':false,'failover':true}"},
             {"xen-set-replication", "{'primary':false}"},
             {"colo-failover", "{'to':'yesterday'}"},
+            {"colo-resync", "{'secondary-monitor':'h:2'}"},
             {"colo-resync", "{'secondary':'x','secondary-monitor':'h:2'}"}
         }) {
             assertThrows(QmpException.class, () -> run(wrong[0], wrong[1]), wrong[1]);

@@ -78,16 +78,16 @@ class InstallIT {
                 apt-get install -y ./dist/lockstep_*.deb
                 cd /usr/share/doc/lockstep/examples
                 cp daemon.conf /etc/lockstep
-                echo "vm1:$(printf %064d 7)" >/etc/lockstep/keys.psk
+                echo "qemu:$(printf %064d 7)" >/etc/lockstep/keys.psk
                 side() {
                   sed "s/vm1.pair/$1.pair/" pair.conf >/etc/lockstep/$1.conf
-                  sed -E "s/ A:/ $2:/; s/ B:/ $3:/; s,lockstep/(vm1|buffers),lockstep/$1-\\1," vm1.pair >/etc/lockstep/$1.pair
+                  sed -E "s/ A:/ $2:/; s/ B:/ $3:/; s,lockstep/vm1,lockstep/$1-vm1," vm1.pair >/etc/lockstep/$1.pair
                   runuser -u lockstep -- truncate -s 16M /var/lib/lockstep/$1-vm1.raw
                 }
                 side a 127.0.0.1 127.0.0.2
                 side b 127.0.0.2 127.0.0.1
                 systemctl start lockstep@{daemon,a,b}""");
-            String a = " --monitor 127.0.0.1:4444 --tls-psk /etc/lockstep/keys.psk --tls-username vm1";
+            String a = " --monitor 127.0.0.1:4444 --tls-psk /etc/lockstep/keys.psk";
             String daemon = "lockstep ctl --monitor unix:/run/lockstep/qmp.sock ";
             host.soon("lockstep colo status" + a);
             host.soon(daemon + "query-version");
@@ -109,7 +109,7 @@ class InstallIT {
                 %1$s block-export-add type=nbd id=disk node-name=disk
                 lockstep info 'nbd+unix:///disk?socket=/run/lockstep/late.sock'
                 lockstep io -f raw -c 'write 0 1M' -c flush 'nbd+unix:///vm1?socket=/run/lockstep/a-vm1.sock'
-                lockstep colo checkpoint %2$s
+                lockstep colo verify %2$s
                 lockstep colo switchover %2$s
                 cmp /var/lib/lockstep/{a,b}-vm1.raw
                 systemctl stop lockstep@{daemon,a,b}""".formatted(daemon, a));

@@ -245,7 +245,7 @@ class PairSituationsIT {
     @Test
     void a_disk_grows_beyond_the_buffers_under_a_guest_that_reconnects() throws Exception {
         assertTrue(leader.colo("resize 1G").expectOneSentence().contains("vda, vdb"));
-        assertTrue(leader.colo("resize --disk vda 1M").expectOneSentence().contains("no shorter"));
+        assertTrue(leader.colo("resize --disk vda 1M").expectOneSentence().contains("cannot shrink"));
         RemoteOptions reconnecting =
                 RemoteOptions.of(NbdUri.parse(leader.uri("vdb"))).withReconnectDelay(SOON);
         Path said = folder.resolve("qemu-io.log");

@@ -11,17 +11,18 @@ import picocli.CommandLine.Mixin;
 @Command(
         name = "checkpoint",
         description = {
-            "Make both sides hold the same point in time.",
+            "Take a checkpoint: a point in time to which the secondary can roll back.",
             "",
-            "Once this has succeeded, the checkpoint is durable on both sides: a failover to it loses"
-                    + " nothing that was written before. The primary's guest pauses for some"
-                    + " milliseconds plus the time its disks take to flush. If it fails, the secondary"
-                    + " holds the checkpoint before; or this one, if it was lost before it could answer.",
+            "Run it on the primary, in checkpoint or colo mode. Sync mode has no checkpoints. When the command succeeds,"
+                    + " the checkpoint is durable on both nodes, and a failover to it keeps every earlier write. Requests"
+                    + " pause for a few milliseconds plus the time to flush both disks.",
             "",
-            "Ask the primary. In a running pair the secondary refuses; a secondary without a primary"
-                    + " drops what its own guest wrote since the last checkpoint."
+            "If the command fails, the secondary has the previous checkpoint, or the new one if only its reply was lost.",
+            "",
+            "A secondary rejects the command while it is connected to a primary. Otherwise it discards what its own guest"
+                    + " has written since the last checkpoint."
         },
-        footer = {"", "Example:", "  lockstep colo checkpoint --monitor unix:/run/vm1.mon"})
+        footer = {"", "Example:", "  lockstep colo checkpoint vm1"})
 final class CheckpointCommand implements Callable<Integer> {
     @Mixin
     private MonitorOption monitor = new MonitorOption();

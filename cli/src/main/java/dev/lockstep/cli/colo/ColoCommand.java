@@ -40,6 +40,6 @@ public final class ColoCommand implements Callable<Integer> {
     public Integer call() {
         throw new UsageError(
                 "a command is required: init, node, secondary, primary, checkpoint, failover, switchover, status,"
-                        + " verify, resize or resync");
+                        + " verify, resize, resync or attach");
     }
 }

@@ -16,24 +16,25 @@ import picocli.CommandLine.Parameters;
 @Command(
         name = "resize",
         description = {
-            "Make a disk of a running pair longer on both sides.",
+            "Grow a disk of a running pair on both nodes.",
             "",
-            "Ask the side that leads; both were started with `lockstep colo node`. They take a checkpoint, grow,"
-                    + " and go on with the same roles. Guests are disconnected for that moment, and find"
-                    + " the longer disk when they connect again. If something fails on the way, the same"
-                    + " command does the rest."
+            "Run it on the primary. Both nodes must have been started with `lockstep colo node`, and keep their roles."
+                    + " If the disk is a block device, first extend it to SIZE on both hosts.",
+            "",
+            "In sync and checkpoint mode, clients stay connected and their requests pause briefly. In colo mode they are"
+                    + " disconnected. A client sees the new size when it next connects.",
+            "",
+            "If the resize fails part of the way, run the same command again to complete it."
         },
-        footer = {"", "Example:", "  lockstep colo resize --monitor unix:/run/vm1.mon 20G"})
+        footer = {"", "Example:", "  lockstep colo resize vm1 20G"})
 final class PairResizeCommand implements Callable<Integer> {
     @Mixin
     private MonitorOption monitor = new MonitorOption();
 
-    @Option(names = "--disk", paramLabel = "NAME", description = "Which of several disks.")
+    @Option(names = "--disk", paramLabel = "NAME", description = "The disk to grow, if the pair has several.")
     private String disk = "";
 
-    @Parameters(
-            paramLabel = "SIZE",
-            description = "How long it is to be: a number of bytes; K, M, G and T are understood.")
+    @Parameters(paramLabel = "SIZE", description = "The new size in bytes, or with the suffix K, M, G or T.")
     @SuppressWarnings("NullAway.Init")
     private Converters.Bytes size;
 
@@ -41,26 +42,26 @@ final class PairResizeCommand implements Callable<Integer> {
     public Integer call() throws IOException, InterruptedException {
         JsonNode status = monitor.execute("colo-status", Json.object());
         if (!status.path("role").asText().equals("primary")) {
-            throw new IOException("this side is a secondary; ask its primary");
+            throw new IOException("cannot resize: this node is the secondary; run the command on the primary");
         }
         long before = grow(0);
         if (before > size.count()) {
             throw new IOException(
-                    "the disk has %d bytes already, and the disk of a pair gets no shorter".formatted(before));
+                    "cannot resize: the disk already has %d bytes, and a pair's disk cannot shrink".formatted(before));
         }
         JsonNode _ = RunningPair.await("lockstep colo resize", this::grown);
         System.out.printf("%s: both disks have %d bytes%n", status.path("name").asText(), size.count());
         return 0;
     }
 
-    /// Asks for the length, and returns the status of the side once it has that; an empty one before.
+    /// Requests the new size. Returns the node's status once the disk has it, and an empty object until then.
     private JsonNode grown() throws QmpException, InterruptedException {
         try {
             return grow(size.count()) < size.count() ? Json.object() : monitor.execute("colo-status", Json.object());
         } catch (QmpException e) {
             throw e;
         } catch (IOException _) {
-            // The monitor is away while its side starts again.
+            // A node of release 1e432fad restarts its monitor during a resize.
             return Json.object();
         }
     }

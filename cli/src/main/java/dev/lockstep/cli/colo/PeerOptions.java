@@ -4,14 +4,12 @@ import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import picocli.CommandLine.Option;
 
-/// Where the secondary is that a side is to be paired with.
+/// The addresses of a primary's secondary.
 final class PeerOptions {
-    @Option(
-            names = "--secondary",
-            required = true,
-            paramLabel = "URI",
-            description = "The secondary's --listen, with the pair's name as export:"
-                    + " nbd://HOST:PORT/NAME or nbd+unix:///NAME?socket=PATH.")
+    static final String SECONDARY_HELP = "The secondary's --listen address, with the pair's name as the export:"
+            + " nbd://HOST:PORT/NAME or nbd+unix:///NAME?socket=PATH.";
+
+    @Option(names = "--secondary", required = true, paramLabel = "URI", description = SECONDARY_HELP)
     @SuppressWarnings("NullAway.Init")
     NbdUri secondary;
 
@@ -19,7 +17,7 @@ final class PeerOptions {
             names = "--secondary-monitor",
             required = true,
             paramLabel = "ADDRESS",
-            description = "The secondary's --monitor, over which it is driven.")
+            description = "The secondary's --monitor.")
     @SuppressWarnings("NullAway.Init")
     Address monitor;
 }

@@ -3,12 +3,16 @@ package dev.lockstep.cli.colo;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cli.common.MonitorOption;
+import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.colo.machine.State;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
 import java.io.IOException;
 import java.util.concurrent.Callable;
 import java.util.concurrent.locks.LockSupport;
+import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Model.CommandSpec;
@@ -19,17 +23,19 @@ import picocli.CommandLine.Spec;
 @Command(
         name = "resync",
         description = {
-            "Pair a running side that lost its peer, or was promoted, with a new secondary.",
+            "Reconnect a degraded primary to a secondary and resynchronise it.",
             "",
-            "The disk is copied over while the guest runs; of a secondary that this side was last"
-                    + " paired with, only what that lacks. The command returns once the"
-                    + " secondary has taken the first of it, and `colo status` shows how far it is;"
-                    + " with --wait it returns once the copy is complete. The checkpoint that ends it"
-                    + " makes the new secondary one that can be promoted; until then it is not."
+            "Run it on the primary. Without --secondary and --secondary-monitor, the node uses its last or configured"
+                    + " peer. The previous peer receives only the out-of-sync blocks, and any other secondary the whole"
+                    + " disk. Clients keep running.",
+            "",
+            "The command returns once the copy has begun; `colo status` shows its progress. The secondary is"
+                    + " inconsistent until the copy is complete."
         },
         footer = {
             "",
-            "Example:",
+            "Examples:",
+            "  lockstep colo resync --wait vm1",
             "  lockstep colo resync --secondary nbd://hostc:10809/vm1 --secondary-monitor hostc:4444 \\",
             "      --monitor unix:/run/vm1.mon"
         })
@@ -39,19 +45,29 @@ final class ResyncCommand implements Callable<Integer> {
     @Mixin
     private MonitorOption monitor = new MonitorOption();
 
-    @Mixin
-    private PeerOptions peer = new PeerOptions();
+    @Option(
+            names = "--secondary",
+            paramLabel = "URI",
+            description = PeerOptions.SECONDARY_HELP + " Default: the node's last or configured peer.")
+    private @Nullable NbdUri secondary;
+
+    @Option(
+            names = "--secondary-monitor",
+            paramLabel = "ADDRESS",
+            description = "The secondary's --monitor. Required with --secondary.")
+    private @Nullable Address secondaryMonitor;
 
     @Option(
             names = "--force",
-            description = "Copy everything, over a secondary that was promoted or is newer too. Needed where"
-                    + " its disk was changed by something else, a restored backup for example.")
+            description =
+                    "Copy the whole disk, even over a secondary that was promoted or has newer data, which is then lost."
+                            + " Also needed if the secondary's disk was changed outside Lockstep, for example restored from a backup.")
     private boolean force;
 
     @Option(
             names = "--wait",
-            description = "Return when the copy is complete, with status 1 if it broke off; standard error"
-                    + " shows how far it is, and how long it will take.")
+            description =
+                    "Wait until the copy is complete, and print its progress on standard error. The exit status is 1 if it fails.")
     private boolean wait;
 
     @Spec
@@ -60,23 +76,27 @@ final class ResyncCommand implements Callable<Integer> {
 
     @Override
     public Integer call() throws IOException, InterruptedException {
-        ObjectNode arguments = Json.object()
-                .put("secondary", peer.secondary.format())
-                .put("secondary-monitor", peer.monitor.toString())
-                .put("force", force);
+        ObjectNode arguments = Json.object().put("force", force);
+        if (secondary != null && secondaryMonitor != null) {
+            arguments.put("secondary", secondary.format()).put("secondary-monitor", secondaryMonitor.toString());
+        } else if (secondary != null || secondaryMonitor != null) {
+            throw new UsageError("pass both --secondary and --secondary-monitor, or neither to use the node's peer");
+        }
         try (QmpClient client = monitor.connect()) {
             JsonNode _ = client.execute("colo-resync", arguments, MonitorOption.ANSWER_TIMEOUT);
-            boolean complete = follow(client);
-            System.out.printf("the copy to %s %s%n", peer.secondary.format(), complete ? "is complete" : "has begun");
+            boolean complete = awaitCopy(client);
+            System.out.printf(
+                    "the copy to %s %s%n",
+                    secondary == null ? "the peer" : secondary.format(), complete ? "is complete" : "has begun");
         }
         return 0;
     }
 
-    /// Returns when there is no more to wait for.
+    /// Waits until the copy has begun or, with `--wait`, is complete.
     ///
     /// @return whether the copy is complete
-    /// @throws IOException if it broke off
-    private boolean follow(QmpClient client) throws IOException, InterruptedException {
+    /// @throws IOException if the copy failed
+    private boolean awaitCopy(QmpClient client) throws IOException, InterruptedException {
         SyncReport report = new SyncReport(spec.qualifiedName());
         while (true) {
             JsonNode status = client.execute("colo-status", Json.object(), MonitorOption.ANSWER_TIMEOUT);
@@ -85,16 +105,16 @@ final class ResyncCommand implements Callable<Integer> {
                 return true;
             }
             if (!state.equals(State.SYNCING.label())) {
-                throw new IOException("the copy broke off: %s; mend that and ask again"
+                throw new IOException("the resync failed: %s; fix the cause and run the command again"
                         .formatted(status.path("error").asText(state)));
             }
             long copied = status.path("sync").path("copiedBytes").asLong();
             if (wait && copied > 0) {
-                report.tell(status.path("sync"));
+                report.print(status.path("sync"));
             } else if (copied > 0) {
                 return false;
             }
-            // Nothing signals progress: it is looked at ten times a second.
+            // There is no progress event, so the status is polled.
             LockSupport.parkNanos(POLL_NANOS);
         }
     }

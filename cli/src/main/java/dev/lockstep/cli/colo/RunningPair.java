@@ -12,8 +12,8 @@ final class RunningPair {
     private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     /// Queries the status of a node.
-    interface Question {
-        JsonNode ask() throws IOException, InterruptedException;
+    interface StatusQuery {
+        JsonNode get() throws IOException, InterruptedException;
     }
 
     private RunningPair() {}
@@ -22,17 +22,17 @@ final class RunningPair {
     ///
     /// @param command the prefix of the progress lines
     /// @return the status of the running pair
-    static JsonNode await(String command, Question side) throws IOException, InterruptedException {
+    static JsonNode await(String command, StatusQuery node) throws IOException, InterruptedException {
         SyncReport report = new SyncReport(command);
         long since = System.nanoTime();
         while (true) {
-            JsonNode status = side.ask();
+            JsonNode status = node.get();
             String state = status.path("state").asText();
             if (state.equals(State.RUNNING.label())) {
                 return status;
             }
             if (status.path("sync").path("secondsLeft").asLong() > 0) {
-                report.tell(status.path("sync"));
+                report.print(status.path("sync"));
             }
             if (state.equals(State.SYNCING.label())) {
                 since = System.nanoTime();

@@ -26,15 +26,15 @@ public final class Sides {
         return new NbdUri(Reachable.from(bound.address()), bound.export(), bound.tls()).format();
     }
 
-    /// Tells on standard error which port was taken where any free one was asked for: the ready
-    /// line has room for the guest's export alone.
+    /// Prints the chosen address on standard error if an option gave port 0. The `ready:` line lists
+    /// only the exports for clients.
     public static void tellPort(String command, String option, Address asked, String taken) {
         if (asked.takesFreePort()) {
             System.err.printf("%s: %s %s is %s%n", command, option, asked, taken);
         }
     }
 
-    /// Tells on standard error how far the initial copy is, until it is done or broken off.
+    /// Prints the progress of the initial resync on standard error, in the background, until it ends.
     static void showProgress(String command, Side side) {
         Thread.ofVirtual().name("progress").start(() -> watch(command, side));
     }
@@ -43,8 +43,8 @@ public final class Sides {
         SyncReport report = new SyncReport(command);
         Status.SyncProgress progress = side.status().sync();
         while (progress != null) {
-            report.tell(Json.of(progress));
-            // Nothing signals progress: it is looked at once a second.
+            report.print(Json.of(progress));
+            // There is no progress event, so the status is polled.
             LockSupport.parkNanos(PROGRESS_INTERVAL_NANOS);
             progress = side.status().sync();
         }

@@ -23,7 +23,7 @@ import picocli.CommandLine.Option;
             "Without a pair's name, --config or --monitor, list all pairs configured in /etc/lockstep;"
                     + " --json then prints an array.",
             "",
-            "With --json one object, with at least role, state (waiting, syncing, running, degraded,"
+            "With --json, a node's status is one object with at least role, state (waiting, syncing, running, degraded,"
                     + " failing-over, stale, inconsistent, failed), epoch, generation, inSync,"
                     + " holdsWrites, bufferedBytes and peer (address, connected, lastHeardMs; or null)."
         },
@@ -40,7 +40,7 @@ final class StatusCommand implements Callable<Integer> {
     @Mixin
     private MonitorOption monitor = new MonitorOption();
 
-    @Option(names = "--json", description = "Print one JSON object, for programs.")
+    @Option(names = "--json", description = "Print the status as JSON.")
     private boolean json;
 
     @Option(
@@ -56,8 +56,8 @@ final class StatusCommand implements Callable<Integer> {
             System.out.println(json ? Json.text(pairs) : PairList.format(pairs));
             return 0;
         }
-        RunningPair.Question side = () -> monitor.execute("colo-status", Json.object());
-        JsonNode status = wait ? RunningPair.await("lockstep colo status", side) : side.ask();
+        RunningPair.StatusQuery node = () -> monitor.execute("colo-status", Json.object());
+        JsonNode status = wait ? RunningPair.await("lockstep colo status", node) : node.get();
         System.out.println(json ? Json.text(status) : forPeople(status));
         return 0;
     }

@@ -1,25 +1,28 @@
 package dev.lockstep.cli.colo;
 
 import com.fasterxml.jackson.databind.JsonNode;
-/// Tells on standard error how far the copy to a new secondary is, a line each further percent.
+
+/// Prints the progress of a resync on standard error, one line per percent.
 
 final class SyncReport {
     private static final long PERCENT = 100;
 
     private final String command;
 
-    private long told = -1;
+    private long printedPercent = -1;
 
-    /// @param command who tells it
+    /// @param command the prefix of each line
     SyncReport(String command) {
         this.command = command;
     }
 
-    /// @param sync that member of a side's status
-    void tell(JsonNode sync) {
-        if (percent(sync) != told) {
+    /// Prints a line if the percentage has changed.
+    ///
+    /// @param sync the `sync` member of a node's status
+    void print(JsonNode sync) {
+        if (percent(sync) != printedPercent) {
             System.err.printf("%s: copied %s%n", command, text(sync));
-            told = percent(sync);
+            printedPercent = percent(sync);
         }
     }
 

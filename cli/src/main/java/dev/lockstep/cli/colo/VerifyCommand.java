@@ -14,18 +14,18 @@ import picocli.CommandLine.Option;
 @Command(
         name = "verify",
         description = {
-            "Compare the disks of a running pair while its guest uses them.",
+            "Compare the disks of both nodes while clients use them.",
             "",
-            "Ask the side that leads. Each range in which they differ is a line of the output, its"
-                    + " offset and its length in bytes, behind the name of its disk if there are several."
-                    + " The status is 1 if there was one, unless it was repaired."
+            "Run it on the primary of a running pair. It prints one line for each range that differs: the disk's name if"
+                    + " there are several, the offset, and the length in bytes. The exit status is 1 if a range differs,"
+                    + " unless --repair is given."
         },
-        footer = {"", "Example:", "  lockstep colo verify --monitor unix:/run/vm1.mon"})
+        footer = {"", "Example:", "  lockstep colo verify vm1"})
 final class VerifyCommand implements Callable<Integer> {
     @Mixin
     private MonitorOption monitor = new MonitorOption();
 
-    @Option(names = "--repair", description = "Give the secondary what this side holds wherever they differ.")
+    @Option(names = "--repair", description = "Copy the ranges that differ from the primary to the secondary.")
     private boolean repair;
 
     @Override
@@ -42,7 +42,7 @@ final class VerifyCommand implements Callable<Integer> {
                         Json.object().put("offset", at).put("repair", repair),
                         MonitorOption.ANSWER_TIMEOUT);
                 for (JsonNode range : verified.path("differing")) {
-                    tell(range, disks);
+                    printRange(range, disks);
                     differing++;
                 }
                 at = verified.path("endBytes").asLong();
@@ -52,12 +52,13 @@ final class VerifyCommand implements Callable<Integer> {
         if (differing == 0) {
             System.out.printf("%d bytes are the same on both sides%n", end);
         } else if (!repair) {
-            throw new IOException("the two sides differ there; --repair gives the secondary what this side holds");
+            throw new IOException(
+                    "the disks differ in the listed ranges; pass --repair to copy them from the primary to the secondary");
         }
         return 0;
     }
 
-    private static void tell(JsonNode range, JsonNode disks) {
+    private static void printRange(JsonNode range, JsonNode disks) {
         for (JsonNode disk : disks) {
             long offset =
                     range.path("offset").asLong() - disk.path("offsetBytes").asLong();

@@ -1,4 +1,4 @@
-/// `lockstep colo`: runs the sides of a pair, and drives them through their monitors.
+/// `lockstep colo`: runs the nodes of a pair, and controls them through their monitors.
 @NullMarked
 package dev.lockstep.cli.colo;
 

@@ -57,6 +57,11 @@ public abstract class DelegatingSide implements Side {
     }
 
     @Override
+    public void resync(boolean force) throws IOException, InterruptedException {
+        node.resync(force);
+    }
+
+    @Override
     public Verified verify(long offset, boolean repair) throws IOException {
         return node.verify(offset, repair);
     }

@@ -194,6 +194,19 @@ public final class ReplicaNode implements Side {
     }
 
     @Override
+    public void resync(boolean force) throws IOException, InterruptedException {
+        Optional<Peer> peer = executor.peer().peer();
+        if (peer.isPresent()) {
+            resync(peer.get().target(), peer.get().monitor(), force);
+        } else {
+            throw new QmpException("cannot resync: this node knows no secondary; "
+                    + (actor.node().role() == Role.SECONDARY
+                            ? "run the command on the primary"
+                            : "pass --secondary and --secondary-monitor"));
+        }
+    }
+
+    @Override
     public Verified verify(long offset, boolean repair) throws IOException {
         awaitRunningPair();
         return primary().pair().verify(offset, repair);

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
+import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.PairTls;
@@ -21,6 +22,7 @@ import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
+import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.ByteBuffer;
@@ -208,7 +210,7 @@ class PairNodeTest {
         PairNode served = start("b", "a");
         assertEquals(Role.PRIMARY, served.status().role());
 
-        served.resync(new NbdUri(socket("a", "target"), "vm1"), socket("a", "monitor"), true);
+        JsonNode _ = served.execute("colo-resync", Json.object().put("force", true));
         awaitPair(served, waiting);
         assertEqualDisks();
         List<Path> kept = kept("a");

@@ -31,6 +31,7 @@ import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
+import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
@@ -383,6 +384,8 @@ class SecondaryNodeTest {
         try (SecondaryNode other = SecondaryNode.start(options("T", false));
                 RemoteDevice guest = guest()) {
             awaitState(State.DEGRADED);
+            QmpException noPeer = assertThrows(QmpException.class, () -> node.resync(false));
+            assertTrue(noPeer.description().endsWith("pass --secondary and --secondary-monitor"));
             node.resync(other.targetExport(), monitor("T"), false);
             guest.write(2 << 20, BarePrimary.filled(8, 1 << 20), WriteFlag.NONE);
             assertReads(guest, 1, 0, 1 << 20);
