@@ -8,7 +8,7 @@ import java.util.function.Predicate;
 import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
 
-/// What a pair's requests need before they are acknowledged, and the wait until that is decided.
+/// The condition for acknowledging a pair's requests, and the wait for a change of it. Thread-safe.
 final class Decisions {
     /// Guards: every change of `policy` and `aborted`. `decided` wakes requests that wait for one.
     private final ReentrantLock lock = new ReentrantLock();
@@ -20,11 +20,11 @@ final class Decisions {
     /// How long a request waits for a decision before it fails.
     volatile long timeoutNanos = Long.MAX_VALUE;
 
-    /// What requests look at, once each.
+    /// A snapshot of the policy, which each request reads once.
     ///
-    /// @param replica the peer that is attached, or null
+    /// @param replica the attached peer; null if there is none
     record Policy(Acknowledgement needed, @Nullable AttachedPeer replica) {
-        /// Whether a request may be acknowledged that is on the local disk, but not on `missed`.
+        /// Returns whether a request that reached the local disk but not `missed` may be acknowledged.
         boolean permits(@Nullable AttachedPeer missed) {
             return switch (needed) {
                 case LOCAL_ONLY -> true;
@@ -43,12 +43,12 @@ final class Decisions {
         change(now -> new Policy(now.needed, replica));
     }
 
-    /// Decides what requests need from now on, those that wait included.
+    /// Sets the condition for all requests, including those that wait.
     void need(Acknowledgement needed) {
         change(now -> new Policy(needed, now.replica));
     }
 
-    /// Fails those that wait, and those that come to: nobody will decide any more.
+    /// Fails all present and future waits. Used at shutdown.
     void abort(BlockException cause) {
         lock.lock();
         try {
@@ -59,8 +59,10 @@ final class Decisions {
         }
     }
 
-    /// @param missed the peer that did not do the request, or null if there was none. Another peer,
-    ///     attached since, is given it by the copy that makes it whole
+    /// Waits until a request that reached only the local disk may be acknowledged.
+    ///
+    /// @param missed the peer that failed it; null if there was none. A peer attached later receives it
+    ///     in its resync
     void awaitAcknowledgement(@Nullable AttachedPeer missed) throws BlockException {
         if (policy.needed == Acknowledgement.LOCAL_ONLY) {
             return;
@@ -68,7 +70,7 @@ final class Decisions {
         awaitUntil(now -> now.permits(missed));
     }
 
-    /// Keeps a new request from beginning while nothing is acknowledged anyway.
+    /// Delays a new request while writes are suspended.
     void awaitNoHold() throws BlockException {
         if (policy.needed == Acknowledgement.HOLD) {
             awaitUntil(now -> now.needed != Acknowledgement.HOLD);

@@ -19,27 +19,26 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
-/// What the peer may lack: every cluster written since the last point that was durable on both
-/// sides, or everything as long as no peer held the whole disk.
+/// Tracks the clusters that may be out of sync: those written since the last flush that succeeded on
+/// both nodes, or all if no peer has been in sync. Thread-safe.
 ///
-/// A write is added once both children are done with it, before it is acknowledged. A flush sets
-/// what was added before it aside and begins an empty set; it covers just those writes, so once it
-/// has succeeded on both sides that set is forgotten, and otherwise it is taken back.
+/// A write is added when both disks have finished it, before it is acknowledged. A flush sets the
+/// current set aside and starts an empty one. If it succeeds on both nodes the old set is discarded;
+/// otherwise it is merged back.
 ///
-/// A log on stable storage names more coarsely what a process after a crash has to begin with.
-///
-/// @hidden
+/// The write-intent bitmap is a coarser, durable superset, from which tracking resumes after a crash.
 public final class Lacking implements MarkedBytes, AutoCloseable {
-    /// The grain at which two disks are compared and copied.
+    /// The granularity of tracking and resync.
     static final int CLUSTER_BYTES = 64 << 10;
 
-    /// A region that is written to now and then is to cost a sync once in this time.
+    /// The minimum interval for clearing marks, so that an occasionally written region costs at most
+    /// one sync in it.
     private static final long TIDY_NANOS = TimeUnit.MINUTES.toNanos(1);
 
-    /// Whoever changes a range holds it until what the peer may lack of it has been added.
+    /// A writer locks its range until it has added it.
     final RangeLock ranges = new RangeLock();
 
-    /// Where the local disk failed, so that the peer may hold something else.
+    /// The clusters in which a local write failed, so that the disks may differ.
     final ClusterBitmap differing;
 
     /// Guards: `flushing`, and every change of `current`.
@@ -50,12 +49,12 @@ public final class Lacking implements MarkedBytes, AutoCloseable {
     private volatile ClusterBitmap current;
     private volatile boolean peerHoldsRest;
 
-    /// Null if there is no room for one.
+    /// Null if the bitmap's file cannot be written.
     private final @Nullable CrashLog log;
 
     private long tidiedNanos = System.nanoTime();
 
-    /// Nothing yet, and no log.
+    /// Creates an empty tracker without a write-intent bitmap.
     Lacking(long diskBytes) {
         this(diskBytes, null);
     }
@@ -70,10 +69,10 @@ public final class Lacking implements MarkedBytes, AutoCloseable {
         }
     }
 
-    /// What was noted until the last process ended.
+    /// Opens the write-intent bitmap and resumes tracking from it.
     ///
-    /// @param state where the state of the disk is kept; the log is beside it
-    /// @throws IOException if the log can neither be used nor removed
+    /// @param state the state file, beside which the bitmap is kept
+    /// @throws IOException if the bitmap can be neither used nor deleted
     public static Lacking open(Path state, PairNodes nodes) throws IOException {
         long diskBytes = nodes.disk().size();
         long[] starts =
@@ -82,7 +81,8 @@ public final class Lacking implements MarkedBytes, AutoCloseable {
         return new Lacking(diskBytes, CrashLog.open(file, diskBytes, starts));
     }
 
-    /// The generation since which the log has what the peer may lack.
+    /// Returns the generation in which the peer was last in sync, if the bitmap covers all changes
+    /// since.
     public Optional<Nonce> wholeIn() {
         return log == null ? Optional.empty() : log.wholeIn();
     }
@@ -131,13 +131,12 @@ public final class Lacking implements MarkedBytes, AutoCloseable {
         }
     }
 
-    /// What this disk may hold and its secondary never had, if it led; for a side that follows now.
+    /// Returns the regions that this node may have written as the primary without replicating them.
     public Optional<Diverged> diverged() {
         return log == null ? Optional.empty() : log.diverged();
     }
 
-    /// Adds what only a former primary holds, if this is one's reply. It is overwritten there if
-    /// the two are paired.
+    /// Adds the diverged regions from a former primary's reply, so that the resync overwrites them.
     public void heed(Message.Reply reply) throws BlockException {
         if (!(reply instanceof Message.Known known) || known.diverged().isEmpty()) {
             return;
@@ -151,19 +150,18 @@ public final class Lacking implements MarkedBytes, AutoCloseable {
         }
     }
 
-    /// Adds a range that changes otherwise than by a write of the guest.
+    /// Adds a range that is changed by something other than a write of the guest.
     public void change(long offset, long length) throws BlockException {
         begin(offset, length);
         add(offset, length);
     }
 
-    /// Notes for the time after a crash that a range is about to be written to, if that needs no
-    /// waiting.
+    /// Marks a range in the write-intent bitmap, or returns false if that needs I/O.
     boolean beginNow(long offset, long length) {
         return log == null || log.markNow(offset, length);
     }
 
-    /// The same. On return it is on stable storage.
+    /// Durably marks a range in the write-intent bitmap.
     void begin(long offset, long length) throws BlockException {
         if (log != null) {
             log.mark(offset, length);
@@ -177,7 +175,7 @@ public final class Lacking implements MarkedBytes, AutoCloseable {
         }
     }
 
-    /// Says whether what is not in the set is on the peer.
+    /// Sets whether the peer is in sync outside the tracked clusters.
     void peerHolds(boolean rest) {
         peerHoldsRest = rest;
     }
@@ -222,7 +220,7 @@ public final class Lacking implements MarkedBytes, AutoCloseable {
         }
     }
 
-    /// No cluster of a disk.
+    /// Returns an empty set of clusters for a disk.
     static ClusterBitmap emptySet(long diskBytes) {
         return new ClusterBitmap((diskBytes + CLUSTER_BYTES - 1) / CLUSTER_BYTES);
     }
@@ -232,8 +230,8 @@ public final class Lacking implements MarkedBytes, AutoCloseable {
         set.set(offset / CLUSTER_BYTES, (offset + length - 1) / CLUSTER_BYTES + 1);
     }
 
-    /// A flush that begins meanwhile may already have set aside, and failed with, the set that this
-    /// was added to; so it is added again until that did not happen.
+    /// Adds a range. If a flush replaces the current set meanwhile, the range is added to the new one
+    /// too.
     void add(long offset, long length) {
         ClusterBitmap set;
         do {
@@ -242,7 +240,7 @@ public final class Lacking implements MarkedBytes, AutoCloseable {
         } while (set != current);
     }
 
-    /// Call before either child is flushed.
+    /// Sets the current set aside and returns it. Call it before flushing either disk.
     ClusterBitmap beginFlush() {
         lock.lock();
         try {
@@ -268,17 +266,17 @@ public final class Lacking implements MarkedBytes, AutoCloseable {
         }
     }
 
-    /// How many bytes the peer may lack.
+    /// Returns the number of bytes that may be out of sync.
     public long bytes() {
         return bytes(all(), diskBytes);
     }
 
-    /// How many bytes the clusters of a set have, or at the end of the disk a few more.
+    /// Returns the size of a set's clusters, at most the size of the disk.
     static long bytes(ClusterBitmap set, long diskBytes) {
         return Math.min(diskBytes, set.count() * CLUSTER_BYTES);
     }
 
-    /// All that the peer may lack now.
+    /// Returns a snapshot of the clusters that may be out of sync.
     ClusterBitmap all() {
         lock.lock();
         try {

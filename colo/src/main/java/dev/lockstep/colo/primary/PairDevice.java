@@ -22,29 +22,25 @@ import java.util.List;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
-/// A local disk and its replica on a peer, as one device.
+/// A local disk and its replica on a peer, as one device. Thread-safe.
 ///
-/// **Policy.** Reads come from the local disk. A write, zero, discard or flush is acknowledged once
-/// the local disk and the peer have done it, or the local disk has done it and the runtime has
-/// permitted that ([Acknowledgement#LOCAL_ONLY]), which it does only after it has stored that the
-/// peer is stale. A failure of the local disk is the guest's to hear. A failure of the peer is
-/// never the guest's: the edge is failed, the runtime is told, and the request waits for its
+/// **Acknowledgement.** Reads come from the local disk. A write, zero, discard or flush is acknowledged
+/// when both disks have completed it. The local disk alone suffices under [Acknowledgement#LOCAL_ONLY],
+/// which the runtime sets only after storing that the peer is outdated. A local failure is thrown to
+/// the caller. A failure of the peer is reported to the runtime, and the request waits for its
 /// decision.
 ///
-/// **Order.** Requests that change overlapping bytes run one after the other, each on both
-/// children, because two children may otherwise apply them in opposite order and differ for ever. A
-/// request holds its range only until both children are done, never while it waits for a decision.
+/// **Order.** Overlapping writes run one after the other, because the two disks might otherwise apply
+/// them in different orders. A request locks its range until both disks have finished, but not while it
+/// waits for a decision.
 ///
-/// **Discard** is done as a zero that may unmap, since what a discard leaves behind differs by
-/// device and the two disks must not.
+/// **Discard** is a zero request that may unmap, because devices differ in what a discard leaves.
 ///
-/// **The peer comes and goes.** A request looks once, while it holds its range, whether there is a
-/// peer. So a copy of a range made under its lock after [#attach] misses nothing.
-///
-/// @hidden
+/// **Attaching.** A request checks for a peer once, under its range lock. A copy made under that lock
+/// after [#attach] therefore misses nothing.
 public final class PairDevice implements BlockDevice, Abortable {
-    /// The longest write that is awaited on an event loop: copying it costs nothing to speak of.
-    private static final int ALONE_BYTES_MAX = 16 << 10;
+    /// The longest write that an event loop awaits itself.
+    private static final int INLINE_BYTES_MAX = 16 << 10;
 
     private final Gate local;
     private final PairListener listener;
@@ -54,10 +50,10 @@ public final class PairDevice implements BlockDevice, Abortable {
     private final Decisions decisions = new Decisions();
     private final Twins twins;
 
-    /// What copies to the peer leave to the guest.
+    /// Limits the resync while the guest is active.
     final CopyShare share = new CopyShare();
 
-    /// A pair without a peer yet, whose requests are acknowledged once they are on the local disk.
+    /// Creates a pair without a peer, which acknowledges requests from the local disk alone.
     public PairDevice(Gate local, Lacking lacking, PairListener listener) {
         this.local = local;
         this.listener = listener;
@@ -76,8 +72,7 @@ public final class PairDevice implements BlockDevice, Abortable {
         return local.size();
     }
 
-    /// Zeroing and discarding are as good as the local disk's zero: both children's gates stand in
-    /// for what the device behind them lacks.
+    /// Zero and discard support follow the local disk's zero support; the gates emulate the rest.
     @Override
     public Capabilities capabilities() {
         Capabilities below = local.capabilities();
@@ -123,20 +118,20 @@ public final class PairDevice implements BlockDevice, Abortable {
                     .runTogether(
                             peer -> peer.startWrite(offset, source.duplicate(), flags),
                             () -> writeLocal(offset, source, flags));
-            remember(attempt, offset, length);
+            track(attempt, offset, length);
         } finally {
             waits.ends();
         }
-        settle(attempt, Operation.WRITE, offset, length);
+        acknowledge(attempt, Operation.WRITE, offset, length);
     }
 
-    /// Inline while there is no peer to wait for, or a short write comes alone.
+    /// Succeeds if there is no peer, or if a small write is the only request in flight.
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
         share.guestAsks();
         Policy now = decisions.policy();
         if (now.replica() != null && now.needed() == Acknowledgement.BOTH) {
-            if (writeAlone(now.replica(), offset, source) && decisions.policy().equals(now)) {
+            if (writeInline(now.replica(), offset, source) && decisions.policy().equals(now)) {
                 source.position(source.limit());
                 return true;
             }
@@ -162,11 +157,11 @@ public final class PairDevice implements BlockDevice, Abortable {
         }
     }
 
-    /// Writes to both on an event loop. What is not done in a moment is left to [#write], which
-    /// does it again: its range is held until this has ended on the peer.
-    private boolean writeAlone(AttachedPeer replica, long offset, ByteBuffer source) throws BlockException {
+    /// Writes to both disks from an event loop. If the peer is slow, returns false so that [#write]
+    /// repeats the request; the range stays locked until the peer has finished.
+    private boolean writeInline(AttachedPeer replica, long offset, ByteBuffer source) throws BlockException {
         int length = source.remaining();
-        if (length > ALONE_BYTES_MAX
+        if (length > INLINE_BYTES_MAX
                 || Thread.currentThread().isVirtual()
                 || !waits.mayWait() // Asked first: it is to notice that others are under way.
                 || replica.gate.inFlight() > 0) {
@@ -184,14 +179,14 @@ public final class PairDevice implements BlockDevice, Abortable {
                 range.close();
             }
         }
-        return onLocal && sendAlone(replica, range, offset, copyOf(source.duplicate()));
+        return onLocal && sendInline(replica, range, offset, copyOf(source.duplicate()));
     }
 
     private static ByteBuffer copyOf(ByteBuffer bytes) {
         return ByteBuffer.allocate(bytes.remaining()).put(bytes).flip();
     }
 
-    private boolean sendAlone(AttachedPeer replica, RangeLock.Hold range, long offset, ByteBuffer sent) {
+    private boolean sendInline(AttachedPeer replica, RangeLock.Hold range, long offset, ByteBuffer sent) {
         int length = sent.remaining();
         Attempt attempt = new Attempt(replica);
         if (attempt.succeedsSoon(peer -> peer.startWrite(offset, sent, WriteFlag.NONE))) {
@@ -204,7 +199,7 @@ public final class PairDevice implements BlockDevice, Abortable {
         Thread.startVirtualThread(() -> {
             try (range) {
                 attempt.awaitPeer();
-                remember(attempt, offset, length);
+                track(attempt, offset, length);
             }
         });
         return false;
@@ -228,9 +223,9 @@ public final class PairDevice implements BlockDevice, Abortable {
             } else {
                 attempt.runTogether(onPeer, onLocal);
             }
-            remember(attempt, offset, length);
+            track(attempt, offset, length);
         }
-        settle(attempt, Operation.WRITE, offset, length);
+        acknowledge(attempt, Operation.WRITE, offset, length);
     }
 
     @Override
@@ -242,30 +237,29 @@ public final class PairDevice implements BlockDevice, Abortable {
     public void flush() throws BlockException {
         decisions.awaitNoHold();
         Attempt attempt = flushBoth();
-        settle(attempt, Operation.FLUSH, 0, 0);
+        acknowledge(attempt, Operation.FLUSH, 0, 0);
     }
 
-    /// Flushes for the runtime, which makes the decisions and so waits for none. A failure of the
-    /// peer is reported as ever.
+    /// Flushes both disks for the runtime, without waiting for a decision. A failure of the peer is
+    /// also reported to the listener.
     ///
-    /// @return what failed; a missing peer does not
+    /// @return the failures; a missing peer is not one
     public FlushOutcome flushNow() {
         Attempt attempt = flushBoth();
         return new FlushOutcome(attempt.localFailure, attempt.peerFailure);
     }
 
-    /// How a flush of both sides ended: each failure or null.
+    /// The result of a flush: for each disk, its failure or null.
     public record FlushOutcome(
             @Nullable BlockException localFailure, @Nullable BlockException peerFailure) {}
 
-    /// Does nothing: the children belong to whoever opened them.
+    /// Does nothing: the caller owns both disks.
     @Override
     public void close() {}
 
-    /// Lets every write take effect on `peer` too from now on. It may be longer.
+    /// Replicates all further writes to `peer`, which may be larger than the local disk.
     ///
-    /// @param whole whether the peer holds the same bytes already; otherwise [#copied] says when it
-    ///     does
+    /// @param whole whether the peer is in sync already; otherwise call [#copied] after the resync
     public void attach(Gate peer, boolean whole) {
         if (peer.size() < size()) {
             throw new IllegalArgumentException(
@@ -277,10 +271,10 @@ public final class PairDevice implements BlockDevice, Abortable {
         decisions.peer(new AttachedPeer(peer, whole));
     }
 
-    /// Begins a copy to the peer that is attached.
+    /// Begins a resync of the attached peer.
     ///
-    /// @param onlyLacking whether it holds all but what [#lacking] says
-    /// @return the clusters to be copied; null for all of them
+    /// @param onlyLacking whether the peer is in sync except for the tracked ranges
+    /// @return the clusters to copy; null for all
     @Nullable
     ClusterBitmap beginCopy(boolean onlyLacking) {
         lacking.peerHolds(onlyLacking);
@@ -289,7 +283,7 @@ public final class PairDevice implements BlockDevice, Abortable {
         return onlyLacking ? lacking.all() : null;
     }
 
-    /// Says that the whole disk has been copied to the peer that is attached.
+    /// Records that the resync of the attached peer is complete.
     public void copied() {
         AttachedPeer replica = decisions.policy().replica();
         if (replica != null) {
@@ -298,12 +292,12 @@ public final class PairDevice implements BlockDevice, Abortable {
         }
     }
 
-    /// Leaves the peer alone from now on. Nobody closes it before its gate is quiet.
+    /// Stops replicating. The caller drains the peer's gate before closing it.
     public void detach() {
         decisions.peer(null);
     }
 
-    /// Decides what requests need from now on, those that wait for a decision included.
+    /// Sets the condition for acknowledging requests, including those that wait.
     public void permit(Acknowledgement needed) {
         decisions.need(needed);
     }
@@ -313,7 +307,7 @@ public final class PairDevice implements BlockDevice, Abortable {
         decisions.timeoutNanos = nanos;
     }
 
-    /// Gives the attached peer up, as a request does that fails on it. The listener is not told.
+    /// Fails the attached peer's gate, without notifying the listener.
     public void losePeer(BlockException cause) {
         AttachedPeer replica = decisions.policy().replica();
         if (replica != null) {
@@ -321,28 +315,28 @@ public final class PairDevice implements BlockDevice, Abortable {
         }
     }
 
-    /// Fails the requests that wait for a decision, and those that come to: nobody will make one.
+    /// Fails all present and future requests that wait for a decision.
     @Override
     public void abort(BlockException cause) {
         decisions.abort(cause);
     }
 
-    /// What the peer may lack.
+    /// Returns the tracker of out-of-sync ranges.
     Lacking lacking() {
         return lacking;
     }
 
-    /// Makes the peer hold what the local disk does wherever a failure of that may have left them
-    /// different. Without a peer there is nothing to do: the next one is given a copy.
+    /// Copies the ranges in which a local write failed to the peer, since the disks may differ there.
+    /// Without a peer it does nothing: the next resync covers them.
     ///
-    /// @throws BlockException if a place could not be read, or the peer failed; they still differ
+    /// @throws BlockException if a local read or the peer failed; the disks still differ
     public void reconcile() throws BlockException {
         twins.reconcile();
     }
 
-    /// Compares both disks from an offset on, for about a second.
+    /// Compares the disks from an offset on, for about a second.
     ///
-    /// @param repair whether the peer is given what the local disk holds where they differ
+    /// @param repair whether to copy differing ranges to the peer
     public Side.Verified verify(long offset, boolean repair) throws BlockException {
         AttachedPeer replica = decisions.policy().replica();
         if (replica == null || !replica.whole || offset < 0) {
@@ -351,7 +345,7 @@ public final class PairDevice implements BlockDevice, Abortable {
         return new Verification(twins, repair).run(offset, size());
     }
 
-    /// The two disks past the guest.
+    /// Returns the access to both disks that resync and verification use.
     Twins twins() {
         return twins;
     }
@@ -384,9 +378,9 @@ public final class PairDevice implements BlockDevice, Abortable {
         }
     }
 
-    /// Notes a request that both children are done with. A peer that failed it is given up first: a
-    /// flush that covers the request must fail there too, or it would be forgotten.
-    private void remember(Attempt attempt, long offset, long length) {
+    /// Tracks a finished request as out of sync until the next flush. A peer that failed it is failed
+    /// first, so that no flush can succeed there and clear the range.
+    private void track(Attempt attempt, long offset, long length) {
         reportPeer(attempt, Operation.WRITE, offset, length);
         if (attempt.refused()) {
             return;
@@ -397,8 +391,8 @@ public final class PairDevice implements BlockDevice, Abortable {
         }
     }
 
-    /// Throws what the guest must hear, and returns when the request may be acknowledged.
-    private void settle(Attempt attempt, Operation operation, long offset, long length) throws BlockException {
+    /// Throws a local failure, or waits until the request may be acknowledged.
+    private void acknowledge(Attempt attempt, Operation operation, long offset, long length) throws BlockException {
         BlockException local = attempt.localFailure;
         if (local != null) {
             if (!attempt.refused()) {

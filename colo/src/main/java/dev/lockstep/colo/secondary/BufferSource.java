@@ -6,33 +6,33 @@ import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.block.overlay.ByteBudget;
 import dev.lockstep.colo.machine.Identity;
 
-/// Where the two buffers of a checkpoint lie, and what becomes of them.
+/// Creates and releases the two buffers of a checkpoint.
 ///
-/// Buffers are made empty, named after the checkpoint that they are for, used, and released. At
-/// most two pairs of them are in use at once: those of a checkpoint and those for the next.
+/// Buffers are created empty, named after their checkpoint, used and released. At most two sets are in
+/// use at once: the current checkpoint's and the next one's.
 interface BufferSource extends AutoCloseable {
     /// The source of a node without buffers, which is never asked for any.
     BufferSource NONE = of((_, _) -> {
         throw new IllegalStateException("this node has no buffers");
     });
 
-    /// Empty buffers over a disk, for no checkpoint yet.
+    /// Returns empty buffers that belong to no checkpoint yet.
     Layers fresh(Gate disk, ByteBudget budget) throws BlockException;
 
-    /// Says which checkpoint empty buffers are for. On return that is as durable as they are.
+    /// Assigns empty buffers to a checkpoint, durably if they are durable.
     void name(Layers fresh, Identity checkpoint) throws BlockException;
 
-    /// Takes buffers back, whatever they hold. Nothing is in flight.
+    /// Discards buffers. No request may be in flight.
     void release(Layers old);
 
     /// Whether buffers outlive their process and a power cut.
     boolean isDurable();
 
-    /// Closes what is left, which a later process may find if it is durable.
+    /// Closes the remaining buffers. A later process can reopen durable ones.
     @Override
     void close();
 
-    /// Buffers that end with their process.
+    /// Returns a source of volatile buffers.
     static BufferSource of(BufferStore stores) {
         return new BufferSource() {
             @Override

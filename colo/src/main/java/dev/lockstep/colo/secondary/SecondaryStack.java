@@ -18,43 +18,40 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// The devices of a secondary, and how they change places.
+/// The devices of a secondary, and the switches between them.
 ///
-/// The guest has one edge for the life of the process, [#guest]. Behind it lies, in turn: a device
-/// that refuses everything, while there is no checkpoint; the active buffer over the checkpoint,
-/// while a primary writes; the commit, after a failover to the checkpoint; and at last the disk.
-/// The primary has an edge a session, [#openTarget]; failing that edge is what fences the session.
+/// The guest has one gate, [#guest]. Behind it is, in turn: a device that rejects all requests while
+/// there is no checkpoint; the active disk; the commit, during a failover to the checkpoint; and
+/// finally the disk. The primary has one gate per session, [#openTarget]. Failing that gate fences the
+/// session.
 ///
-/// Everything changes by the gates: they are shut and quiet, the devices are exchanged, they are
-/// opened. They are the inside of one node of the graph, which no command of the monitor can shut
-/// or open. The exchange costs the same whatever was buffered: old buffers are released, and fresh
-/// ones made for the next checkpoint, a moment after it.
+/// Devices are switched while their gates are drained. These gates are internal to one graph node, so
+/// no monitor command affects them. A checkpoint takes the same time however much is buffered, because
+/// old buffers are freed and new ones created 100 ms after it.
 ///
-/// **Threads.** [#drain], [#fence], [#serve], [#commit] and [#settle] wait for requests and belong
-/// on threads that may wait. The other calls return at once, and are made one after the other.
-///
-/// @hidden
+/// **Threads.** [#drain], [#fence], [#serve], [#commit] and [#settle] block. The other methods return
+/// at once and must not be called concurrently.
 public final class SecondaryStack implements AutoCloseable {
-    /// Hears of what happens under requests, on their threads, so it returns at once.
+    /// Receives events on the threads of requests. Its methods must not block.
     public interface Listener {
-        /// The guest is about to write for the first time since the buffers are fresh.
+        /// Called before the guest's first write since the checkpoint.
         void guestWrites();
 
-        /// A request of the primary failed, and the primary is about to hear so.
+        /// Called when a request of the primary, or a deferred write, has failed.
         void targetFailed(BlockException cause);
 
-        /// The buffers hold more than four fifths of what they may.
+        /// Called when the buffers pass 80 % of their limit.
         void buffersFilling(long bufferedBytes, long limitBytes);
     }
 
-    /// Opens the disk anew under its gate, where requests wait meanwhile.
+    /// Reopens the disk behind its gate, at which requests wait meanwhile.
     interface Renewal {
         void run() throws BlockException;
     }
 
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 
-    /// Longer than a checkpoint takes, and shorter than the time between two.
+    /// Longer than a checkpoint takes, and shorter than the interval between two.
     private static final int RELEASE_DELAY_MILLIS = 100;
 
     private static final ScheduledExecutorService RELEASER = Executors.newSingleThreadScheduledExecutor(
@@ -68,10 +65,10 @@ public final class SecondaryStack implements AutoCloseable {
     private final Gate guest;
     private final DeferredWrites deferred;
 
-    /// Guards: the making of fresh buffers, one at a time. Taken before [#lock].
-    private final ReentrantLock making = new ReentrantLock();
+    /// Serialises the creation of fresh buffers. Taken before [#lock].
+    private final ReentrantLock preparing = new ReentrantLock();
 
-    /// Guards: everything below, and the order of exchanges. Held for no request.
+    /// Guards the fields below and orders the switches. Not held during requests.
     private final ReentrantLock lock = new ReentrantLock();
 
     private @Nullable Gate target;
@@ -80,18 +77,18 @@ public final class SecondaryStack implements AutoCloseable {
     private volatile @Nullable Layers layers;
     private volatile @Nullable Layers fresh;
 
-    /// Whether there will be no swap any more.
-    private volatile boolean over;
+    /// Set by a failover and by closing: there will be no further checkpoint.
+    private volatile boolean finished;
 
-    /// What the guest's device stands on after a failover.
+    /// The gate below the guest's device after a failover.
     private @Nullable Gate below;
 
-    /// What is behind [#below] until everything is committed and the record says so.
+    /// The device behind [#below] until the commit is complete and recorded.
     private volatile @Nullable CommitDevice commit;
 
-    /// A stack over the way to a disk, whose guest is refused until there is a checkpoint.
+    /// Creates a stack that rejects the guest's requests until there is a checkpoint.
     ///
-    /// @param limitBytes how much the buffers may hold together; what does not fit is refused
+    /// @param limitBytes the limit for both buffers together; requests that exceed it fail
     SecondaryStack(Gate disk, BufferSource buffers, long limitBytes, Listener listener) {
         this.disk = disk;
         this.buffers = buffers;
@@ -102,7 +99,7 @@ public final class SecondaryStack implements AutoCloseable {
         this.guest = new Gate(refusing("there is no checkpoint to show yet"));
     }
 
-    /// The guest's edge: what its export serves.
+    /// Returns the guest's gate, which its export serves.
     public Gate guest() {
         return guest;
     }
@@ -127,11 +124,11 @@ public final class SecondaryStack implements AutoCloseable {
     private BlockDevice view(String name, Function<Layers, BlockDevice> layer) {
         return new CheckpointView(name, disk.size(), () -> {
             Layers now = layers;
-            return now == null || over ? null : layer.apply(now);
+            return now == null || finished ? null : layer.apply(now);
         });
     }
 
-    /// Holds the guest's new requests.
+    /// Suspends the guest's new requests.
     public void shutGuest() {
         lock.lock();
         try {
@@ -144,7 +141,7 @@ public final class SecondaryStack implements AutoCloseable {
         }
     }
 
-    /// Lets the guest's and the primary's requests through again. Harmless if they are.
+    /// Resumes the requests of the guest and the primary, if they are suspended.
     public void openGuest() {
         lock.lock();
         try {
@@ -158,12 +155,12 @@ public final class SecondaryStack implements AutoCloseable {
         }
     }
 
-    /// Waits until nothing of the guest, who is shut, and of the primary is in flight, names fresh
-    /// buffers for a checkpoint, if there is to be one, and flushes the disk, unless the primary
-    /// had that done after its last write. The primary's requests are held until the buffers are
-    /// swapped or the guest is opened.
+    /// Prepares a checkpoint. Suspends the primary's requests until the swap or [#openGuest], waits for
+    /// those in flight and for the suspended guest's, and flushes the disk unless the primary has done
+    /// so since its last write.
     ///
-    /// @throws BlockException if the buffers or the disk failed, or the guest was opened meanwhile
+    /// @param next the checkpoint after which the fresh buffers are named, if there is to be one
+    /// @throws BlockException if the buffers or the disk failed, or the guest was resumed meanwhile
     public void drain(Optional<Identity> next) throws BlockException {
         Gate session;
         lock.lock();
@@ -177,7 +174,7 @@ public final class SecondaryStack implements AutoCloseable {
             lock.unlock();
         }
         if (!guest.awaitQuiet() || (session != null && !session.awaitQuiet())) {
-            throw new BlockException(Kind.GONE, "the guest was let through again before it was quiet");
+            throw new BlockException(Kind.GONE, "the guest was resumed before it was drained");
         }
         deferred.drain();
         if (primary.isUnflushed()) {
@@ -189,10 +186,9 @@ public final class SecondaryStack implements AutoCloseable {
         }
     }
 
-    /// Takes the session's edge away: what it has in flight is waited for by [#fence], and nothing
-    /// more is admitted.
+    /// Fails the session's gate, so that it admits no further request.
     ///
-    /// @return what [#fence] waits for
+    /// @return the gate to pass to [#fence]; null if there was no session
     public @Nullable Gate closeTarget(String reason) {
         lock.lock();
         try {
@@ -212,7 +208,7 @@ public final class SecondaryStack implements AutoCloseable {
         }
     }
 
-    /// Waits until nothing of a session is in flight any more, and flushes the disk.
+    /// Waits for the requests of a closed session, and flushes the disk.
     public void fence(@Nullable Gate session) throws BlockException {
         if (session != null && !session.awaitQuiet()) {
             throw new IllegalStateException("a fenced edge stays shut");
@@ -221,10 +217,10 @@ public final class SecondaryStack implements AutoCloseable {
         disk.flush();
     }
 
-    /// Makes an edge for a session's primary. There is none, and the guest is shut and quiet.
+    /// Opens the gate of a new session. There must be no other, and the guest must be drained.
     ///
-    /// @param saving whether old bytes are saved in the buffers; otherwise there are none any more,
-    ///     and the guest is refused until the next swap
+    /// @param saving whether to save before-images. If not, the buffers are released and the guest's
+    ///     requests fail until the next swap
     public Gate openTarget(boolean saving) {
         lock.lock();
         try {
@@ -247,18 +243,18 @@ public final class SecondaryStack implements AutoCloseable {
         }
     }
 
-    /// Starts the buffers that [#prepare] or [#drain] made: the disk as it is becomes the
-    /// checkpoint. The guest and the target are quiet.
+    /// Switches to the buffers that [#prepare] or [#drain] created, so that the current disk becomes
+    /// the checkpoint. The guest and the target must be drained.
     public void swapBuffers() {
-        goOn(true);
+        switchBuffers(true);
     }
 
-    /// Has the primary's writes go on without saving anything. Otherwise as [#swapBuffers].
+    /// Releases the buffers and stops saving before-images. The guest and the target must be drained.
     void forgetState() {
-        goOn(false);
+        switchBuffers(false);
     }
 
-    private void goOn(boolean saving) {
+    private void switchBuffers(boolean saving) {
         lock.lock();
         try {
             Layers next = null;
@@ -276,8 +272,8 @@ public final class SecondaryStack implements AutoCloseable {
         }
     }
 
-    /// Goes on with buffers that an earlier process left, if they are there: the checkpoint that
-    /// they are for, and what the guest wrote since. There is no session.
+    /// Resumes with the buffers that an earlier process left for a record, and returns whether there
+    /// were any. There must be no session.
     boolean adopt(DurableBuffers kept, DurableRecord record) throws BlockException {
         Layers found = kept.find(record, disk, budget());
         if (found != null) {
@@ -291,7 +287,7 @@ public final class SecondaryStack implements AutoCloseable {
         return found != null;
     }
 
-    /// Begins with empty buffers, which a record names: the disk is its checkpoint.
+    /// Starts with empty buffers, so that the current disk is the given checkpoint.
     void begin(Identity checkpoint) throws BlockException {
         prepare();
         buffers.name(Objects.requireNonNull(fresh), checkpoint);
@@ -304,11 +300,11 @@ public final class SecondaryStack implements AutoCloseable {
         return now != null && now.activeBytes() > 0;
     }
 
-    /// Begins a failover, after which there is no target any more.
+    /// Begins a failover. There is no target afterwards.
     ///
-    /// @param toCheckpoint whether the checkpoint and what the guest wrote since are kept, which
-    ///     [#commit] then brings onto the disk; otherwise they are dropped
-    /// @return an edge to the disk as the failover leaves it, for the device that [#serve] is given
+    /// @param toCheckpoint whether to keep the checkpoint and the guest's writes, for [#commit];
+    ///     otherwise they are discarded
+    /// @return the gate to the resulting disk, on which the device for [#serve] is built
     public Gate promote(boolean toCheckpoint) {
         lock.lock();
         try {
@@ -317,16 +313,14 @@ public final class SecondaryStack implements AutoCloseable {
             below = new Gate(commit == null ? disk : commit);
             release(fresh);
             fresh = null;
-            over = true;
+            finished = true;
             return below;
         } finally {
             lock.unlock();
         }
     }
 
-    /// Puts the device of a promoted side behind the guest's edge as soon as that is quiet, and
-    /// lets the guest through. The guest may be shut before, so that nothing of it passes until
-    /// then.
+    /// Drains the guest's gate, puts a promoted node's device behind it and resumes the guest.
     public void serve(BlockDevice device) {
         guest.drain();
         lock.lock();
@@ -343,10 +337,10 @@ public final class SecondaryStack implements AutoCloseable {
         openGuest();
     }
 
-    /// Brings what the buffers hold onto the disk, while the guest is served; `changes` hears of it
-    /// before. After a call that failed, the next one goes on where that one stopped.
+    /// Writes the buffers to the disk while the guest runs. After a failure, the next call continues.
     ///
-    /// @throws BlockException if something could not be written to the disk
+    /// @param changes receives each range before the commit changes it
+    /// @throws BlockException if a range could not be written
     public void commit(Layers.Ranges changes) throws BlockException {
         CommitDevice device = commit;
         Layers committed = layers;
@@ -356,8 +350,8 @@ public final class SecondaryStack implements AutoCloseable {
         }
     }
 
-    /// Serves the disk itself after a commit, once the record says that no restart will look for
-    /// the buffers. They are gone then.
+    /// Switches from the commit to the plain disk and releases the buffers. The state file must already
+    /// record that a restart does not need them.
     public void settle() {
         CommitDevice device = commit;
         Gate edge = below;
@@ -378,7 +372,7 @@ public final class SecondaryStack implements AutoCloseable {
         }
     }
 
-    /// Has the disk opened anew; fails unless it can be flushed then.
+    /// Reopens the disk and flushes it.
     void renewDisk(Renewal renewal) throws BlockException {
         try {
             renewal.run();
@@ -389,14 +383,14 @@ public final class SecondaryStack implements AutoCloseable {
         }
     }
 
-    /// Bytes that the buffers hold.
+    /// Returns the bytes that count against the buffer limit.
     public long bufferedBytes() {
         Layers now = layers;
         return now == null ? 0 : now.usedBytes();
     }
 
-    /// Bytes of the disk that the primary has overwritten since the checkpoint: what a failover to
-    /// it drops.
+    /// Returns the bytes that the primary has overwritten since the checkpoint, which a failover to it
+    /// discards.
     public long hiddenBytes() {
         Layers now = layers;
         return now == null ? 0 : now.hiddenBytes();
@@ -409,7 +403,7 @@ public final class SecondaryStack implements AutoCloseable {
         failFlushes(cause);
     }
 
-    /// Those that wait for the end of a commit.
+    /// Fails the flushes that wait for the end of a commit.
     private void failFlushes(BlockException cause) {
         CommitDevice committing = commit;
         if (committing != null) {
@@ -417,22 +411,22 @@ public final class SecondaryStack implements AutoCloseable {
         }
     }
 
-    /// Makes the buffers for the next swap, unless they are there or there will be none.
+    /// Creates the buffers for the next swap, unless they exist or are not needed.
     public void prepare() throws BlockException {
-        making.lock();
+        preparing.lock();
         try {
             if (needsFresh()) {
                 keep(buffers.fresh(disk, budget()));
             }
         } finally {
-            making.unlock();
+            preparing.unlock();
         }
     }
 
     private boolean needsFresh() {
         lock.lock();
         try {
-            return fresh == null && !over && !buffers.equals(BufferSource.NONE);
+            return fresh == null && !finished && !buffers.equals(BufferSource.NONE);
         } finally {
             lock.unlock();
         }
@@ -441,7 +435,7 @@ public final class SecondaryStack implements AutoCloseable {
     private void keep(Layers made) {
         lock.lock();
         try {
-            if (!over) {
+            if (!finished) {
                 fresh = made;
                 return;
             }
@@ -451,8 +445,7 @@ public final class SecondaryStack implements AutoCloseable {
         buffers.release(made);
     }
 
-    /// Closes the buffers, which remain if they are durable, with all that the guest wrote, flushed
-    /// or not. Nothing is in flight.
+    /// Closes the buffers. Durable ones are flushed and stay on disk. No request may be in flight.
     @Override
     public void close() {
         try {
@@ -470,7 +463,7 @@ public final class SecondaryStack implements AutoCloseable {
             }
             layers = null;
             fresh = null;
-            over = true;
+            finished = true;
         } finally {
             lock.unlock();
         }
@@ -486,7 +479,7 @@ public final class SecondaryStack implements AutoCloseable {
         return new ByteBudget(limitBytes, () -> listener.buffersFilling(bufferedBytes(), limitBytes));
     }
 
-    /// Puts layers behind the guest's edge, if there are any, and releases those that were there.
+    /// Puts new buffers, or none, behind the guest's gate, and releases the old ones.
     private void exchange(@Nullable Layers next) {
         guest.drain();
         guest.replace(
@@ -513,21 +506,20 @@ public final class SecondaryStack implements AutoCloseable {
         return new RefusingDevice(disk.description(), disk.size(), disk.capabilities(), reason);
     }
 
-    /// Gives buffers back behind the exchange that took them away, and then makes the next ones.
-    /// The kernel frees a GiB in 100 ms of one core, and to make files in a folder may wait for its
-    /// disk: while a checkpoint is answered that core and the guest have better to do.
+    /// Frees old buffers and creates the next ones in the background. Freeing 1 GiB takes 100 ms of CPU
+    /// time and creating files may wait for the disk, which must not delay the checkpoint.
     private void release(@Nullable Layers old) {
-        RELEASER.schedule(() -> renew(old), RELEASE_DELAY_MILLIS, TimeUnit.MILLISECONDS);
+        RELEASER.schedule(() -> recycle(old), RELEASE_DELAY_MILLIS, TimeUnit.MILLISECONDS);
     }
 
-    private void renew(@Nullable Layers old) {
+    private void recycle(@Nullable Layers old) {
         if (old != null) {
             buffers.release(old);
         }
         try {
             prepare();
         } catch (BlockException e) {
-            LOG.debug("fresh buffers are made when they are needed: {}", e.getMessage());
+            LOG.debug("cannot prepare buffers, retrying at the next checkpoint: {}", e.getMessage());
         }
     }
 }
