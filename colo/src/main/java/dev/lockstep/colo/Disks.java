@@ -67,11 +67,11 @@ public record Disks(List<Disk> all) {
         for (Disk disk : all) {
             if (all.size() > 1 && disk.name().isEmpty()) {
                 throw new IllegalArgumentException(
-                        "--disk %s has no name: where there are several, each is given as NAME=FILE"
+                        "--disk %s has no name; with several disks, give each as NAME=FILE"
                                 .formatted(disk.image()));
             }
             if (!names.add(disk.name())) {
-                throw new IllegalArgumentException("two disks are called '%s'".formatted(disk.name()));
+                throw new IllegalArgumentException("two disks are named '%s'; give each its own name".formatted(disk.name()));
             }
         }
     }

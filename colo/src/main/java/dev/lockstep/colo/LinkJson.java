@@ -40,7 +40,7 @@ public final class LinkJson {
         }
         long epoch = integer(json, "epoch");
         if (epoch < 0 || ancestors.size() > Identity.ANCESTORS_MAX) {
-            throw new QmpException("this identity is impossible: " + json);
+            throw new QmpException("invalid identity: " + json);
         }
         return new Identity(nonce(json, "pair"), nonce(json, "generation"), ancestors, epoch);
     }

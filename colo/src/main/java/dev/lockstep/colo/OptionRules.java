@@ -19,7 +19,7 @@ public final class OptionRules {
     public static void checkName(String name) {
         if (!NAME.matcher(name).matches()) {
             throw new IllegalArgumentException(
-                    "--name '%s' is not 1 to 31 of letters, digits, '.', '_' and '-', a letter first".formatted(name));
+                    "--name '%s' must be 1 to 31 letters, digits, '.', '_' and '-', starting with a letter".formatted(name));
         }
     }
 
@@ -55,7 +55,7 @@ public final class OptionRules {
     public static void checkDistinct(String option, Address one, String other, Address two) {
         if (one.equals(two) && !one.takesFreePort()) {
             throw new IllegalArgumentException(
-                    "%s and %s are both %s, but they are two listeners".formatted(option, other, one));
+                    "%s and %s are both %s; two listeners need different addresses".formatted(option, other, one));
         }
     }
 }

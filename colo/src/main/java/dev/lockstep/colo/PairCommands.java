@@ -191,7 +191,7 @@ record PairCommands(Supplier<Side> side) {
         }
         Status.Peer peer = status.peer();
         if (primary && (peer == null || !peer.connected())) {
-            throw new QmpException("there is no peer; colo-resync pairs this node with one");
+            throw new QmpException("there is no peer; use colo-resync to connect a secondary");
         }
     }
 

@@ -198,8 +198,8 @@ public final class PairNodes implements AutoCloseable {
         if (index < 0) {
             throw new QmpException(
                     parts.size() == 1
-                            ? "this pair has one disk: leave out --disk"
-                            : "say with --disk which of %s is meant".formatted(String.join(", ", names)));
+                            ? "this pair has only one disk; omit --disk"
+                            : "pass --disk with one of %s".formatted(String.join(", ", names)));
         }
         return parts.get(index);
     }

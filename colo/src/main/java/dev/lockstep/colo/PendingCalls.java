@@ -54,7 +54,7 @@ final class PendingCalls<T> {
             lock.unlock();
         }
         if (place == null) {
-            throw new IllegalStateException("nobody announced request " + request);
+            throw new IllegalStateException("unregistered request " + request);
         }
         try {
             return place.take();

@@ -103,11 +103,11 @@ public record SecondaryOptions(
         /// Reads `ram` or a folder's path.
         static Buffers parse(String text, boolean durable) {
             if (text.isEmpty()) {
-                throw new IllegalArgumentException("--buffers is 'ram' or a folder");
+                throw new IllegalArgumentException("--buffers must be 'ram' or a directory");
             }
             if (text.equals(RAM)) {
                 if (durable) {
-                    throw new IllegalArgumentException("--durable needs a folder: memory does not outlive the process");
+                    throw new IllegalArgumentException("--durable needs --buffers DIR, because buffers in memory do not survive a restart");
                 }
                 return new Ram();
             }

@@ -13,7 +13,7 @@ public record Checkpoints(Optional<Duration> every, OnFullBuffers onFullBuffers)
     /// Checks the time.
     public Checkpoints {
         if (every.isPresent() && !every.get().isPositive()) {
-            throw new IllegalArgumentException("--checkpoint-every must be longer than nothing");
+            throw new IllegalArgumentException("--checkpoint-every must be greater than zero");
         }
     }
 

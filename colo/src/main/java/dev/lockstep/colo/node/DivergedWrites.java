@@ -48,7 +48,7 @@ final class DivergedWrites {
             return;
         }
         if (!keeping.tryAcquire()) {
-            throw new IOException("the secondary is still keeping its own writes in %s; ask again".formatted(folder));
+            throw new IOException("the secondary is still saving its diverged writes to %s; try again later".formatted(folder));
         }
         try {
             for (PairNodes.Part part : nodes.parts()) {
@@ -62,7 +62,7 @@ final class DivergedWrites {
             }
         } catch (IOException e) {
             throw new IOException(
-                    "the secondary cannot keep its own writes in %s: %s; mend that, or start it without --keep-diverged"
+                    "the secondary cannot save its diverged writes to %s: %s; fix that, or start it without --keep-diverged"
                             .formatted(folder, FileErrors.reason(e)),
                     e);
         } finally {
@@ -93,7 +93,7 @@ final class DivergedWrites {
         Path unfinished = folder.resolve(name + ".new");
         Files.writeString(unfinished, ranges, CREATE, TRUNCATE_EXISTING, WRITE, SYNC);
         StateFile.syncFolder(Files.move(unfinished, list, StandardCopyOption.ATOMIC_MOVE));
-        LOG.warn("what only this side may hold is kept in {}, at the places that {} lists", image, list);
+        LOG.warn("saved this node's diverged writes to {}; {} lists their ranges", image, list);
     }
 
     private static void copy(PairNodes.Part part, long from, long end, FileChannel file) throws IOException {

@@ -340,7 +340,7 @@ public final class PairDevice implements BlockDevice, Abortable {
     public Side.Verified verify(long offset, boolean repair) throws BlockException {
         AttachedPeer replica = decisions.policy().replica();
         if (replica == null || !replica.whole || offset < 0) {
-            throw new BlockException(Kind.INVALID, "only a running pair has two disks that can be compared");
+            throw new BlockException(Kind.INVALID, "cannot compare the disks: this needs a running pair");
         }
         return new Verification(twins, repair).run(offset, size());
     }
@@ -374,7 +374,7 @@ public final class PairDevice implements BlockDevice, Abortable {
                 && (replica == null || replica.gate.capabilities().zero() == Support.NATIVE);
         if (!fast) {
             throw BlockException.at(
-                    Kind.UNSUPPORTED, this, "zero", offset, length, "it is not faster than a write on both sides");
+                    Kind.UNSUPPORTED, this, "zero", offset, length, "one of the two disks cannot zero quickly");
         }
     }
 

@@ -96,7 +96,7 @@ public final class SecondaryStack implements AutoCloseable {
         this.listener = listener;
         this.primary = new TargetObserver(listener);
         this.deferred = new DeferredWrites(disk, listener::targetFailed);
-        this.guest = new Gate(refusing("there is no checkpoint to show yet"));
+        this.guest = new Gate(refusing("this node has no checkpoint yet"));
     }
 
     /// Returns the guest's gate, which its export serves.
@@ -211,7 +211,7 @@ public final class SecondaryStack implements AutoCloseable {
     /// Waits for the requests of a closed session, and flushes the disk.
     public void fence(@Nullable Gate session) throws BlockException {
         if (session != null && !session.awaitQuiet()) {
-            throw new IllegalStateException("a fenced edge stays shut");
+            throw new IllegalStateException("a fenced gate cannot be reopened");
         }
         deferred.finishSession();
         disk.flush();
@@ -225,11 +225,11 @@ public final class SecondaryStack implements AutoCloseable {
         lock.lock();
         try {
             if (target != null) {
-                throw new IllegalStateException("one session has the target already");
+                throw new IllegalStateException("the target is already open for a session");
             }
             Layers saved = saving ? layers : null;
             if (saving && saved == null) {
-                throw new IllegalStateException("there are no buffers to save in");
+                throw new IllegalStateException("there are no buffers for before-images");
             }
             if (saved == null) {
                 exchange(null);
@@ -484,7 +484,7 @@ public final class SecondaryStack implements AutoCloseable {
         guest.drain();
         guest.replace(
                 next == null
-                        ? refusing("the disk is being copied to")
+                        ? refusing("the disk is being resynchronised")
                         : new ObservedDevice(next.guest(), new FirstWrite(listener)));
         guest.open();
         release(layers);

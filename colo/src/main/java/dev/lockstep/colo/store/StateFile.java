@@ -50,7 +50,7 @@ public final class StateFile implements AutoCloseable {
         """;
 
     private static final String FOREIGN =
-            "%s is no state file of Lockstep, and would be overwritten; name another file with --state";
+            "%s is not a Lockstep state file and would be overwritten; name another file with --state";
 
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 
@@ -176,7 +176,7 @@ public final class StateFile implements AutoCloseable {
     ///     it has been resynchronised, or an operator has promoted it
     public void store(DurableRecord next, DiskIdentity disk) throws IOException {
         if (broken != null) {
-            throw new IOException("state file %s failed before and is not written again".formatted(path), broken);
+            throw new IOException("state file %s cannot be written after an earlier failure; restart this node".formatted(path), broken);
         }
         try {
             if (disk == DiskIdentity.SAME && !claimed) {
@@ -210,7 +210,7 @@ public final class StateFile implements AutoCloseable {
         } catch (IOException e) {
             Files.deleteIfExists(temporary());
             throw new IOException(
-                    "state file %s cannot be written: %s; make room there, or name another file with --state"
+                    "state file %s cannot be written: %s; free some space there, or name another file with --state"
                             .formatted(path, FileErrors.reason(e)),
                     e);
         }
@@ -311,7 +311,7 @@ public final class StateFile implements AutoCloseable {
     }
 
     private static FileLock lock(Path path, FileChannel channel) throws IOException {
-        String taken = "state file %s is in use by another process; stop that one, or name another file with --state";
+        String taken = "state file %s is in use by another process; stop that process, or name another file with --state";
         try {
             FileLock lock = channel.tryLock();
             if (lock != null) {
@@ -342,8 +342,8 @@ public final class StateFile implements AutoCloseable {
             }
         }
         if (damaged && newest.isEmpty()) {
-            throw new IOException(("state file %s is damaged in both its slots, so what this disk holds is"
-                            + " unknown; restore %s.0 and %s.1, or remove them and start with a sync")
+            throw new IOException(("state file %s is damaged in both slots, so the state of this disk is"
+                            + " unknown; restore %s.0 and %s.1, or remove them and run a full resync")
                     .formatted(path, path.getFileName(), path.getFileName()));
         }
         boolean suspect = damaged || (newest.isPresent() && isAlone(path, newest.get()));

@@ -117,8 +117,8 @@ class StateFileTest {
             Files.write(StateFile.slot(state(), slot), new byte[] {'x'});
         }
         IOException refused = assertThrows(IOException.class, () -> StateFile.open(state(), DISK));
-        assertTrue(refused.toString().contains("damaged in both its slots"), refused.toString());
-        assertTrue(refused.toString().contains("start with a sync"), refused.toString());
+        assertTrue(refused.toString().contains("damaged in both slots"), refused.toString());
+        assertTrue(refused.toString().contains("run a full resync"), refused.toString());
     }
 
     @Test
@@ -220,11 +220,11 @@ class StateFileTest {
         byte[] image = new byte[1 << 20];
         Files.write(state(), image);
         IOException refused = assertThrows(IOException.class, () -> StateFile.open(state(), DISK));
-        assertTrue(refused.toString().contains("no state file"), refused.toString());
+        assertTrue(refused.toString().contains("not a Lockstep state file"), refused.toString());
         assertArrayEquals(image, Files.readAllBytes(state()));
         Path device = Path.of("/dev/null");
         refused = assertThrows(IOException.class, () -> StateFile.open(device, DISK));
-        assertTrue(refused.toString().contains("no state file"), refused.toString());
+        assertTrue(refused.toString().contains("not a Lockstep state file"), refused.toString());
     }
 
     @Test
