@@ -28,7 +28,7 @@ final class Arbitration implements AutoCloseable {
     private final @Nullable Fence fence;
     private final Actor actor;
     private final Thread keeper = Thread.ofVirtual().name("colo-arbiter").unstarted(this::keepLease);
-    /// Why it cannot be asked; null if it can.
+    /// Why the arbiter cannot be used; null if it can.
     private volatile @Nullable String trouble;
 
     /// Why the last claim was not granted; null if it was.
@@ -45,7 +45,7 @@ final class Arbitration implements AutoCloseable {
         this.actor = actor;
     }
 
-    /// Begins to keep the lease.
+    /// Starts the thread that renews or watches the lease.
     void start() {
         keeper.start();
     }

@@ -20,11 +20,11 @@ import org.jspecify.annotations.Nullable;
 /// The QMP monitor of a pair's node. It has all commands of a [Daemon], and the commands and events of
 /// the pair. `docs/qmp.md` lists the commands.
 public final class ColoMonitor implements AutoCloseable {
-    /// Why replication ended, in the words of the schema.
+    /// The `reason` of QEMU's `COLO_EXIT` event.
     public enum ExitReason {
-        /// Somebody asked.
+        /// An operator or a manager requested it.
         REQUEST,
-        /// Something broke.
+        /// A failure caused it.
         ERROR
     }
 
@@ -38,10 +38,10 @@ public final class ColoMonitor implements AutoCloseable {
 
     private final Daemon daemon;
 
-    /// A monitor that listens nowhere yet.
+    /// Creates a monitor that does not listen yet.
     ///
-    /// @param side asked at each command, so that the monitor can listen before the side exists; it
-    ///     may throw an unchecked exception until then
+    /// @param side supplies the node at each command, so that the monitor can listen before the node
+    ///     exists; until then it may throw an unchecked exception
     public ColoMonitor(Supplier<Side> side) {
         this(new QmpServer(Release.qmpVersion(), InstantSource.system()), side);
     }
@@ -56,7 +56,7 @@ public final class ColoMonitor implements AutoCloseable {
         daemon.answerQuit();
     }
 
-    /// Has the nodes of the process, and ends when a client says so.
+    /// Returns the daemon that owns the block graph and handles `quit`.
     public Daemon daemon() {
         return daemon;
     }
@@ -97,35 +97,37 @@ public final class ColoMonitor implements AutoCloseable {
         server.event(EPOCH, Json.object().put("name", pair).put("epoch", epoch));
     }
 
-    /// Runs a command for this process itself.
+    /// Runs a command in this process, without a connection.
     public JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException {
         return server.execute(command, arguments);
     }
 
-    /// Accepts clients.
+    /// Starts listening.
     ///
-    /// @return the address, with the port it got
+    /// @return the address, with the port that was chosen
     public Address listen(Address address, PairTls tls) throws IOException {
         return server.listen(address, tls.server(address));
     }
 
-    /// Hangs up on all clients. The daemon goes on.
+    /// Disconnects all clients. The daemon keeps running.
     @Override
     public void close() {
         server.close();
     }
 
-    /// Something failed on a disk of the pair, which is a quorum to clients.
+    /// Emits the quorum event for a failure of one of the pair's disks.
     public void report(QuorumEvent event) {
         quorums.tell(event);
     }
 
-    /// Replication ended on this side, which was of the given role until now.
+    /// Emits `COLO_EXIT`.
+    ///
+    /// @param role the node's role until replication ended
     public void coloExit(Role role, ExitReason reason) {
         server.event(EXIT, Json.object().put("mode", lower(role)).put("reason", lower(reason)));
     }
 
-    /// The buffers hold so much of what they may that the manager should checkpoint now.
+    /// Emits `COLO_BUFFERS_FILLING`, at which a manager should take a checkpoint.
     public void buffersFilling(long bufferedBytes, long limitBytes) {
         server.event(FILLING, Json.object().put("buffered-bytes", bufferedBytes).put("limit-bytes", limitBytes));
     }

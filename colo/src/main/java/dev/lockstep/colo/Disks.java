@@ -11,36 +11,35 @@ import java.util.Set;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
-/// The disks of one side, in the order in which they follow each other in the one device that a
-/// pair replicates.
+/// The disks of a node, in the order in which they are concatenated into the device that the pair
+/// replicates.
 public record Disks(List<Disk> all) {
     private static final int COUNT_MAX = 32;
 
-    /// One of them.
+    /// One disk of a node.
     ///
-    /// @param name what its guest's export is called, the same on both sides; empty for a lone
-    /// disk,
-    ///     which goes by the name of its pair
-    /// @param image a file, a block device, or any other name of an image
-    /// @param format what is in it, or null if that is to be found by looking
+    /// @param name the name of its export, the same on both nodes; empty for a pair's only disk, which
+    ///     is exported under the pair's name
+    /// @param image a file, a block device, or any other image name
+    /// @param format the image format; null to probe it
     public record Disk(String name, String image, @Nullable String format) {
         /// Checks the image's name.
         public Disk {
             Options _ = tree(image, format);
         }
 
-        /// How it is opened.
+        /// Returns the options that open the image.
         public Options tree() {
             return tree(image, format);
         }
 
-        /// Where its bytes are, whatever their format.
+        /// Returns the options of the protocol node below the format.
         public Options place() {
             Options tree = tree(image, null);
             return tree.find("file") instanceof Options file ? file : tree;
         }
 
-        /// The file or the block device on this host; null if it is elsewhere.
+        /// Returns the local file or block device; null if the image is remote.
         public @Nullable Path file() {
             Options place = place();
             return place.find("driver") instanceof Text(String driver)
@@ -50,7 +49,7 @@ public record Disks(List<Disk> all) {
                     : null;
         }
 
-        /// A file that is called so is meant by it, whatever it looks like.
+        /// An existing file takes precedence, even if its name looks like a URI.
         private static Options tree(String image, @Nullable String format) {
             String text = Files.exists(Path.of(image)) ? "file:" + image : image;
             return new ImageSpec(text, format, false).tree();
@@ -76,18 +75,17 @@ public record Disks(List<Disk> all) {
         }
     }
 
-    /// The only disk of a pair.
+    /// Returns the disks of a pair that has only one.
     public static Disks lone(Path file, @Nullable String format) {
         return new Disks(List.of(new Disk("", file.toString(), format)));
     }
 
-    /// Whether they have names of their own.
+    /// Whether the disks have names of their own.
     public boolean areNamed() {
         return !all.getFirst().name().isEmpty();
     }
 
-    /// Where the durable record is kept where no place was given: beside the first disk; null
-    /// beside what is no file.
+    /// Returns the default state file, beside the first disk; null if that disk is not a regular file.
     public @Nullable Path defaultState() {
         Path file = all.getFirst().file();
         return file == null || (Files.exists(file) && !Files.isRegularFile(file))

@@ -4,8 +4,7 @@ import dev.lockstep.nbd.Address;
 import java.time.Duration;
 import java.util.regex.Pattern;
 
-/// The rules that the options of both sides obey. Each refusal is one sentence that names the
-/// option.
+/// Validates the options of a node. Each error message names the option.
 public final class OptionRules {
     /// 1 to 31 characters, as QEMU's node names: `NAME/SESSION` must fit an export's name too.
     private static final Pattern NAME = Pattern.compile("[A-Za-z][A-Za-z0-9._-]{0,30}");
@@ -23,7 +22,7 @@ public final class OptionRules {
         }
     }
 
-    /// Refuses an address that anybody can reach and nothing protects.
+    /// Rejects an unprotected address that other hosts can reach.
     public static void checkPrivate(String option, Address address, boolean insecure) {
         PairTls.checkPrivate(option, address, insecure);
     }

@@ -46,20 +46,20 @@ import org.slf4j.LoggerFactory;
 ///
 /// @hidden
 public final class PairNodes implements AutoCloseable {
-    /// What the peer's disk is called.
+    /// The node name of the peer's disk.
     public static final String REMOTE = "remote";
 
-    /// What the disk of a side that leads is called.
+    /// The node name of a primary's local disk.
     public static final String LOCAL = "local";
 
-    /// What the guest of a side that follows sees.
+    /// The node name of the disk that a secondary's guest sees.
     static final String ACTIVE = "active-disk";
 
     private static final String HIDDEN = "hidden-disk";
     private static final String FOLLOWING = "secondary-disk";
 
-    /// Each of several disks begins at a multiple of this, so that it keeps its alignment, and that
-    /// no cluster of a buffer is of two disks.
+    /// Each of several disks begins at a multiple of this, so that it stays aligned and no buffer
+    /// cluster spans two disks.
     private static final int SLOT_BYTES = 64 << 10;
 
     private static final Access ALONE = new Access(false, Access.Sharing.NOBODY, Access.Changes.NONE);
@@ -77,17 +77,17 @@ public final class PairNodes implements AutoCloseable {
 
     private record Served(Node top, Gate guest, @Nullable Node hidden) {}
 
-    /// A disk in the device of its side.
+    /// One disk within the concatenated device.
     ///
-    /// @param edge the way to the disk alone
-    /// @param offset where it begins in that device
+    /// @param edge the gate to this disk alone
+    /// @param offset where the disk begins in the concatenated device, in bytes
     public record Part(Disk disk, Gate edge, long offset) {}
 
-    /// Opens the disks of a side to write to them. Where the format of one is to be found by
-    /// looking, what looks raw keeps looking so, and its user is warned.
+    /// Opens a node's disks for writing. A disk that is probed as raw causes a warning, and rejects
+    /// writes that would change the result of the probe.
     ///
     /// @param pair the pair's name
-    /// @throws IOException with one sentence if one cannot be opened
+    /// @throws IOException if a disk cannot be opened
     public PairNodes(Daemon daemon, String pair, Disks disks) throws IOException {
         this.daemon = daemon;
         this.graph = daemon.graph();
@@ -106,7 +106,7 @@ public final class PairNodes implements AutoCloseable {
         }
     }
 
-    /// Places the disks one after the other, and returns the edge to all of them.
+    /// Concatenates the disks, and returns the gate to the result.
     private Gate arrange(List<Part> disks) throws BlockException {
         List<Part> placed = new ArrayList<>();
         long end = 0;
@@ -168,7 +168,7 @@ public final class PairNodes implements AutoCloseable {
         }
         Node root = opened.root();
         opened.leaveToGraph();
-        // What is raw is its file, and people know it by its format.
+        // A raw image has no format node, but is reported under its format.
         if (root.children().isEmpty()) {
             graph.rename(root, name, "raw");
             root.keepBitmaps();
@@ -176,22 +176,22 @@ public final class PairNodes implements AutoCloseable {
         return root;
     }
 
-    /// The name of the pair.
+    /// Returns the name of the pair.
     public String pair() {
         return pair;
     }
 
-    /// The way to the disk, or to the device of all.
+    /// Returns the gate to the only disk, or to the concatenation of all.
     public Gate disk() {
         return disk;
     }
 
-    /// Each disk.
+    /// Returns the disks in order.
     public List<Part> parts() {
         return parts;
     }
 
-    /// The disk of a name, which a lone one need not be given.
+    /// Returns the disk with a name, which may be empty for a pair's only disk.
     public Part part(String name) throws QmpException {
         List<String> names = parts.stream().map(part -> part.disk().name()).toList();
         int index = name.isEmpty() && parts.size() == 1 ? 0 : names.indexOf(name);
@@ -204,9 +204,9 @@ public final class PairNodes implements AutoCloseable {
         return parts.get(index);
     }
 
-    /// What a peer must have too.
+    /// Returns the names and sizes that the peer must match.
     ///
-    /// @param name what it takes the pair's name for
+    /// @param name the pair's name on the peer
     public LinkProtocol.Common common(String name) {
         String disks = parts.stream()
                 .filter(part -> !part.disk().name().isEmpty())
@@ -321,12 +321,14 @@ public final class PairNodes implements AutoCloseable {
         return Objects.requireNonNull(graph.target(edge));
     }
 
-    /// The pair itself may be called so, or a node that somebody else has added.
+    /// Returns an unused node name. The pair, or a node that a user has added, may have the preferred
+    /// one.
     private String free(String name) {
         return name.equals(pair) || graph.node(name) != null ? graph.freshName() : name;
     }
 
-    /// Flushes and closes the disk. Nothing is in flight, and nobody else uses the nodes.
+    /// Flushes and closes the disks. No request may be in flight, and the nodes must have no other
+    /// users.
     @Override
     public void close() throws IOException {
         try {

@@ -7,7 +7,7 @@ import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
-/// Requests under way, each awaited by the thread that made it.
+/// Pending requests, each awaited by the thread that made it. Thread-safe.
 final class PendingCalls<T> {
     /// Guards: waiting, last.
     private final ReentrantLock lock = new ReentrantLock();
@@ -15,9 +15,9 @@ final class PendingCalls<T> {
     private final Map<Long, BlockingQueue<T>> waiting = new HashMap<>();
     private @Nullable T last;
 
-    /// Announces a request, before it is made.
+    /// Registers a request before it is made.
     ///
-    /// @param closed what it is answered if this was closed already
+    /// @param closed the reply if [#close] has already been called
     void expect(long request, T closed) {
         BlockingQueue<T> reply = new ArrayBlockingQueue<>(1);
         lock.lock();
@@ -31,7 +31,7 @@ final class PendingCalls<T> {
         }
     }
 
-    /// Answers a request. Nobody may wait for it any more.
+    /// Completes a request. Its caller may have stopped waiting.
     void put(long request, T reply) {
         lock.lock();
         try {
@@ -44,7 +44,7 @@ final class PendingCalls<T> {
         }
     }
 
-    /// Waits for the answer to a request that was announced.
+    /// Waits for the reply to a registered request.
     T take(long request) throws InterruptedException {
         BlockingQueue<T> place;
         lock.lock();
@@ -68,7 +68,7 @@ final class PendingCalls<T> {
         }
     }
 
-    /// Answers everything that is under way, and everything that comes later.
+    /// Completes all pending and future requests.
     void close(T reply) {
         lock.lock();
         try {

@@ -12,24 +12,24 @@ import java.time.Duration;
 import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 
-/// How a primary is started.
+/// The options of a node that starts as the primary.
 ///
-/// @param name the pair's name, also that of the guest's export
+/// @param name the name of the pair and of the guest's export
 /// @param disks the primary's disks
-/// @param secondary the secondary's `--listen`, with the pair's name as export
+/// @param secondary the secondary's `--listen` address, with the pair's name as the export
 /// @param secondaryMonitor the secondary's monitor
-/// @param export where the guest attaches
+/// @param export where the guest connects
 /// @param monitor where QMP clients connect
-/// @param state the durable record of this side
-/// @param sync how the two disks come to hold the same bytes
-/// @param onPeerLoss what becomes of the guest's writes while there is no secondary
-/// @param autoResync whether a secondary that was lost gets what it lacks as soon as it is back
-/// @param ioTimeout after how long an unanswered request makes the secondary count as lost
-/// @param checkpoints which are taken without being asked
-/// @param arbiter who decides which side goes on without the other; null if an operator does
+/// @param state the state file
+/// @param sync how the disks are made equal at the start
+/// @param onPeerLoss whether writes continue or are held when the secondary is lost
+/// @param autoResync whether a lost secondary is resynchronised automatically when it returns
+/// @param ioTimeout how long a request may stay unanswered before the secondary counts as lost
+/// @param checkpoints when checkpoints are taken automatically
+/// @param arbiter the arbiter for automatic failover; null for manual failover
 /// @param force overwrite even a secondary that was promoted or is newer
 /// @param insecure allow `monitor` on an address that other hosts reach without TLS
-/// @param tls how TLS is spoken on TCP addresses
+/// @param tls the TLS settings for TCP addresses
 public record PrimaryOptions(
         String name,
         Disks disks,
@@ -47,7 +47,7 @@ public record PrimaryOptions(
         boolean force,
         boolean insecure,
         PairTls tls) {
-    /// Below the 30 s after which a Linux guest gives up on its disk.
+    /// Shorter than the 30 s disk time-out of a Linux guest.
     public static final Duration IO_TIMEOUT_DEFAULT = Duration.ofSeconds(10);
 
     /// Checks what can be checked without touching the disk or the network.

@@ -9,26 +9,29 @@ import java.nio.file.Path;
 import java.time.Duration;
 import org.jspecify.annotations.Nullable;
 
-/// How a secondary is started.
+/// The options of a node that starts as the secondary or, with a partner, chooses its role.
 ///
-/// @param name the pair's name, also that of both exports
-/// @param disks the secondary's copies of them
-/// @param buffers where the active and the hidden disk live
-/// @param listen where the joined primary writes to
-/// @param export where the guest of this side attaches
-/// @param monitor where QMP clients connect, the primary included
-/// @param state the durable record of this side
-/// @param bufferLimitBytes how much active and hidden disk may hold together before a write of the
-///     primary is refused
-/// @param onPeerLoss what becomes of the guest's writes without a secondary once this side leads
-/// @param ioTimeout after how long an unanswered request makes that one count as lost
-/// @param checkpoints which are taken without being asked once this side leads
-/// @param partner the other side, with which this one settles who leads; null if an operator does
-/// @param arbiter who decides which side goes on without the other; null if an operator does
-/// @param keepDiverged a folder for what only this side holds, before that is overwritten; null for none
-/// @param force start even as the copy to be overwritten of a side that was promoted or is newer
+/// @param name the name of the pair and of both exports
+/// @param disks this node's disks
+/// @param buffers where the checkpoint buffers (the active and the hidden disk) are kept
+/// @param listen where this node receives the primary's writes
+/// @param export where this node's guest connects
+/// @param monitor where QMP clients connect, including the primary
+/// @param state the state file
+/// @param bufferLimitBytes how much both buffers may hold together before a write of the primary is
+///     rejected
+/// @param onPeerLoss as the primary, whether writes continue or are held when the secondary is lost
+/// @param ioTimeout as the primary, how long a request may stay unanswered before the secondary counts
+///     as lost
+/// @param checkpoints as the primary, when checkpoints are taken automatically
+/// @param partner the peer, for automatic role selection; null if an operator assigns the roles
+/// @param arbiter the arbiter for automatic failover; null for manual failover
+/// @param keepDiverged a directory to which diverged writes are saved before a resync overwrites them;
+///     null for none
+/// @param force start as the secondary even if this disk was promoted or is newer, and so let it be
+///     overwritten
 /// @param insecure allow `listen` and `monitor` on addresses that other hosts reach without TLS
-/// @param tls how TLS is spoken on TCP addresses
+/// @param tls the TLS settings for TCP addresses
 public record SecondaryOptions(
         String name,
         Disks disks,
@@ -47,21 +50,21 @@ public record SecondaryOptions(
         boolean force,
         boolean insecure,
         PairTls tls) {
-    /// Where the other side is.
+    /// The addresses of the peer.
     ///
-    /// @param target its `--listen`, with the pair's name as export
-    /// @param monitor its `--monitor`
+    /// @param target its `--listen` address, with the pair's name as the export
+    /// @param monitor its `--monitor` address
     public record Partner(NbdUri target, Address monitor) {}
 
-    /// Where the buffered bytes live.
+    /// Where the checkpoint buffers are kept.
     public sealed interface Buffers {
-        /// How [Ram] is written.
+        /// The value of `--buffers` that selects [Ram].
         String RAM = "ram";
 
-        /// What a full sync may save before it is told that there is no room for more.
+        /// The free space below which [#lackRoom] is true, in bytes.
         long ROOM_BYTES_MIN = 16 << 20;
 
-        /// In memory: gone with the process.
+        /// Volatile buffers in memory.
         record Ram() implements Buffers {
             @Override
             public String toString() {
@@ -69,7 +72,7 @@ public record SecondaryOptions(
             }
         }
 
-        /// In sparse files in a folder, which is created if missing: gone with the process too.
+        /// Volatile buffers in sparse files. The directory is created if it is missing.
         record Folder(Path path) implements Buffers {
             @Override
             public String toString() {
@@ -77,8 +80,8 @@ public record SecondaryOptions(
             }
         }
 
-        /// In files in a folder, which is created if missing, each saved byte on stable storage
-        /// before it is overwritten: a restart finds the checkpoint again.
+        /// Durable buffers in a directory, which is created if it is missing. Each before-image is
+        /// synced before the disk is overwritten, so the checkpoint survives a restart.
         record Durable(Path path) implements Buffers {
             @Override
             public String toString() {
@@ -86,7 +89,7 @@ public record SecondaryOptions(
             }
         }
 
-        /// Whether the file system that they are in has hardly any room left.
+        /// Whether the file system of the buffers is nearly full.
         default boolean lackRoom() {
             return switch (this) {
                 case Ram _ -> false;
@@ -95,12 +98,12 @@ public record SecondaryOptions(
             };
         }
 
-        /// Whether a restart finds them.
+        /// Whether the buffers survive a restart.
         default boolean outlivesProcess() {
             return this instanceof Durable;
         }
 
-        /// Reads `ram` or a folder's path.
+        /// Parses `ram` or the path of a directory.
         static Buffers parse(String text, boolean durable) {
             if (text.isEmpty()) {
                 throw new IllegalArgumentException("--buffers must be 'ram' or a directory");
@@ -115,10 +118,10 @@ public record SecondaryOptions(
         }
     }
 
-    /// In RAM: what a host that runs guests can spare without being asked.
+    /// The default limit for buffers in memory.
     public static final long RAM_LIMIT_BYTES_DEFAULT = 1L << 30;
 
-    /// In a folder: disks are an order of magnitude larger.
+    /// The default limit for buffers in a directory.
     public static final long FOLDER_LIMIT_BYTES_DEFAULT = 16L << 30;
 
     /// Checks what can be checked without touching the disk.
@@ -133,7 +136,7 @@ public record SecondaryOptions(
         OptionRules.checkDistinct("--export", export, "--monitor", monitor);
     }
 
-    /// The same for a later start of the same process: the consent was to the first one.
+    /// Returns these options without `force`, which applies only to the first start.
     public SecondaryOptions withoutForce() {
         return new SecondaryOptions(
                 name,
@@ -155,7 +158,7 @@ public record SecondaryOptions(
                 tls);
     }
 
-    /// The limit on buffered bytes where none was given.
+    /// Returns the default buffer limit in bytes.
     public static long defaultLimitBytes(Buffers buffers) {
         return switch (buffers) {
             case Buffers.Ram _ -> RAM_LIMIT_BYTES_DEFAULT;

@@ -11,21 +11,22 @@ import java.io.IOException;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// A running side of a pair: what its operator can ask of it. Every call blocks until the thing is
-/// done and may come from any thread, several at once. A refusal is a [QmpException] whose sentence
-/// says why and what to do.
+/// A running node of a replicated pair, in either role.
+///
+/// Methods block until the operation is complete, and may be called concurrently from any thread. A
+/// rejected operation throws a [QmpException] with the cause and the remedy.
 public interface Side extends AutoCloseable {
-    /// What a failover did.
+    /// The result of a failover.
     ///
-    /// @param droppedBytes how many bytes of the primary's writes are gone
-    /// @param lastHeardMs how long ago the primary was last heard; null if it never was
+    /// @param droppedBytes how many bytes of the primary's writes were discarded
+    /// @param lastHeardMs the time since the primary's last heartbeat; null if none was received
     record FailoverOutcome(long droppedBytes, @Nullable Long lastHeardMs) {}
 
-    /// How long the guest was held at a checkpoint, in microseconds.
+    /// How long a checkpoint suspended the guest's I/O, in microseconds.
     ///
-    /// @param totalMicros from the guest's gate shut to open again
-    /// @param drainMicros until no request was in flight
-    /// @param flushMicros both sides flushing what was written since they were flushed beforehand
+    /// @param totalMicros the whole pause
+    /// @param drainMicros the wait for requests in flight
+    /// @param flushMicros the final flush of both disks, which follows one made before the pause
     record Pause(long totalMicros, long drainMicros, long flushMicros) {
         @Override
         public String toString() {
@@ -34,35 +35,35 @@ public interface Side extends AutoCloseable {
         }
     }
 
-    /// A part of the disk.
+    /// A range of the disk, in bytes.
     record Range(long offset, long length) {}
 
-    /// What was found where both disks of a pair were compared.
+    /// The result of comparing a part of both disks.
     ///
-    /// @param endBytes how far that went; the next comparison begins there
+    /// @param endBytes the offset at which the comparison ended, and the next one should begin
     record Verified(long endBytes, long diskBytes, List<Range> differing) {}
 
-    /// This moment's picture. It never waits for I/O or for the peer.
+    /// Returns a snapshot of the node's status. It never waits for I/O or for the peer.
     Status status();
 
-    /// Runs a command of its monitor.
+    /// Runs a command of the node's monitor.
     default JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException {
         throw SideQueries.unsupported(command);
     }
 
-    /// Makes both sides hold the same point in time, or, on a secondary without a session, drops
-    /// its own buffers. Refused on a secondary that is in a session.
+    /// Takes a checkpoint on both nodes. On a secondary without a session, discards its guest's writes
+    /// instead. Rejected in sync mode, and on a secondary that is in a session.
     ///
     /// @return the new epoch
     long checkpoint() throws IOException, InterruptedException;
 
-    /// Promotes a secondary. Its guest is not interrupted. Returns once that is durable and served;
-    /// the buffers are committed behind it. Refused on a primary, and, unless forced, where it
-    /// could lose what it must not.
+    /// Promotes a secondary without interrupting its guest. Returns when the promotion is durable and
+    /// the node serves; the buffers are committed in the background. Rejected on a primary and, unless
+    /// forced, if data could be lost.
     FailoverOutcome failover(FailoverTo to, boolean force) throws IOException, InterruptedException;
 
-    /// Pairs a primary that has no peer with a new secondary by a full copy, under its running
-    /// guest. Returns once the copy has begun.
+    /// Connects a degraded primary to a secondary and starts a resync while the guest runs. The
+    /// previous peer receives only the out-of-sync blocks. Returns once the copy has begun.
     ///
     /// @param force overwrite even a secondary that was promoted or is newer
     void resync(NbdUri secondary, Address secondaryMonitor, boolean force) throws IOException, InterruptedException;
@@ -75,51 +76,49 @@ public interface Side extends AutoCloseable {
         throw SideQueries.unsupported("colo-resync without a secondary");
     }
 
-    /// Compares both disks of a running pair from an offset on, for about a second. Refused on a
+    /// Compares both disks of a running pair from an offset on, for about a second. Rejected on a
     /// secondary.
     ///
-    /// @param repair give the secondary what this side holds where they differ
+    /// @param repair whether to copy the ranges that differ to the secondary
     default Verified verify(long offset, boolean repair) throws IOException {
         throw SideQueries.unsupported("colo-verify");
     }
 
-    /// Has the other side of a pair lead, and follows it. Returns once that has begun, with which
-    /// this side's exports and monitor end; they come back. Refused where the sides do not settle
-    /// who leads, and on one that follows.
+    /// Swaps the primary and the secondary without data loss. Returns when the peer has taken over.
+    /// Rejected on a secondary, and on a node without automatic role selection.
     default void switchover() throws IOException {
         throw SideQueries.unsupported("colo-switchover");
     }
 
-    /// Makes a disk at least so long: on both sides if this one leads. Returns once that has begun,
-    /// with which exports and monitors end; they come back, and whoever asks again hears how it went.
-    /// Refused where the sides do not settle who leads.
+    /// Grows a disk to at least the given size. On the primary, this grows it on both nodes. Rejected
+    /// on a node without automatic role selection.
     ///
-    /// @param disk its name; empty for a lone one
-    /// @return how long it is here at this moment
+    /// @param disk the disk's name; empty for a pair's only disk
+    /// @return the disk's size on this node, in bytes
     default long grow(String disk, long bytes) throws IOException, InterruptedException {
         throw SideQueries.unsupported("colo-grow");
     }
 
-    /// The caller states that the secondary is gone: a primary goes on alone, even one that was
-    /// told to hold its guest's writes. Refused on a secondary.
+    /// Lets a primary continue without a replica, even with `--on-peer-loss stop`. The caller confirms
+    /// that the secondary is gone. Rejected on a secondary.
     void goAlone() throws IOException, InterruptedException;
 
-    /// How long this side's guest was held when it last took a checkpoint as the primary. Refused
-    /// on a secondary.
+    /// Returns how long the last checkpoint suspended the guest's I/O. Rejected on a secondary.
     Pause lastPause() throws QmpException;
 
-    /// The guest's export of each disk, with the port it got.
-    /// An implementation overrides this method or [#guestExport].
+    /// Returns the export of each disk, with the port that was chosen. An implementation overrides this
+    /// method or [#guestExport].
     default List<NbdUri> guestExports() {
         return List.of(guestExport());
     }
 
-    /// Waits until a client of the monitor has said `quit`, or until this side can do nothing more.
+    /// Waits until the monitor receives `quit`, or the node ends because of a failure.
     ///
-    /// @throws IOException with one sentence in the latter case
+    /// @throws IOException if the node has failed
     void awaitQuit() throws IOException, InterruptedException;
 
-    /// Stops cleanly: flushes, stores, tells the peer, closes every listener.
+    /// Stops cleanly: flushes the disks, updates the state file, notifies the peer and closes all
+    /// listeners.
     @Override
     void close() throws IOException;
 

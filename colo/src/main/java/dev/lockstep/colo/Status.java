@@ -15,29 +15,27 @@ import java.util.List;
 import java.util.Locale;
 import org.jspecify.annotations.Nullable;
 
-/// One side of a pair at one moment, as `colo status --json` prints it.
+/// A snapshot of a node's status, as `colo status --json` prints it.
 ///
 /// @param name the pair's name
-/// @param epoch one more with each checkpoint; equal on both sides after it
-/// @param generation whose writes these are, in hexadecimal; null before the first join
-/// @param inSync whether the two disks hold the same writes, those in flight aside
-/// @param holdsWrites whether the guest's writes wait for want of a peer, as `--on-peer-loss stop`
-///     has it
-/// @param bufferedBytes what the active and the hidden disk hold; 0 on a primary
-/// @param droppedBytes what a failover to the checkpoint would drop of the primary's writes: the
+/// @param epoch increases with each checkpoint, and is equal on both nodes afterwards
+/// @param generation the ID of the disk's write history, in hexadecimal; null before the first join
+/// @param inSync whether both disks hold the same writes, apart from those in flight
+/// @param holdsWrites whether writes are suspended because the peer is lost
+/// @param bufferedBytes the size of the active and the hidden disk together; 0 on a primary
+/// @param droppedBytes how much of the primary's writes a failover to the checkpoint would discard: the
 ///     hidden disk's part of `bufferedBytes`
-/// @param buffers `durable` if a restart finds what they hold, else `volatile`; null where there
-///     are none
-/// @param bufferUse how full the secondary's buffers are, on either side; null where that is not
-///     known
-/// @param peer the other side; null if this one has none
-/// @param sync the initial copy; null if none runs
-/// @param error what is wrong, as `query-xen-replication-status` has it; null if nothing is
-/// @param advice what an operator can do about it; null if there is nothing, or the error says it
-/// @param disks each of its disks
-/// @param listen the URI that a primary of this side writes to; null where there cannot be one
+/// @param buffers `durable` if the buffers survive a restart, otherwise `volatile`; null if there are
+///     none
+/// @param bufferUse how full the secondary's buffers are, on either node; null if unknown
+/// @param peer the other node; null if there is none
+/// @param sync the progress of the resync; null if none is running
+/// @param error the fault, as `query-xen-replication-status` reports it; null if there is none
+/// @param advice the recommended action; null if there is none, or the error contains it
+/// @param disks the node's disks
+/// @param listen the URI to which a primary replicates; null on a node that is always the primary
 /// @param monitor where the monitor listens
-/// @param policy what becomes of a slow or absent peer; null on a side that follows
+/// @param policy how a slow or lost peer is handled; null on a secondary
 public record Status(
         String name,
         Role role,
@@ -134,22 +132,23 @@ public record Status(
                 null);
     }
 
-    /// A disk.
+    /// One disk of the node.
     ///
-    /// @param name that of its export
-    /// @param file where it is
-    /// @param export the URI at which the guest finds it
-    /// @param offsetBytes where it begins in all disks in a row, whose offsets a comparison tells
+    /// @param name the name of its export
+    /// @param file the image
+    /// @param export the URI at which the guest connects
+    /// @param offsetBytes where it begins in the concatenation of all disks, to which the offsets of
+    ///     `colo-verify` refer
     public record Disk(String name, String file, long sizeBytes, String export, long offsetBytes) {}
 
-    /// When a side that leads counts its peer as lost, and what its guest's writes do then.
+    /// When a primary counts its peer as lost, and what happens to writes then.
     ///
-    /// @param writes `continue` on this side alone, or `stop` until there is a peer
-    /// @param silentMs after how long without a sign of life
-    /// @param unansweredMs after how long without an answer to a request
-    /// @param arbitrated whether writes wait until an arbiter has agreed that they go on
+    /// @param writes `continue` without a replica, or `stop` until there is a peer
+    /// @param silentMs the heartbeat time-out
+    /// @param unansweredMs the I/O time-out
+    /// @param arbitrated whether writes continue only after the arbiter has agreed
     public record Policy(String writes, long silentMs, long unansweredMs, boolean arbitrated) {
-        /// That of a side; null if it does not lead.
+        /// Returns the policy of a primary; null for a secondary.
         public static @Nullable Policy of(ReplicaState node) {
             Settings settings = node.settings();
             return node.role() == Role.SECONDARY
@@ -162,15 +161,16 @@ public record Status(
         }
     }
 
-    /// The other side.
+    /// The other node of the pair.
     ///
-    /// @param lastHeardMs how long ago any byte came from it; null if this process never heard it
+    /// @param lastHeardMs the time since anything was received from it; null if this process has
+    ///     received nothing
     public record Peer(
             String address, boolean connected, @Nullable Long lastHeardMs) {}
 
-    /// How far the initial copy is.
+    /// The progress of a resync.
     ///
-    /// @param secondsLeft at the rate until now; 0 before anything is copied
+    /// @param secondsLeft estimated from the average rate; 0 before anything is copied
     public record SyncProgress(long copiedBytes, long totalBytes, long secondsLeft) {
         /// Creates a progress report without an estimate.
         ///
@@ -182,12 +182,12 @@ public record Status(
         }
     }
 
-    /// The role as it is written in JSON.
+    /// Returns the role as JSON shows it.
     public String roleLabel() {
         return role.name().toLowerCase(Locale.ROOT);
     }
 
-    /// The object that goes over the wire.
+    /// Returns the result of `colo-status`.
     public ObjectNode toJson() {
         ObjectNode json = Json.object();
         json.put("name", name)

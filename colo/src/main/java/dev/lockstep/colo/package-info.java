@@ -1,17 +1,16 @@
-/// What the two sides of a replicated pair share.
+/// The API of a synchronously replicated pair, and the parts that both roles share.
 ///
-/// A side is started from a record of options ([PrimaryOptions], [SecondaryOptions]), which is
-/// valid once it exists. The running side is a [Side]: the few things that an operator can ask of
-/// it. [ColoMonitor] puts them on a QMP monitor, under the names that QEMU gave them where it has
-/// one and under `colo-*` otherwise, and sends the events. [Status] is the one picture of a side
-/// that people, scripts and tests get to see.
+/// A running node is a [Side]. It is started from [dev.lockstep.colo.node.NodeOptions], or from
+/// [PrimaryOptions] or [SecondaryOptions]. [ColoMonitor] offers its operations as QMP commands, under
+/// QEMU's names where they exist and as `colo-*` otherwise, and emits its events. [Status] is a
+/// snapshot of its state.
 ///
-/// The [Actor] is the part of the runtime that is the same on both sides: it takes one event at a
-/// time, steps the machine, stores records in order, and hands every other action to the side's
-/// [Actor.Executor].
+/// The [Actor] runs the state machine: it handles one event at a time, stores records in order, and
+/// passes every other action to an [Actor.Executor].
 ///
-/// The layers below: `machine` decides, purely; `store` remembers durably; `primary` and
-/// `secondary` are the two runtimes.
+/// Subpackages: `machine` is the state machine, which does no I/O; `store` is the state file; `node` is
+/// the runtime, with the devices of each role in `primary` and `secondary`; `link` is the connection to
+/// the peer; `volume` forwards clients' requests to the primary; `arbiter` decides automatic failover.
 @NullMarked
 package dev.lockstep.colo;
 

@@ -5,7 +5,7 @@ package dev.lockstep.colo.machine;
 /// @param bytes what they hold since the checkpoint
 /// @param limitBytes how much they may hold
 public record BufferUse(long bytes, long limitBytes) {
-    /// Whether it is time for a checkpoint: what is left should outlast the taking of it.
+    /// Whether a checkpoint is due. The remaining space should last until it is complete.
     boolean isHalf() {
         return bytes > limitBytes / 2;
     }

@@ -3,21 +3,21 @@ package dev.lockstep.colo.machine;
 import java.time.Duration;
 import java.util.Optional;
 
-/// Which checkpoints a side that leads takes without being asked.
+/// When a primary takes checkpoints automatically.
 ///
-/// @param every the longest time between two; empty: none because of the time
+/// @param every the longest time between two checkpoints; empty for no limit
 public record Checkpoints(Optional<Duration> every, OnFullBuffers onFullBuffers) {
-    /// None: a VM's state may have to be taken at the same moment.
+    /// No automatic checkpoints, because a VM's state may have to be captured together with each.
     public static final Checkpoints WHEN_ASKED = new Checkpoints(Optional.empty(), OnFullBuffers.END);
 
-    /// Checks the time.
+    /// Checks that the interval is positive.
     public Checkpoints {
         if (every.isPresent() && !every.get().isPositive()) {
             throw new IllegalArgumentException("--checkpoint-every must be greater than zero");
         }
     }
 
-    /// Whether one is due so long after the last.
+    /// Whether a checkpoint is due this long after the last one.
     boolean areDue(long nanosSince) {
         return every.isPresent() && nanosSince >= every.get().toNanos();
     }

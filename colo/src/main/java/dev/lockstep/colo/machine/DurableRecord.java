@@ -5,54 +5,54 @@ import java.util.List;
 import java.util.Optional;
 import java.util.function.Function;
 
-/// What one side stores: everything that a restart needs, and nothing more.
+/// The metadata that a node keeps in its state file for a restart.
 ///
-/// `open` says that requests may have been in flight: it is stored before the first write of a run
-/// and cleared only by a clean stop, after both disks were flushed. `volatileBuffers` says that the
-/// secondary's buffers lived in memory, so that a restart has lost the checkpoint with them.
-///
+/// @param open whether requests may have been in flight. It is set before the first write of a run, and
+///     cleared only by a clean shutdown, after both disks were flushed
+/// @param volatileBuffers whether a restart loses the secondary's buffers, and the checkpoint with them
 /// @hidden
 public record DurableRecord(Standing standing, Identity identity, boolean open, boolean volatileBuffers) {
 
-    /// The same record with another standing.
+    /// Returns this record with another standing.
     public DurableRecord as(Standing other) {
         return new DurableRecord(other, identity, open, volatileBuffers);
     }
 
-    /// The same record of another history or checkpoint.
+    /// Returns this record with another identity.
     public DurableRecord of(Identity other) {
         return new DurableRecord(standing, other, open, volatileBuffers);
     }
 
-    /// The same record at another checkpoint.
+    /// Returns this record with another epoch.
     public DurableRecord at(long epoch) {
         return of(identity.at(epoch));
     }
 
-    /// The same record, while requests may be in flight.
+    /// Returns this record marked as open: requests may be in flight.
     public DurableRecord opened() {
         return new DurableRecord(standing, identity, true, volatileBuffers);
     }
 
-    /// The same record, after a clean stop.
+    /// Returns this record marked as cleanly shut down.
     public DurableRecord closed() {
         return new DurableRecord(standing, identity, false, volatileBuffers);
     }
 
-    /// The same record with buffers that a restart finds, or does not.
+    /// Returns this record with another value of `volatileBuffers`.
     public DurableRecord with(boolean otherVolatileBuffers) {
         return new DurableRecord(standing, identity, open, otherVolatileBuffers);
     }
 
-    /// What a start makes of this record. One that was left open has its checkpoint if its buffers are
-    /// there. One that was closed needs none: its disk is the checkpoint.
+    /// Returns this record as it applies at start-up. An open record keeps its checkpoint only if its
+    /// buffers exist. A closed one needs no buffers, because its disk is the checkpoint.
     ///
-    /// @param durable whether the buffers of this start outlive it
+    /// @param withBuffers whether the record's buffers were found
+    /// @param durable whether this process's buffers survive a restart
     public DurableRecord found(boolean withBuffers, boolean durable) {
         return with(open ? volatileBuffers || !withBuffers : !durable);
     }
 
-    /// Whether the other side may hold this history too, and lead from it.
+    /// Whether the peer may hold this history too, and could be promoted from it.
     boolean isShared() {
         return switch (standing) {
             case PAIRED, CHECKPOINTING, FOLLOWING -> true;
@@ -60,10 +60,10 @@ public record DurableRecord(Standing standing, Identity identity, boolean open, 
         };
     }
 
-    /// The buffers that belong to this record: those named after its checkpoint. A failover and a full
-    /// sync begin a generation, and keep the buffers of the last state before it.
+    /// Returns the buffers that are named after this record's checkpoint. A failover and a full resync
+    /// begin a new generation, and keep the buffers of the last state before it.
     ///
-    /// @param name the generation and the epoch that a set of buffers is named after
+    /// @param name returns the generation and the epoch that a set of buffers is named after
     public <T> Optional<T> buffersAmong(List<T> sets, Function<T, Identity> name) {
         Optional<T> same = sets.stream()
                 .filter(set -> name.apply(set).generation().equals(identity.generation()))
@@ -78,12 +78,12 @@ public record DurableRecord(Standing standing, Identity identity, boolean open, 
                 .max(Comparator.comparingLong(set -> name.apply(set).epoch()));
     }
 
-    /// The role in which this was stored.
+    /// Returns the role in which the record was stored.
     public Role role() {
         return standing.role();
     }
 
-    /// The checkpoint that this side last took part in.
+    /// Returns the number of the node's last checkpoint.
     public long epoch() {
         return identity.epoch();
     }

@@ -2,8 +2,9 @@ package dev.lockstep.colo.machine;
 
 /// What a failover keeps.
 public enum FailoverTo {
-    /// The last checkpoint and what this side's guest wrote since; drops what the primary wrote.
+    /// The last checkpoint and the later writes of this node's guest. The primary's later writes are
+    /// discarded.
     CHECKPOINT,
-    /// Every write that the primary acknowledged; drops what this side's guest wrote.
+    /// Every write that the primary acknowledged. The writes of this node's guest are discarded.
     LATEST
 }

@@ -24,7 +24,8 @@ public record Identity(Nonce pair, Nonce generation, List<Nonce> ancestors, long
         }
     }
 
-    /// The identity of a disk that was never in a pair: its first generation names the pair too.
+    /// Returns the identity of a disk that was never in a pair. Its first generation is also the pair's
+    /// ID.
     public static Identity first(Nonce generation) {
         return new Identity(generation, generation, List.of(), 0);
     }
@@ -34,7 +35,7 @@ public record Identity(Nonce pair, Nonce generation, List<Nonce> ancestors, long
         return new Identity(pair, next, line(), epoch);
     }
 
-    /// This generation and those before it, as many as a successor remembers.
+    /// Returns this generation and its ancestors, as many as a successor keeps.
     private List<Nonce> line() {
         List<Nonce> line = new ArrayList<>(ancestors.size() + 1);
         line.add(generation);
@@ -47,7 +48,7 @@ public record Identity(Nonce pair, Nonce generation, List<Nonce> ancestors, long
         return new Identity(pair, generation, ancestors, otherEpoch);
     }
 
-    /// Whether everything that `other` names happened before or within this history.
+    /// Whether `other` is a part of this history.
     public boolean contains(Identity other) {
         return pair.equals(other.pair) && (generation.equals(other.generation) || ancestors.contains(other.generation));
     }

@@ -2,7 +2,7 @@ package dev.lockstep.colo.machine;
 
 /// What a primary does when it loses its secondary.
 public enum OnPeerLoss {
-    /// Store that the peer is stale, and go on alone.
+    /// Record that the peer is outdated, and continue without a replica.
     CONTINUE,
     /// Hold the guest's writes until the operator decides.
     STOP

@@ -1,9 +1,9 @@
 package dev.lockstep.colo.machine;
 
-/// Who leads. A secondary becomes a primary by a failover.
+/// The role of a node. A failover or a switchover changes it.
 public enum Role {
-    /// Its guest's writes are the truth; it drives the secondary if it has one.
+    /// Serves writes, and replicates them to the secondary if it has one.
     PRIMARY,
-    /// It follows a primary, or waits for one.
+    /// Receives the writes of a primary, or waits for one.
     SECONDARY
 }

@@ -1,24 +1,25 @@
 package dev.lockstep.colo.machine;
 
-/// What a disk is, as far as its own side knows: the heart of a [DurableRecord].
+/// The role and disk state that a node stores in its [DurableRecord]. The constants' names are part of
+/// the state file's format.
 ///
 /// @hidden
 public enum Standing {
-    /// A primary whose peer has every write that it acknowledged.
+    /// A primary whose peer has every acknowledged write.
     PAIRED(Role.PRIMARY),
-    /// A paired primary that asked for a checkpoint and has not stored the answer.
+    /// A paired primary that has requested a checkpoint and has not stored the outcome.
     CHECKPOINTING(Role.PRIMARY),
-    /// A primary whose peer lacks something: lost, being copied to, or never joined.
+    /// A primary whose peer is out of sync: lost, being resynchronised, or never joined.
     ALONE(Role.PRIMARY),
     /// A secondary that is becoming the primary and is still committing its buffers to its disk.
     FAILING_OVER(Role.PRIMARY),
-    /// A former secondary that serves on alone after a failover.
+    /// A former secondary that serves without a replica after a failover.
     PROMOTED(Role.PRIMARY),
-    /// A secondary that has, or had when it was last in a session, what its primary acknowledged.
+    /// A secondary that had every acknowledged write when it was last in a session.
     FOLLOWING(Role.SECONDARY),
-    /// A secondary that was told that its primary went on without it.
+    /// An outdated secondary: its primary has reported that it continued alone.
     STALE(Role.SECONDARY),
-    /// A secondary whose disk is half a copy: a full sync began and has not ended.
+    /// A secondary whose disk is inconsistent, because a resync has begun and is not complete.
     INCONSISTENT(Role.SECONDARY);
 
     private final Role role;
@@ -27,7 +28,7 @@ public enum Standing {
         this.role = role;
     }
 
-    /// The role in which a side stores this.
+    /// Returns the role of a node with this standing.
     public Role role() {
         return role;
     }

@@ -1,10 +1,10 @@
 package dev.lockstep.colo.machine;
 
-/// What the operator said about the two disks when joining them.
+/// How the two disks are made equal when a primary joins a secondary.
 public enum SyncMode {
-    /// Nothing: go on only if the stored records show that no copy is needed.
+    /// Join only if the state files prove that no resync is needed.
     UNSPECIFIED,
-    /// Both disks hold the same bytes: the operator's word for it.
+    /// Copy nothing: the operator confirms that the disks are equal.
     NONE,
     /// Copy the primary's disk over the secondary's.
     FULL

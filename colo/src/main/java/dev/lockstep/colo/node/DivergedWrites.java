@@ -23,9 +23,11 @@ import java.util.concurrent.Semaphore;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Keeps the regions in which a side that led may hold writes that the other one lacks, before they
-/// are overwritten. Each disk gets a sparse raw image with these regions, and a list of them, which
-/// is there once the image is complete.
+/// Saves the regions in which a former primary may have unreplicated writes, before a resync overwrites
+/// them.
+///
+/// Each disk gets a sparse raw image of these regions, and a list of their ranges. The list appears
+/// only when the image is complete.
 final class DivergedWrites {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
     private static final int PIECE_BYTES = 64 << 10;
@@ -33,7 +35,8 @@ final class DivergedWrites {
     private final Path folder;
     private final PairNodes nodes;
 
-    /// A primary that has waited in vain asks again, while the first answer is still in the making.
+    /// Rejects a request that the primary repeats after a time-out while the first is still being
+    /// handled.
     private final Semaphore keeping = new Semaphore(1);
 
     DivergedWrites(Path folder, PairNodes nodes) throws IOException {
@@ -41,7 +44,7 @@ final class DivergedWrites {
         this.nodes = nodes;
     }
 
-    /// Returns when the regions are on stable storage. Nobody writes to the disks meanwhile.
+    /// Returns when the regions are on stable storage. The disks must not be written to meanwhile.
     void keep(DurableRecord record, BitSet regions) throws IOException {
         boolean stoppedTogether = !record.open() && record.standing() == Standing.PAIRED;
         if (stoppedTogether || regions.isEmpty()) {

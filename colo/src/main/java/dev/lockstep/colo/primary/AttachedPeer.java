@@ -4,13 +4,13 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Gate;
 import java.util.concurrent.atomic.AtomicBoolean;
 
-/// One attachment of a peer: the edge to it, and whether it is still believed in. A peer that comes
-/// back is another replica.
+/// One attachment of a peer: its gate, and whether it has been lost. A peer that returns gets a new
+/// instance.
 final class AttachedPeer {
     final Gate gate;
 
-    /// Whether it holds everything that the local disk holds, apart from requests in flight. Before
-    /// the copy has ended, a flush on both sides says nothing about what the peer lacks.
+    /// Whether the peer is in sync, apart from requests in flight. Until the resync is complete, a
+    /// flush on both nodes does not prove that.
     volatile boolean whole;
 
     private final AtomicBoolean lost = new AtomicBoolean();
@@ -20,17 +20,18 @@ final class AttachedPeer {
         this.whole = whole;
     }
 
-    /// Gives the peer up after a request failed on it; the listener hears of the first one.
+    /// Marks the peer as lost after a failed request. Only the first failure is reported to the
+    /// listener.
     void lose(PairListener.Failure failure, PairListener listener) {
         if (lose(failure.cause())) {
             listener.peerFailed(gate, failure);
         }
     }
 
-    /// Fails the edge, so that whatever is in flight on it ends soon and nothing succeeds on it any
-    /// more, whoever else is just doing the same.
+    /// Fails the peer's gate, so that requests in flight end soon and no later one succeeds.
+    /// Thread-safe.
     ///
-    /// @return whether nobody had done so before
+    /// @return whether this was the first call
     boolean lose(BlockException cause) {
         gate.fail(cause);
         return lost.compareAndSet(false, true);

@@ -4,12 +4,12 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.QuorumEvent;
 
-/// What a [PairDevice] tells its runtime. Both calls come from the threads of requests, so they
-/// return at once: they post an event and leave.
+/// Receives the failures of a [PairDevice]. Its methods run on the threads of requests and must not
+/// block.
 ///
 /// @hidden
 public interface PairListener {
-    /// What a request was, for events.
+    /// The type of a failed request.
     enum Operation {
         /// A write, zero or discard, or a step of a copy.
         WRITE,
@@ -19,20 +19,20 @@ public interface PairListener {
 
     /// A request that failed; a flush has no range.
     record Failure(Operation operation, long offset, long length, BlockException cause) {
-        /// What a monitor tells of it.
+        /// Returns the QMP event for this failure.
         ///
-        /// @param node the disk that it happened on
+        /// @param node the name of the disk that failed
         QuorumEvent of(String node) {
             return new QuorumEvent.ReportBad(
                     QuorumEvent.Operation.valueOf(operation.name()), cause.getMessage(), node, offset, length);
         }
     }
 
-    /// A request on the peer failed. Its gate has been failed, and writes wait until the runtime
-    /// has decided ([PairDevice#permit]). It is told once for each attached peer.
+    /// Called once per attached peer, when a request to it fails. Its gate has been failed, and writes
+    /// wait for [PairDevice#permit].
     void peerFailed(Gate peer, Failure failure);
 
-    /// The local disk failed a request, and the guest is about to be told. The peer may hold what
-    /// the local disk does not until [PairDevice#reconcile] has made them equal again.
+    /// Called when the local disk fails a request, before the guest receives the error. The disks may
+    /// differ until [PairDevice#reconcile] has run.
     void localFailed(Failure failure);
 }

@@ -8,12 +8,12 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.TimeUnit;
 
-/// Compares the disks of a pair under its guest, for about a second at a time.
+/// Compares the disks of a pair while the guest runs, for about a second at a time.
 final class Verification {
-    /// A guest's write to a piece waits until that is compared.
+    /// The unit of comparison. A guest's write to it waits meanwhile.
     private static final int PIECE_BYTES = 1 << 20;
 
-    /// What holds no data on either disk is passed over in one go.
+    /// The unit in which ranges that are holes on both disks are skipped.
     private static final long STRETCH_BYTES = 16 << 20;
 
     private static final long LASTS_NANOS = TimeUnit.SECONDS.toNanos(1);
@@ -24,7 +24,7 @@ final class Verification {
     private final ByteBuffer theirs = CopyBuffers.allocate(PIECE_BYTES);
     private final List<Side.Range> differing = new ArrayList<>();
 
-    /// @param repair whether the peer is given what the local disk holds where they differ
+    /// @param repair whether to copy the ranges that differ to the peer
     Verification(Twins twins, boolean repair) {
         this.twins = twins;
         this.repair = repair;

@@ -1,9 +1,8 @@
-/// The primary side of a replicated pair.
+/// The devices of a primary.
 ///
-/// A [dev.lockstep.colo.primary.PairDevice] is what the guest of a primary writes to: one local
-/// disk and, while there is one, a peer on which every write is done too. It never claims more than
-/// is true: a write is acknowledged once both have done it, or once the local disk has done it and
-/// the loss of the peer is stored for good.
+/// The guest writes to a [dev.lockstep.colo.primary.PairDevice], which replicates to the attached peer. A
+/// write is acknowledged when both disks have completed it, or when the local disk has and the loss of the
+/// peer is stored durably.
 ///
 ///     guest's gate
 ///        |
@@ -11,11 +10,10 @@
 ///        |        \
 ///     local gate   peer's gate ---- NBD ----> the secondary's target
 ///
-/// The peer comes and goes while the guest runs. A lost peer's gate is failed; the requests that it
-/// takes down wait, outside its count, for a decision that somebody else makes
-/// ([dev.lockstep.colo.machine.Acknowledgement]). A new peer is attached, after which every write
-/// reaches it, and [dev.lockstep.colo.primary.InitialSync] copies what it lacks behind the running
-/// guest.
+/// Peers are attached and lost while the guest runs. When a peer is lost, its gate is failed, and the affected
+/// requests wait outside that gate for the state machine's decision
+/// ([dev.lockstep.colo.machine.Acknowledgement]). Once a peer is attached, it receives every write, and
+/// [dev.lockstep.colo.primary.InitialSync] copies the out-of-sync blocks in the background.
 @NullMarked
 package dev.lockstep.colo.primary;
 

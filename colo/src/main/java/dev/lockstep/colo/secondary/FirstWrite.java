@@ -1,7 +1,7 @@
 package dev.lockstep.colo.secondary;
 
-/// Tells of the first write of a checkpoint's guest only. It is told before the write begins, and
-/// by every write that begins before the telling has returned.
+/// Reports the guest's first write after a checkpoint, before that write begins. Writes that begin
+/// before the report has returned also report.
 final class FirstWrite implements ObservedDevice.Observer {
     private final SecondaryStack.Listener listener;
     private volatile boolean told;

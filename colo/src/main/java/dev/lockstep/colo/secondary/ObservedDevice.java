@@ -7,20 +7,20 @@ import dev.lockstep.block.filter.FilterDevice;
 import java.nio.ByteBuffer;
 import java.util.Set;
 
-/// Passes everything on, and tells when something is about to be written and what failed.
+/// A filter that reports writes, flushes and failures to an [Observer].
 final class ObservedDevice extends FilterDevice {
-    /// Hears of requests on their threads, so it returns at once.
+    /// Receives notifications on the threads of requests. Its methods must not block.
     interface Observer {
-        /// Something is about to change the device.
+        /// Called before a request changes the device.
         default void beforeWrite() {}
 
-        /// The device may have been changed; nothing else of that request will be.
+        /// Called when a request that may have changed the device has finished.
         default void afterWrite() {}
 
-        /// What was written until now is about to be flushed.
+        /// Called before a flush.
         default void beforeFlush() {}
 
-        /// A request failed, and whoever made it is about to hear so.
+        /// Called when a request has failed, before its caller receives the error.
         default void failed(BlockException cause) {}
     }
 
@@ -97,7 +97,7 @@ final class ObservedDevice extends FilterDevice {
         try {
             request.run();
         } catch (BlockException e) {
-            // A fast zero that is refused is no failure: it was asked for on that condition.
+            // A rejected fast zero is an expected outcome, not a failure.
             if (e.kind() != BlockException.Kind.UNSUPPORTED) {
                 observer.failed(e);
             }

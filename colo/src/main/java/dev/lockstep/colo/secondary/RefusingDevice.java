@@ -10,8 +10,8 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Set;
 
-/// What the guest sees while there is nothing to show: a disk of the right size that answers every
-/// request with an I/O error.
+/// A disk of the right size that fails every request with an I/O error. The guest sees it while there
+/// is no checkpoint.
 record RefusingDevice(String description, long size, Capabilities capabilities, String reason) implements BlockDevice {
     @Override
     public void read(long offset, ByteBuffer target) throws BlockException {

@@ -2,21 +2,21 @@ package dev.lockstep.colo.secondary;
 
 import dev.lockstep.block.BlockException;
 
-/// Watches what the primary does to the disk: what fails is told, and whether everything was
-/// flushed is known, which spares a checkpoint a flush while the guest is held.
+/// Reports the failures of the primary's requests, and tracks whether the disk has unflushed writes. If
+/// it has none, a checkpoint skips the flush while the guest is suspended.
 final class TargetObserver implements ObservedDevice.Observer {
     private final SecondaryStack.Listener listener;
 
-    /// A write sets it when it is done, a flush clears it before it begins: so a write that a flush
-    /// may have missed always sets it last.
+    /// Set after each write and cleared before each flush, so it stays set for a write that a flush may
+    /// have missed.
     private volatile boolean unflushed = true;
 
     TargetObserver(SecondaryStack.Listener listener) {
         this.listener = listener;
     }
 
-    /// Whether the disk may hold something that the primary did not have flushed. Exact as long as
-    /// nothing of it is in flight.
+    /// Whether the disk may have unflushed writes of the primary. Exact while none of its requests is
+    /// in flight.
     boolean isUnflushed() {
         return unflushed;
     }

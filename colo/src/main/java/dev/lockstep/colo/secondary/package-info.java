@@ -1,22 +1,21 @@
-/// The secondary: the side that follows, and can take over.
+/// The devices of a secondary: the replication target, the checkpoint buffers and the failover.
 ///
 ///     primary's session                     the guest
 ///          |                                    |
 ///          | target edge                        | guest edge
 ///          |                               active buffer    what the guest wrote
 ///          |                                    |
-///     copy-before-write ---- old bytes --> hidden buffer    what the primary overwrote
+///     copy-before-write - before-images -> hidden buffer    what the primary overwrote
 ///          |                                    |
 ///          +----------- secondary disk ---------+
 ///
-/// [SecondaryStack] is these devices and how they change places: a checkpoint, a failover, a
-/// session that begins or ends. It knows nothing of records, peers or commands. [Layers] are the
-/// two buffers of one checkpoint; a [BufferSource] says where their bytes lie, and [DurableBuffers]
-/// are found again by the next process. After a failover to the checkpoint the [CommitDevice] is
-/// what the guest sees while a [Committer] empties the buffers below it.
+/// [SecondaryStack] holds these devices and switches them at a checkpoint, at a failover, and when a session
+/// begins or ends. It does not depend on the peer or on commands. [Layers] are the two buffers of one
+/// checkpoint. A [BufferSource] creates them, and [DurableBuffers] survive a restart. After a failover to the
+/// checkpoint, the guest uses the [CommitDevice] while a [Committer] writes the buffers to the disk.
 ///
-/// Whatever the primary does to the disk, the guest goes on seeing the checkpoint and its own
-/// writes. If the old bytes cannot be saved, the primary's write is refused instead.
+/// The guest sees the checkpoint plus its own writes, regardless of what the primary writes. If a before-image
+/// cannot be saved, the primary's write fails.
 @NullMarked
 package dev.lockstep.colo.secondary;
 

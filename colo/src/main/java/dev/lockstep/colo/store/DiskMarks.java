@@ -45,8 +45,7 @@ public final class DiskMarks {
             @Nullable FileTime modified,
             boolean hasBirthTime) {}
 
-    /// Where the kernel tells which device this is: a logical volume, a SCSI or NVMe disk, a
-    /// virtual one.
+    /// The sysfs files that identify a logical volume, or a SCSI, NVMe or virtual disk.
     private static final List<String> SERIALS = List.of("dm/uuid", "wwid", "device/wwid", "serial", "device/serial");
 
     private final List<Marks> disks;

@@ -37,7 +37,7 @@ record Slot(long sequence, DurableRecord record) {
     /// 64 ancestors of 33 characters are 2112; the other lines stay below 300.
     static final int BYTES_MAX = 4096;
 
-    /// The same slot, with a record that does not claim a clean stop.
+    /// Returns this slot with its record marked as an unclean shutdown.
     Slot opened() {
         return new Slot(sequence, record.opened());
     }
@@ -61,7 +61,7 @@ record Slot(long sequence, DurableRecord record) {
         return (body + CHECKSUM + checksum(body) + "\n").getBytes(StandardCharsets.US_ASCII);
     }
 
-    /// The slot as its file has it.
+    /// Returns the content of the slot's file.
     byte[] padded() {
         byte[] text = encode();
         byte[] bytes = Arrays.copyOf(text, BYTES_MAX);
@@ -69,7 +69,7 @@ record Slot(long sequence, DurableRecord record) {
         return bytes;
     }
 
-    /// The slot that these bytes are, or nothing if they are damaged in any way.
+    /// Parses a slot. Returns empty if it is damaged.
     static Optional<Slot> decode(byte[] bytes) {
         if (bytes.length > BYTES_MAX) {
             return Optional.empty();
@@ -86,7 +86,7 @@ record Slot(long sequence, DurableRecord record) {
         try {
             return Optional.of(parse(body));
         } catch (IllegalArgumentException malformed) {
-            // The checksum is right, so this was written by something else than this program.
+            // The checksum is valid, so another program wrote this.
             return Optional.empty();
         }
     }

@@ -41,7 +41,7 @@ import org.slf4j.LoggerFactory;
 public final class StateFile implements AutoCloseable {
     private static final int SLOTS = 2;
 
-    /// The note below, and of each disk a path of 4 KiB and what it is known by.
+    /// The limit on the lock file: its note, and a 4 KiB path and the marks of each disk.
     private static final int NOTE_BYTES_MAX = 160 << 10;
 
     private static final String NOTE = """
@@ -155,7 +155,7 @@ public final class StateFile implements AutoCloseable {
         recordsTimes = true;
     }
 
-    /// The record as it was found, or as it was last stored.
+    /// Returns the record that was last read or stored.
     public Optional<DurableRecord> record() {
         return record;
     }
@@ -199,8 +199,8 @@ public final class StateFile implements AutoCloseable {
         }
     }
 
-    /// Takes the space of the first record, which is written when the peer has joined: too late to
-    /// find out that there is none.
+    /// Reserves the space for the first record. That record is written after the peer has joined, which
+    /// is too late to find the file system full.
     private void prepare() throws IOException {
         try {
             if (!claimed) {
@@ -257,7 +257,7 @@ public final class StateFile implements AutoCloseable {
         lockChannel.force(true);
     }
 
-    /// The beginning of a lock file: all of it, if it is one.
+    /// Reads up to [#NOTE_BYTES_MAX] bytes, which is all of a valid lock file.
     private static String text(FileChannel channel) throws IOException {
         ByteBuffer bytes = ByteBuffer.allocate(NOTE_BYTES_MAX);
         while (bytes.hasRemaining() && channel.read(bytes, bytes.position()) >= 0) {
@@ -284,7 +284,7 @@ public final class StateFile implements AutoCloseable {
         }
     }
 
-    /// Makes a slot that is whole from the first moment on.
+    /// Creates a slot atomically.
     private void create(Path slot, byte[] bytes) throws IOException {
         Path temporary = temporary();
         try (FileChannel channel = FileChannel.open(temporary, StandardOpenOption.CREATE, StandardOpenOption.WRITE)) {
@@ -300,7 +300,7 @@ public final class StateFile implements AutoCloseable {
         syncFolder(slot);
     }
 
-    /// A file's name, or its absence, is durable once its folder is.
+    /// Syncs the parent directory, which makes the creation or deletion of a file durable.
     public static void syncFolder(Path file) throws IOException {
         Path folder = file.toAbsolutePath().getParent();
         if (folder != null) {
@@ -355,7 +355,7 @@ public final class StateFile implements AutoCloseable {
         return slot.sequence() > 1 && !Files.exists(slot(path, (int) (slot.sequence() % SLOTS)));
     }
 
-    /// At most one byte more than a slot can have: enough to see that it is too long.
+    /// Reads at most one byte more than a slot's size, which is enough to detect an oversized file.
     private static byte[] read(Path file) throws IOException {
         try (FileChannel channel = FileChannel.open(file, StandardOpenOption.READ)) {
             ByteBuffer buffer = ByteBuffer.allocate(Slot.BYTES_MAX + 1);

@@ -1,12 +1,13 @@
-/// The state file: the [dev.lockstep.colo.machine.DurableRecord] of one side, on disk.
+/// The state file, which stores a node's [dev.lockstep.colo.machine.DurableRecord].
 ///
-/// A state file `P` is three files side by side. `P` itself is the lock, and a note for whoever
-/// opens it; `P.0` and `P.1` are two slots, written in turn. A slot is a small text with a version,
-/// a number that grows with each store, and a checksum over all of it; the valid slot with the
-/// higher number is the state. A slot is written to `P.tmp`, synced, renamed into place, and the
-/// folder is synced, before a store returns. So a crash at any moment leaves at least the record
-/// before. A damaged slot is noticed, and the other one used with the caution that [StateFile]
-/// describes.
+/// A state file `P` consists of three files in one directory. `P` itself is the lock, and identifies
+/// the disks ([DiskMarks]). `P.0` and `P.1` are two slots, written alternately. A slot is a short text
+/// with a version, a sequence number and a checksum. The valid slot with the higher sequence number is
+/// current.
+///
+/// A store overwrites the older slot in place and syncs it, so a crash leaves at least the previous
+/// record. Only a missing slot is written to a temporary file and renamed. [StateFile] describes how a
+/// damaged slot is handled.
 @NullMarked
 package dev.lockstep.colo.store;
 
