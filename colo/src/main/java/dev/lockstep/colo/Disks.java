@@ -66,11 +66,11 @@ public record Disks(List<Disk> all) {
         for (Disk disk : all) {
             if (all.size() > 1 && disk.name().isEmpty()) {
                 throw new IllegalArgumentException(
-                        "--disk %s has no name; with several disks, give each as NAME=FILE"
-                                .formatted(disk.image()));
+                        "--disk %s has no name; with several disks, give each as NAME=FILE".formatted(disk.image()));
             }
             if (!names.add(disk.name())) {
-                throw new IllegalArgumentException("two disks are named '%s'; give each its own name".formatted(disk.name()));
+                throw new IllegalArgumentException(
+                        "two disks are named '%s'; give each its own name".formatted(disk.name()));
             }
         }
     }

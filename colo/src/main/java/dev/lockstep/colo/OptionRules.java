@@ -18,7 +18,8 @@ public final class OptionRules {
     public static void checkName(String name) {
         if (!NAME.matcher(name).matches()) {
             throw new IllegalArgumentException(
-                    "--name '%s' must be 1 to 31 letters, digits, '.', '_' and '-', starting with a letter".formatted(name));
+                    "--name '%s' must be 1 to 31 letters, digits, '.', '_' and '-', starting with a letter"
+                            .formatted(name));
         }
     }
 

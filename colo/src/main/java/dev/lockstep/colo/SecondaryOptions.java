@@ -110,7 +110,8 @@ public record SecondaryOptions(
             }
             if (text.equals(RAM)) {
                 if (durable) {
-                    throw new IllegalArgumentException("--durable needs --buffers DIR, because buffers in memory do not survive a restart");
+                    throw new IllegalArgumentException(
+                            "--durable needs --buffers DIR, because buffers in memory do not survive a restart");
                 }
                 return new Ram();
             }

@@ -12,9 +12,9 @@ import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
-import dev.lockstep.colo.primary.GuestSteps;
-import dev.lockstep.colo.primary.Lacking;
+import dev.lockstep.colo.primary.OutOfSyncTracker;
 import dev.lockstep.colo.primary.PrimaryExecutor;
+import dev.lockstep.colo.primary.RequestSplitter;
 import dev.lockstep.colo.secondary.SecondaryExecutor;
 import dev.lockstep.colo.secondary.SecondaryStack;
 import java.io.IOException;
@@ -33,7 +33,7 @@ final class DataPath implements AutoCloseable {
     private final Gate rawDisk;
     private final WatchedDisk.Device watched;
     private final Gate disk;
-    private final Lacking outOfSync;
+    private final OutOfSyncTracker outOfSync;
     private final SecondaryExecutor secondary;
     private final SecondaryStack stack;
     private @Nullable Gate edge;
@@ -49,7 +49,7 @@ final class DataPath implements AutoCloseable {
         rawDisk = options.diskDecorator.apply(nodes.disk());
         watched = watch.watch(rawDisk);
         disk = new Gate(watched);
-        outOfSync = Lacking.open(options.state, nodes);
+        outOfSync = OutOfSyncTracker.open(options.state, nodes);
         try {
             secondary = new SecondaryExecutor(host, disk, options.buffers);
         } catch (IOException e) {
@@ -64,7 +64,7 @@ final class DataPath implements AutoCloseable {
         if (node.role() == Role.SECONDARY || node.state() == State.FAILING_OVER) {
             secondary.restore(node);
         }
-        Gate served = nodes.serve(new GuestSteps(stack.guest()), stack.hiddenView(), options.buffers.place());
+        Gate served = nodes.serve(new RequestSplitter(stack.guest()), stack.hiddenView(), options.buffers.place());
         edge = served;
         return served;
     }
@@ -79,7 +79,7 @@ final class DataPath implements AutoCloseable {
         return primary;
     }
 
-    Lacking outOfSync() {
+    OutOfSyncTracker outOfSync() {
         return outOfSync;
     }
 

@@ -51,7 +51,8 @@ final class DivergedWrites {
             return;
         }
         if (!keeping.tryAcquire()) {
-            throw new IOException("the secondary is still saving its diverged writes to %s; try again later".formatted(folder));
+            throw new IOException(
+                    "the secondary is still saving its diverged writes to %s; try again later".formatted(folder));
         }
         try {
             for (PairNodes.Part part : nodes.parts()) {

@@ -14,7 +14,7 @@ import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.machine.Acknowledgement;
-import dev.lockstep.colo.primary.Decisions.Policy;
+import dev.lockstep.colo.primary.AckPolicy.Policy;
 import dev.lockstep.colo.primary.PairListener.Failure;
 import dev.lockstep.colo.primary.PairListener.Operation;
 import java.nio.ByteBuffer;
@@ -38,6 +38,8 @@ import org.jspecify.annotations.Nullable;
 ///
 /// **Attaching.** A request checks for a peer once, under its range lock. A copy made under that lock
 /// after [#attach] therefore misses nothing.
+///
+/// @hidden
 public final class PairDevice implements BlockDevice, Abortable {
     /// The longest write that an event loop awaits itself.
     private static final int INLINE_BYTES_MAX = 16 << 10;
@@ -45,21 +47,21 @@ public final class PairDevice implements BlockDevice, Abortable {
     private final Gate local;
     private final PairListener listener;
     private final RangeLock ranges;
-    private final Lacking lacking;
+    private final OutOfSyncTracker lacking;
     private final InlineWaits waits = new InlineWaits();
-    private final Decisions decisions = new Decisions();
-    private final Twins twins;
+    private final AckPolicy ackPolicy = new AckPolicy();
+    private final ResyncIo resyncIo;
 
     /// Limits the resync while the guest is active.
-    final CopyShare share = new CopyShare();
+    final ResyncThrottle throttle = new ResyncThrottle();
 
     /// Creates a pair without a peer, which acknowledges requests from the local disk alone.
-    public PairDevice(Gate local, Lacking lacking, PairListener listener) {
+    public PairDevice(Gate local, OutOfSyncTracker lacking, PairListener listener) {
         this.local = local;
         this.listener = listener;
         this.lacking = lacking;
         this.ranges = lacking.ranges;
-        this.twins = new Twins(local, lacking, decisions, listener);
+        this.resyncIo = new ResyncIo(local, lacking, ackPolicy, listener);
     }
 
     @Override
@@ -90,13 +92,13 @@ public final class PairDevice implements BlockDevice, Abortable {
 
     @Override
     public void read(long offset, ByteBuffer target) throws BlockException {
-        share.guestAsks();
+        throttle.noteGuestRequest();
         local.read(offset, target);
     }
 
     @Override
     public boolean readNow(long offset, ByteBuffer target) throws BlockException {
-        share.guestAsks();
+        throttle.noteGuestRequest();
         return local.readNow(offset, target);
     }
 
@@ -107,14 +109,14 @@ public final class PairDevice implements BlockDevice, Abortable {
 
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-        share.guestAsks();
-        decisions.awaitNoHold();
+        throttle.noteGuestRequest();
+        ackPolicy.awaitNoHold();
         int length = source.remaining();
-        Attempt attempt;
+        ReplicatedRequest attempt;
         waits.begins();
         try (var _ = ranges.exclusive(offset, length)) {
             lacking.begin(offset, length);
-            attempt = new Attempt(decisions.policy().replica())
+            attempt = new ReplicatedRequest(ackPolicy.policy().replica())
                     .runTogether(
                             peer -> peer.startWrite(offset, source.duplicate(), flags),
                             () -> writeLocal(offset, source, flags));
@@ -128,10 +130,10 @@ public final class PairDevice implements BlockDevice, Abortable {
     /// Succeeds if there is no peer, or if a small write is the only request in flight.
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-        share.guestAsks();
-        Policy now = decisions.policy();
+        throttle.noteGuestRequest();
+        Policy now = ackPolicy.policy();
         if (now.replica() != null && now.needed() == Acknowledgement.BOTH) {
-            if (writeInline(now.replica(), offset, source) && decisions.policy().equals(now)) {
+            if (writeInline(now.replica(), offset, source) && ackPolicy.policy().equals(now)) {
                 source.position(source.limit());
                 return true;
             }
@@ -147,7 +149,7 @@ public final class PairDevice implements BlockDevice, Abortable {
             return false;
         }
         try (range) {
-            if (!decisions.policy().equals(now)
+            if (!ackPolicy.policy().equals(now)
                     || !lacking.beginNow(offset, length)
                     || !local.writeNow(offset, source)) {
                 return false;
@@ -188,7 +190,7 @@ public final class PairDevice implements BlockDevice, Abortable {
 
     private boolean sendInline(AttachedPeer replica, RangeLock.Hold range, long offset, ByteBuffer sent) {
         int length = sent.remaining();
-        Attempt attempt = new Attempt(replica);
+        ReplicatedRequest attempt = new ReplicatedRequest(replica);
         if (attempt.succeedsSoon(peer -> peer.startWrite(offset, sent, WriteFlag.NONE))) {
             lacking.add(offset, length);
             range.close();
@@ -210,14 +212,14 @@ public final class PairDevice implements BlockDevice, Abortable {
         if (flags.contains(WriteFlag.FAST)) {
             checkFastZero(offset, length);
         }
-        decisions.awaitNoHold();
-        Attempt attempt;
+        ackPolicy.awaitNoHold();
+        ReplicatedRequest attempt;
         try (var _ = ranges.exclusive(offset, length)) {
             lacking.begin(offset, length);
-            Attempt.BeginOnPeer onPeer =
+            ReplicatedRequest.BeginOnPeer onPeer =
                     peer -> peer.startZero(offset, length, WriteFlag.without(flags, WriteFlag.FAST));
-            Attempt.OnLocal onLocal = () -> local.zero(offset, length, flags);
-            attempt = new Attempt(decisions.policy().replica());
+            ReplicatedRequest.OnLocal onLocal = () -> local.zero(offset, length, flags);
+            attempt = new ReplicatedRequest(ackPolicy.policy().replica());
             if (flags.contains(WriteFlag.FAST)) {
                 attempt.runInTurn(onLocal, onPeer);
             } else {
@@ -235,8 +237,8 @@ public final class PairDevice implements BlockDevice, Abortable {
 
     @Override
     public void flush() throws BlockException {
-        decisions.awaitNoHold();
-        Attempt attempt = flushBoth();
+        ackPolicy.awaitNoHold();
+        ReplicatedRequest attempt = flushBoth();
         acknowledge(attempt, Operation.FLUSH, 0, 0);
     }
 
@@ -245,7 +247,7 @@ public final class PairDevice implements BlockDevice, Abortable {
     ///
     /// @return the failures; a missing peer is not one
     public FlushOutcome flushNow() {
-        Attempt attempt = flushBoth();
+        ReplicatedRequest attempt = flushBoth();
         return new FlushOutcome(attempt.localFailure, attempt.peerFailure);
     }
 
@@ -268,7 +270,7 @@ public final class PairDevice implements BlockDevice, Abortable {
         if (whole) {
             lacking.peerHolds(true);
         }
-        decisions.peer(new AttachedPeer(peer, whole));
+        ackPolicy.peer(new AttachedPeer(peer, whole));
     }
 
     /// Begins a resync of the attached peer.
@@ -285,7 +287,7 @@ public final class PairDevice implements BlockDevice, Abortable {
 
     /// Records that the resync of the attached peer is complete.
     public void copied() {
-        AttachedPeer replica = decisions.policy().replica();
+        AttachedPeer replica = ackPolicy.policy().replica();
         if (replica != null) {
             replica.whole = true;
             lacking.peerHolds(true);
@@ -294,22 +296,22 @@ public final class PairDevice implements BlockDevice, Abortable {
 
     /// Stops replicating. The caller drains the peer's gate before closing it.
     public void detach() {
-        decisions.peer(null);
+        ackPolicy.peer(null);
     }
 
     /// Sets the condition for acknowledging requests, including those that wait.
     public void permit(Acknowledgement needed) {
-        decisions.need(needed);
+        ackPolicy.need(needed);
     }
 
     /// Limits how long a request waits for a decision before it fails.
     public void limitHold(long nanos) {
-        decisions.timeoutNanos = nanos;
+        ackPolicy.timeoutNanos = nanos;
     }
 
     /// Fails the attached peer's gate, without notifying the listener.
     public void losePeer(BlockException cause) {
-        AttachedPeer replica = decisions.policy().replica();
+        AttachedPeer replica = ackPolicy.policy().replica();
         if (replica != null) {
             replica.lose(cause);
         }
@@ -318,11 +320,11 @@ public final class PairDevice implements BlockDevice, Abortable {
     /// Fails all present and future requests that wait for a decision.
     @Override
     public void abort(BlockException cause) {
-        decisions.abort(cause);
+        ackPolicy.abort(cause);
     }
 
     /// Returns the tracker of out-of-sync ranges.
-    Lacking lacking() {
+    OutOfSyncTracker lacking() {
         return lacking;
     }
 
@@ -331,31 +333,31 @@ public final class PairDevice implements BlockDevice, Abortable {
     ///
     /// @throws BlockException if a local read or the peer failed; the disks still differ
     public void reconcile() throws BlockException {
-        twins.reconcile();
+        resyncIo.reconcile();
     }
 
     /// Compares the disks from an offset on, for about a second.
     ///
     /// @param repair whether to copy differing ranges to the peer
     public Side.Verified verify(long offset, boolean repair) throws BlockException {
-        AttachedPeer replica = decisions.policy().replica();
+        AttachedPeer replica = ackPolicy.policy().replica();
         if (replica == null || !replica.whole || offset < 0) {
             throw new BlockException(Kind.INVALID, "cannot compare the disks: this needs a running pair");
         }
-        return new Verification(twins, repair).run(offset, size());
+        return new Verification(resyncIo, repair).run(offset, size());
     }
 
     /// Returns the access to both disks that resync and verification use.
-    Twins twins() {
-        return twins;
+    ResyncIo resyncIo() {
+        return resyncIo;
     }
 
-    private Attempt flushBoth() {
-        AttachedPeer replica = decisions.policy().replica();
+    private ReplicatedRequest flushBoth() {
+        AttachedPeer replica = ackPolicy.policy().replica();
         // A copy that ends meanwhile may have written what the peer's flush did not cover.
         boolean whole = replica != null && replica.whole;
         ClusterBitmap covered = lacking.beginFlush();
-        Attempt attempt = new Attempt(replica).runTogether(Gate::startFlush, local::flush);
+        ReplicatedRequest attempt = new ReplicatedRequest(replica).runTogether(Gate::startFlush, local::flush);
         lacking.endFlush(covered, whole && attempt.onBoth());
         reportPeer(attempt, Operation.FLUSH, 0, 0);
         return attempt;
@@ -369,7 +371,7 @@ public final class PairDevice implements BlockDevice, Abortable {
     }
 
     private void checkFastZero(long offset, long length) throws BlockException {
-        AttachedPeer replica = decisions.policy().replica();
+        AttachedPeer replica = ackPolicy.policy().replica();
         boolean fast = local.capabilities().zero() == Support.NATIVE
                 && (replica == null || replica.gate.capabilities().zero() == Support.NATIVE);
         if (!fast) {
@@ -380,19 +382,20 @@ public final class PairDevice implements BlockDevice, Abortable {
 
     /// Tracks a finished request as out of sync until the next flush. A peer that failed it is failed
     /// first, so that no flush can succeed there and clear the range.
-    private void track(Attempt attempt, long offset, long length) {
+    private void track(ReplicatedRequest attempt, long offset, long length) {
         reportPeer(attempt, Operation.WRITE, offset, length);
         if (attempt.refused()) {
             return;
         }
         lacking.add(offset, length);
         if (attempt.localFailure != null && attempt.replica != null) {
-            Lacking.add(lacking.differing, offset, length);
+            OutOfSyncTracker.add(lacking.differing, offset, length);
         }
     }
 
     /// Throws a local failure, or waits until the request may be acknowledged.
-    private void acknowledge(Attempt attempt, Operation operation, long offset, long length) throws BlockException {
+    private void acknowledge(ReplicatedRequest attempt, Operation operation, long offset, long length)
+            throws BlockException {
         BlockException local = attempt.localFailure;
         if (local != null) {
             if (!attempt.refused()) {
@@ -401,11 +404,11 @@ public final class PairDevice implements BlockDevice, Abortable {
             throw local;
         }
         if (!attempt.onPeer()) {
-            decisions.awaitAcknowledgement(attempt.replica);
+            ackPolicy.awaitAcknowledgement(attempt.replica);
         }
     }
 
-    private void reportPeer(Attempt attempt, Operation operation, long offset, long length) {
+    private void reportPeer(ReplicatedRequest attempt, Operation operation, long offset, long length) {
         if (attempt.replica != null && attempt.peerFailure != null) {
             attempt.replica.lose(new Failure(operation, offset, length, attempt.peerFailure), listener);
         }

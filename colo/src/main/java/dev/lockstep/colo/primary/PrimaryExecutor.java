@@ -57,7 +57,7 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
     private @Nullable Nonce wanted;
 
     private @Nullable Attachment attached;
-    private @Nullable InitialSync copy;
+    private @Nullable ResyncTask copy;
 
     /// Used only by the actor's thread.
     private boolean guestShut;
@@ -75,7 +75,7 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
     public PrimaryExecutor(
             PairNodes nodes,
             Gate local,
-            Lacking lacking,
+            OutOfSyncTracker lacking,
             Gate guest,
             Supplier<Peer> peer,
             Duration ioTimeout,
@@ -99,7 +99,7 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
     public Optional<Status.SyncProgress> progress() {
         lock.lock();
         try {
-            return Optional.ofNullable(copy).map(InitialSync::progress);
+            return Optional.ofNullable(copy).map(ResyncTask::progress);
         } finally {
             lock.unlock();
         }
@@ -291,7 +291,7 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
     }
 
     private void startCopy(boolean partial) {
-        InitialSync sync = new InitialSync(pair, partial);
+        ResyncTask sync = new ResyncTask(pair, partial);
         lock.lock();
         try {
             if (attached == null) {
@@ -304,7 +304,7 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
         Thread.ofVirtual().name("colo-copy").start(() -> runCopy(sync));
     }
 
-    private void runCopy(InitialSync sync) {
+    private void runCopy(ResyncTask sync) {
         Event end;
         try {
             sync.run();

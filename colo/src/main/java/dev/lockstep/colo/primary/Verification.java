@@ -18,15 +18,15 @@ final class Verification {
 
     private static final long LASTS_NANOS = TimeUnit.SECONDS.toNanos(1);
 
-    private final Twins twins;
+    private final ResyncIo resyncIo;
     private final boolean repair;
     private final ByteBuffer ours = CopyBuffers.allocate(PIECE_BYTES);
     private final ByteBuffer theirs = CopyBuffers.allocate(PIECE_BYTES);
     private final List<Side.Range> differing = new ArrayList<>();
 
     /// @param repair whether to copy the ranges that differ to the peer
-    Verification(Twins twins, boolean repair) {
-        this.twins = twins;
+    Verification(ResyncIo resyncIo, boolean repair) {
+        this.resyncIo = resyncIo;
         this.repair = repair;
     }
 
@@ -36,7 +36,7 @@ final class Verification {
         long at = from;
         while (at < diskBytes && System.nanoTime() - began < LASTS_NANOS) {
             long end = Math.min(diskBytes, at + STRETCH_BYTES);
-            if (!twins.areBothZeroes(at, end - at)) {
+            if (!resyncIo.areBothZeroes(at, end - at)) {
                 compare(at, end);
             }
             at = end;
@@ -47,7 +47,8 @@ final class Verification {
     private void compare(long from, long end) throws BlockException {
         for (long at = from; at < end; at += PIECE_BYTES) {
             int length = (int) Math.min(PIECE_BYTES, end - at);
-            if (!twins.areEqual(at, ours.clear().limit(length), theirs.clear().limit(length), repair)) {
+            if (!resyncIo.areEqual(
+                    at, ours.clear().limit(length), theirs.clear().limit(length), repair)) {
                 differing.add(new Side.Range(at, length));
             }
         }

@@ -13,7 +13,7 @@
 /// Peers are attached and lost while the guest runs. When a peer is lost, its gate is failed, and the affected
 /// requests wait outside that gate for the state machine's decision
 /// ([dev.lockstep.colo.machine.Acknowledgement]). Once a peer is attached, it receives every write, and
-/// [dev.lockstep.colo.primary.InitialSync] copies the out-of-sync blocks in the background.
+/// [dev.lockstep.colo.primary.ResyncTask] copies the out-of-sync blocks in the background.
 @NullMarked
 package dev.lockstep.colo.primary;
 

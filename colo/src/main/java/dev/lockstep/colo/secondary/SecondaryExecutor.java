@@ -15,7 +15,7 @@ import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.State;
-import dev.lockstep.colo.primary.Lacking;
+import dev.lockstep.colo.primary.OutOfSyncTracker;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.server.NbdServer;
 import java.io.IOException;
@@ -174,7 +174,7 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
     /// Commits the buffers to the disk after a failover to the checkpoint.
     ///
     /// @param outOfSync records each range before it is written
-    public void commit(Lacking outOfSync) throws BlockException {
+    public void commit(OutOfSyncTracker outOfSync) throws BlockException {
         if (flushFailed) {
             stack.renewDisk(host.nodes()::renewDisk);
             flushFailed = false;

@@ -31,6 +31,8 @@ import org.slf4j.LoggerFactory;
 ///
 /// **Threads.** [#drain], [#fence], [#serve], [#commit] and [#settle] block. The other methods return
 /// at once and must not be called concurrently.
+///
+/// @hidden
 public final class SecondaryStack implements AutoCloseable {
     /// Receives events on the threads of requests. Its methods must not block.
     public interface Listener {

@@ -28,7 +28,7 @@ import java.util.zip.CRC32C;
 ///
 /// Exactly these lines, in this order, each ended by a newline. The checksum covers every byte
 /// before its own line. In its file empty lines follow, up to [#BYTES_MAX], so that a slot never
-/// needs another length.
+/// changes its size.
 record Slot(long sequence, DurableRecord record) {
     private static final String MAGIC = "lockstep-state 1";
     private static final String CHECKSUM = "crc32c ";

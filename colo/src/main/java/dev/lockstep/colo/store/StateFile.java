@@ -176,7 +176,9 @@ public final class StateFile implements AutoCloseable {
     ///     it has been resynchronised, or an operator has promoted it
     public void store(DurableRecord next, DiskIdentity disk) throws IOException {
         if (broken != null) {
-            throw new IOException("state file %s cannot be written after an earlier failure; restart this node".formatted(path), broken);
+            throw new IOException(
+                    "state file %s cannot be written after an earlier failure; restart this node".formatted(path),
+                    broken);
         }
         try {
             if (disk == DiskIdentity.SAME && !claimed) {
@@ -311,7 +313,8 @@ public final class StateFile implements AutoCloseable {
     }
 
     private static FileLock lock(Path path, FileChannel channel) throws IOException {
-        String taken = "state file %s is in use by another process; stop that process, or name another file with --state";
+        String taken =
+                "state file %s is in use by another process; stop that process, or name another file with --state";
         try {
             FileLock lock = channel.tryLock();
             if (lock != null) {

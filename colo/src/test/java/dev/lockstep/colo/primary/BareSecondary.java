@@ -59,11 +59,11 @@ final class BareSecondary implements AutoCloseable {
     BareSecondary(MemoryDevice disk, AtomicReference<Optional<DurableRecord>> record, Peer at) throws IOException {
         this.disk = disk;
         StoredState stored = StoredState.of(record.get());
-        StartDecision follow = StartDecision.decide(stored, Optional.of(Role.SECONDARY), false);
+        StartDecision rebase = StartDecision.decide(stored, Optional.of(Role.SECONDARY), false);
         actor = new Actor(
                 "bare",
                 Machine.start(
-                        follow,
+                        rebase,
                         TestSettings.fixedRole(Settings.Buffers.VOLATILE),
                         stored,
                         SyncMode.UNSPECIFIED,
@@ -143,7 +143,7 @@ final class BareSecondary implements AutoCloseable {
         }
 
         @Override
-        public boolean heard(Nonce session, Caller caller) {
+        public boolean heard(Nonce session, @Nullable Caller caller) {
             actor.post(new Event.Heard(session));
             return true;
         }

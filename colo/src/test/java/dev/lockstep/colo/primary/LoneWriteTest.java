@@ -34,7 +34,7 @@ class LoneWriteTest {
 
     private final BlockDevice near = new MemoryDevice(SIZE);
     private final FaultDevice far = new FaultDevice(new Gate(new MemoryDevice(SIZE)));
-    private final PairDevice pair = new PairDevice(new Gate(near), new Lacking(SIZE), new PairListener() {
+    private final PairDevice pair = new PairDevice(new Gate(near), new OutOfSyncTracker(SIZE), new PairListener() {
         @Override
         public void peerFailed(Gate peer, Failure failure) {
             throw new AssertionError(failure.cause());

@@ -38,7 +38,7 @@ class PairDeviceTest {
     private final FaultyDisk near = new FaultyDisk("near", SIZE, 1);
     private final FaultyDisk far = new FaultyDisk("far", SIZE, 2);
     private final Recorder heard = new Recorder();
-    private final PairDevice pair = new PairDevice(new Gate(near), new Lacking(near.size()), heard);
+    private final PairDevice pair = new PairDevice(new Gate(near), new OutOfSyncTracker(near.size()), heard);
     private final Gate guest = new Gate(pair);
 
     /// Keeps what the pair says.
@@ -62,7 +62,7 @@ class PairDeviceTest {
         private final Thread thread;
         private final AtomicReference<@Nullable Exception> failure = new AtomicReference<>();
 
-        Request(Attempt.OnLocal request) {
+        Request(ReplicatedRequest.OnLocal request) {
             thread = Thread.ofVirtual().start(() -> {
                 try {
                     request.run();
@@ -147,7 +147,7 @@ class PairDeviceTest {
         FaultyDisk remote = new FaultyDisk("far", SIZE, random.nextLong());
         remote.failAtWrite = 1 + random.nextInt(200);
         Recorder told = new Recorder();
-        PairDevice device = new PairDevice(new Gate(local), new Lacking(local.size()), told);
+        PairDevice device = new PairDevice(new Gate(local), new OutOfSyncTracker(local.size()), told);
         device.attach(new Gate(remote), true);
         device.permit(Acknowledgement.BOTH);
         AtomicInteger acknowledged = new AtomicInteger();
@@ -183,7 +183,7 @@ class PairDeviceTest {
     void a_flush_reaches_both_disks_and_clears_the_out_of_sync_ranges() throws BlockException {
         pairUp();
         guest.write(0, bytes(4096, 7), WriteFlag.NONE);
-        assertEquals(Lacking.CLUSTER_BYTES, pair.lacking().bytes());
+        assertEquals(OutOfSyncTracker.CLUSTER_BYTES, pair.lacking().bytes());
         guest.flush();
         assertEquals(1, near.flushes.get());
         assertEquals(1, far.flushes.get());
@@ -196,11 +196,11 @@ class PairDeviceTest {
         MetaContext context = MetaContext.replication(pair.lacking());
         long size = pair.size();
         assertEquals(List.of(new MetaContext.Status(size, 0)), context.statuses(0, size));
-        pair.write(Lacking.CLUSTER_BYTES, ByteBuffer.allocate(512), WriteFlag.NONE);
+        pair.write(OutOfSyncTracker.CLUSTER_BYTES, ByteBuffer.allocate(512), WriteFlag.NONE);
         List<MetaContext.Status> written = List.of(
-                new MetaContext.Status(Lacking.CLUSTER_BYTES, 0),
-                new MetaContext.Status(Lacking.CLUSTER_BYTES, 1),
-                new MetaContext.Status(size - 2 * Lacking.CLUSTER_BYTES, 0));
+                new MetaContext.Status(OutOfSyncTracker.CLUSTER_BYTES, 0),
+                new MetaContext.Status(OutOfSyncTracker.CLUSTER_BYTES, 1),
+                new MetaContext.Status(size - 2 * OutOfSyncTracker.CLUSTER_BYTES, 0));
         assertEquals(written, context.statuses(0, size));
         ClusterBitmap before = pair.lacking().beginFlush();
         assertEquals(written, context.statuses(0, size), "while both sides flush");
@@ -223,7 +223,7 @@ class PairDeviceTest {
         flush.stillWaits();
         pair.permit(Acknowledgement.LOCAL_ONLY);
         flush.succeeds();
-        assertEquals(Lacking.CLUSTER_BYTES, pair.lacking().bytes());
+        assertEquals(OutOfSyncTracker.CLUSTER_BYTES, pair.lacking().bytes());
     }
 
     @Test
@@ -239,7 +239,7 @@ class PairDeviceTest {
         pair.permit(Acknowledgement.BOTH);
         guest.write(0, bytes(4096, 7), WriteFlag.NONE);
         guest.flush();
-        assertEquals(Lacking.CLUSTER_BYTES, pair.lacking().bytes());
+        assertEquals(OutOfSyncTracker.CLUSTER_BYTES, pair.lacking().bytes());
         guest.flush();
         assertEquals(0, pair.lacking().bytes());
     }
@@ -258,7 +258,7 @@ class PairDeviceTest {
         guest.flush();
         pair.reconcile();
         assertSame();
-        assertEquals(Lacking.CLUSTER_BYTES, pair.lacking().bytes(), "until the next flush");
+        assertEquals(OutOfSyncTracker.CLUSTER_BYTES, pair.lacking().bytes(), "until the next flush");
     }
 
     @Test
@@ -279,13 +279,13 @@ class PairDeviceTest {
         far.badByte = -1;
         assertFalse(repair());
         assertTrue(repair());
-        assertEquals(Lacking.CLUSTER_BYTES, pair.lacking().bytes());
+        assertEquals(OutOfSyncTracker.CLUSTER_BYTES, pair.lacking().bytes());
     }
 
     /// Whether the first cluster was the same on both sides.
     private boolean repair() throws BlockException {
-        ByteBuffer ours = ByteBuffer.allocate(Lacking.CLUSTER_BYTES);
-        return pair.twins().areEqual(0, ours, ByteBuffer.allocate(ours.capacity()), true);
+        ByteBuffer ours = ByteBuffer.allocate(OutOfSyncTracker.CLUSTER_BYTES);
+        return pair.resyncIo().areEqual(0, ours, ByteBuffer.allocate(ours.capacity()), true);
     }
 
     @Test
@@ -315,7 +315,7 @@ class PairDeviceTest {
         pair.permit(Acknowledgement.BOTH);
         inFlight.succeeds();
         later.succeeds();
-        new InitialSync(pair, false).run();
+        new ResyncTask(pair, false).run();
         assertArrayEquals(near.bytes(), next.bytes());
     }
 
@@ -337,7 +337,7 @@ class PairDeviceTest {
         FaultyDisk big = new FaultyDisk("near", 20 << 20, seed);
         FaultyDisk copy = new FaultyDisk("far", 20 << 20, seed + 1);
         copy.fill((byte) 0x77);
-        PairDevice device = new PairDevice(new Gate(big), new Lacking(big.size()), heard);
+        PairDevice device = new PairDevice(new Gate(big), new OutOfSyncTracker(big.size()), heard);
         Random random = new Random(seed);
         for (int i = 0; i < 50; i++) {
             device.write(random.nextInt(18 << 20), bytes(5000, random.nextInt()), WriteFlag.NONE);
@@ -353,7 +353,7 @@ class PairDeviceTest {
                 }
             }));
         }
-        InitialSync sync = new InitialSync(device, false);
+        ResyncTask sync = new ResyncTask(device, false);
         sync.run();
         writers.forEach(Request::succeeds);
         assertArrayEquals(big.bytes(), copy.bytes());
@@ -364,12 +364,12 @@ class PairDeviceTest {
     void a_copy_ends_with_the_first_failure_and_when_it_is_cancelled() {
         pair.attach(new Gate(far), false);
         pair.permit(Acknowledgement.BOTH);
-        InitialSync cancelled = new InitialSync(pair, false);
+        ResyncTask cancelled = new ResyncTask(pair, false);
         cancelled.cancel("the server stops");
         assertThrows(BlockException.class, cancelled::run);
         assertEquals(0, heard.peerFailures.size());
         far.failure = new BlockException(Kind.IO, "disk full");
-        assertThrows(BlockException.class, () -> new InitialSync(pair, false).run());
+        assertThrows(BlockException.class, () -> new ResyncTask(pair, false).run());
         assertEquals(1, heard.peerFailures.size());
     }
 }

@@ -39,9 +39,9 @@ class SparseResyncTest implements PairListener {
         AtomicInteger queries = new AtomicInteger();
         try (FileDevice local = FileDevice.inMemory("local", SIZE);
                 FileDevice remote = FileDevice.inMemory("remote", SIZE)) {
-            PairDevice pair = new PairDevice(new Gate(local), new Lacking(SIZE), this);
+            PairDevice pair = new PairDevice(new Gate(local), new OutOfSyncTracker(SIZE), this);
             for (int cluster = 0; cluster < 200; cluster += 2) {
-                int offset = cluster * Lacking.CLUSTER_BYTES + (1 + random.nextInt(14)) * BLOCK;
+                int offset = cluster * OutOfSyncTracker.CLUSTER_BYTES + (1 + random.nextInt(14)) * BLOCK;
                 pair.write(offset, ByteBuffer.wrap(BlockDeviceContract.randomBytes(random, BLOCK)), WriteFlag.NONE);
             }
             remote.write(0, ByteBuffer.wrap(BlockDeviceContract.randomBytes(random, BLOCK)), WriteFlag.NONE);
@@ -54,7 +54,7 @@ class SparseResyncTest implements PairListener {
                         }
                     }),
                     false);
-            InitialSync resync = new InitialSync(pair, true);
+            ResyncTask resync = new ResyncTask(pair, true);
             resync.run();
 
             assertEquals(2, queries.get(), "one for the map, one before the stale block is zeroed");

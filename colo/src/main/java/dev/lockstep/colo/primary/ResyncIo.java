@@ -16,36 +16,36 @@ import java.util.ArrayList;
 import java.util.List;
 
 /// Copies and compares ranges of the two disks. The guest's writes to a range wait meanwhile.
-final class Twins {
+final class ResyncIo {
     private final Gate local;
-    private final Lacking lacking;
+    private final OutOfSyncTracker lacking;
     private final RangeLock ranges;
-    private final Decisions decisions;
+    private final AckPolicy ackPolicy;
     private final PairListener listener;
 
-    Twins(Gate local, Lacking lacking, Decisions decisions, PairListener listener) {
+    ResyncIo(Gate local, OutOfSyncTracker lacking, AckPolicy ackPolicy, PairListener listener) {
         this.local = local;
         this.lacking = lacking;
         this.ranges = lacking.ranges;
-        this.decisions = decisions;
+        this.ackPolicy = ackPolicy;
         this.listener = listener;
     }
 
     /// See [PairDevice#reconcile].
     void reconcile() throws BlockException {
-        if (decisions.policy().replica() == null) {
+        if (ackPolicy.policy().replica() == null) {
             return;
         }
         // Wait for inline writes that timed out: they finish in the background, outside the guest's
         // gate.
         ranges.exclusive(0, local.size()).close();
         ClusterBitmap differing = lacking.differing;
-        ByteBuffer buffer = CopyBuffers.allocate(Lacking.CLUSTER_BYTES);
+        ByteBuffer buffer = CopyBuffers.allocate(OutOfSyncTracker.CLUSTER_BYTES);
         for (long cluster = differing.nextSet(0);
                 cluster < differing.size();
                 cluster = differing.nextSet(cluster + 1)) {
-            long offset = cluster * Lacking.CLUSTER_BYTES;
-            int length = (int) Math.min(Lacking.CLUSTER_BYTES, local.size() - offset);
+            long offset = cluster * OutOfSyncTracker.CLUSTER_BYTES;
+            int length = (int) Math.min(OutOfSyncTracker.CLUSTER_BYTES, local.size() - offset);
             try (var _ = ranges.exclusive(offset, length)) {
                 copyHeld(offset, buffer.clear().limit(length));
                 lacking.add(offset, length);
@@ -148,7 +148,7 @@ final class Twins {
     }
 
     private AttachedPeer peer() throws BlockException {
-        AttachedPeer replica = decisions.policy().replica();
+        AttachedPeer replica = ackPolicy.policy().replica();
         if (replica == null) {
             throw new BlockException(Kind.GONE, "the pair on %s has no peer".formatted(local.description()));
         }

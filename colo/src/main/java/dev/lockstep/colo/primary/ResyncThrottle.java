@@ -9,7 +9,7 @@ import java.util.concurrent.locks.ReentrantLock;
 ///
 /// Resync requests run in bursts of about 20 ms, each followed by a pause of the same length. If the
 /// guest has issued no request for 500 ms, resync runs at full speed. Thread-safe.
-final class CopyShare {
+final class ResyncThrottle {
     private static final long BURST_NANOS = TimeUnit.MILLISECONDS.toNanos(20);
 
     /// The guest counts as idle after this long without a request.
@@ -29,7 +29,7 @@ final class CopyShare {
     private long guestNanos = burstNanos - IDLE_NANOS;
 
     /// Notes a request of the guest. It never blocks.
-    void guestAsks() {
+    void noteGuestRequest() {
         if (!guestSeen) {
             guestSeen = true;
         }

@@ -13,7 +13,7 @@ import java.util.concurrent.Semaphore;
 /// most [#STEP_BYTES] of such requests are therefore in flight, and checkpoints fit between the steps.
 ///
 /// @hidden
-public final class GuestSteps extends FilterDevice {
+public final class RequestSplitter extends FilterDevice {
     /// A step must finish well within the peer's I/O time-out. At 100 MB/s it takes a third of a
     /// second.
     static final int STEP_BYTES = 32 << 20;
@@ -24,7 +24,7 @@ public final class GuestSteps extends FilterDevice {
     private final Semaphore clusters = new Semaphore(STEP_BYTES / CLUSTER_BYTES, true);
 
     /// Creates a splitter in front of the guest's gate.
-    public GuestSteps(Gate guest) {
+    public RequestSplitter(Gate guest) {
         super(guest);
     }
 

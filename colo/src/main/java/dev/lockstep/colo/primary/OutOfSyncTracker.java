@@ -27,13 +27,15 @@ import org.jspecify.annotations.Nullable;
 /// otherwise it is merged back.
 ///
 /// The write-intent bitmap is a coarser, durable superset, from which tracking resumes after a crash.
-public final class Lacking implements MarkedBytes, AutoCloseable {
+///
+/// @hidden
+public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
     /// The granularity of tracking and resync.
     static final int CLUSTER_BYTES = 64 << 10;
 
     /// The minimum interval for clearing marks, so that an occasionally written region costs at most
     /// one sync in it.
-    private static final long TIDY_NANOS = TimeUnit.MINUTES.toNanos(1);
+    private static final long CLEAR_INTERVAL_NANOS = TimeUnit.MINUTES.toNanos(1);
 
     /// A writer locks its range until it has added it.
     final RangeLock ranges = new RangeLock();
@@ -50,16 +52,16 @@ public final class Lacking implements MarkedBytes, AutoCloseable {
     private volatile boolean peerHoldsRest;
 
     /// Null if the bitmap's file cannot be written.
-    private final @Nullable CrashLog log;
+    private final @Nullable PairIntentLog log;
 
-    private long tidiedNanos = System.nanoTime();
+    private long clearedNanos = System.nanoTime();
 
     /// Creates an empty tracker without a write-intent bitmap.
-    Lacking(long diskBytes) {
+    OutOfSyncTracker(long diskBytes) {
         this(diskBytes, null);
     }
 
-    private Lacking(long diskBytes, @Nullable CrashLog log) {
+    private OutOfSyncTracker(long diskBytes, @Nullable PairIntentLog log) {
         this.diskBytes = diskBytes;
         this.log = log;
         this.current = emptySet(diskBytes);
@@ -73,12 +75,12 @@ public final class Lacking implements MarkedBytes, AutoCloseable {
     ///
     /// @param state the state file, beside which the bitmap is kept
     /// @throws IOException if the bitmap can be neither used nor deleted
-    public static Lacking open(Path state, PairNodes nodes) throws IOException {
+    public static OutOfSyncTracker open(Path state, PairNodes nodes) throws IOException {
         long diskBytes = nodes.disk().size();
         long[] starts =
                 nodes.parts().stream().skip(1).mapToLong(PairNodes.Part::offset).toArray();
         Path file = state.resolveSibling(state.getFileName() + ".regions");
-        return new Lacking(diskBytes, CrashLog.open(file, diskBytes, starts));
+        return new OutOfSyncTracker(diskBytes, PairIntentLog.open(file, diskBytes, starts));
     }
 
     /// Returns the generation in which the peer was last in sync, if the bitmap covers all changes
@@ -92,15 +94,15 @@ public final class Lacking implements MarkedBytes, AutoCloseable {
     ///
     /// @return whether that changed, so that everything is marked until the next [#compact]
     public boolean rebase(Optional<Nonce> lastSynced) throws BlockException {
-        return log != null && log.follow(lastSynced);
+        return log != null && log.rebase(lastSynced);
     }
 
     /// Clears the marks of regions that the peer has, at most once a minute unless `all` is set. It is called
     /// after each store of a record.
     public void compact(boolean all) throws BlockException {
-        if (log != null && (all || System.nanoTime() - tidiedNanos > TIDY_NANOS)) {
-            log.tidy(all, this::holdIfOnPeer);
-            tidiedNanos = System.nanoTime();
+        if (log != null && (all || System.nanoTime() - clearedNanos > CLEAR_INTERVAL_NANOS)) {
+            log.clearMarks(all, this::holdIfOnPeer);
+            clearedNanos = System.nanoTime();
         }
     }
 

@@ -9,7 +9,7 @@ import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
 
 /// The condition for acknowledging a pair's requests, and the wait for a change of it. Thread-safe.
-final class Decisions {
+final class AckPolicy {
     /// Guards: every change of `policy` and `aborted`. `decided` wakes requests that wait for one.
     private final ReentrantLock lock = new ReentrantLock();
 

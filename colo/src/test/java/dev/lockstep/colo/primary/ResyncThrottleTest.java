@@ -6,34 +6,34 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.Test;
 
-class CopyShareTest {
-    private final CopyShare share = new CopyShare();
+class ResyncThrottleTest {
+    private final ResyncThrottle throttle = new ResyncThrottle();
 
     @Test
     void a_guest_is_left_as_much_time_as_a_burst_took() {
-        share.enter();
+        throttle.enter();
         long began = System.nanoTime();
         await().until(() -> System.nanoTime() - began > TimeUnit.MILLISECONDS.toNanos(50));
-        share.guestAsks();
+        throttle.noteGuestRequest();
         long ended = System.nanoTime();
-        share.leave();
-        share.enter();
+        throttle.leave();
+        throttle.enter();
         assertTrue(System.nanoTime() - ended >= ended - began);
     }
 
     @Test
     void a_long_burst_continues_only_while_the_guest_is_idle() throws InterruptedException {
-        share.enter();
+        throttle.enter();
         long began = System.nanoTime();
         await().until(() -> System.nanoTime() - began > TimeUnit.MILLISECONDS.toNanos(50));
-        share.enter();
-        share.leave();
+        throttle.enter();
+        throttle.leave();
         long second = System.nanoTime();
         await().until(() -> System.nanoTime() - second > TimeUnit.MILLISECONDS.toNanos(50));
-        share.guestAsks();
-        Thread step = Thread.ofPlatform().start(share::enter);
+        throttle.noteGuestRequest();
+        Thread step = Thread.ofPlatform().start(throttle::enter);
         await().until(() -> step.getState() == Thread.State.WAITING);
-        share.leave();
+        throttle.leave();
         step.join();
     }
 }

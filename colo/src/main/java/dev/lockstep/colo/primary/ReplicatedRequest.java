@@ -9,7 +9,7 @@ import org.jspecify.annotations.Nullable;
 
 /// One request on both disks: started on the peer, run locally, then awaited on the peer. Failures are
 /// recorded, not thrown, and one does not stop the other disk's request.
-final class Attempt {
+final class ReplicatedRequest {
     /// The peer that was attached when the request began; null if there was none.
     final @Nullable AttachedPeer replica;
 
@@ -21,7 +21,7 @@ final class Attempt {
 
     private @Nullable Pending pending;
 
-    Attempt(@Nullable AttachedPeer replica) {
+    ReplicatedRequest(@Nullable AttachedPeer replica) {
         this.replica = replica;
     }
 
@@ -36,7 +36,7 @@ final class Attempt {
     }
 
     /// Runs the request on both disks concurrently, and returns when both have finished.
-    Attempt runTogether(BeginOnPeer onPeer, OnLocal onLocal) {
+    ReplicatedRequest runTogether(BeginOnPeer onPeer, OnLocal onLocal) {
         begin(onPeer);
         try {
             tryLocal(onLocal);
@@ -47,7 +47,7 @@ final class Attempt {
     }
 
     /// Does the request on the local disk and then on the peer, unless the local disk refused it.
-    Attempt runInTurn(OnLocal onLocal, BeginOnPeer onPeer) {
+    ReplicatedRequest runInTurn(OnLocal onLocal, BeginOnPeer onPeer) {
         tryLocal(onLocal);
         if (!refused()) {
             begin(onPeer);

@@ -23,7 +23,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// A log on a file whose flushes fail for good from some moment on.
-class CrashLogTest {
+class PairIntentLogTest {
     private static final Optional<Nonce> WHOLE = Optional.of(new Nonce(1, 2));
     private static final long DISK_BYTES = 1L << 30;
 
@@ -32,15 +32,15 @@ class CrashLogTest {
 
     private final FaultDevice device = new FaultDevice(new Gate(new MemoryDevice(1 << 20)));
     private Path file;
-    private CrashLog log;
+    private PairIntentLog log;
 
     @BeforeEach
     void begin() throws IOException {
         file = Files.createFile(folder.resolve("disk.regions"));
-        log = new CrashLog(file, RegionLog.open(device, DISK_BYTES), DISK_BYTES);
-        assertTrue(log.follow(WHOLE));
+        log = new PairIntentLog(file, RegionLog.open(device, DISK_BYTES), DISK_BYTES);
+        assertTrue(log.rebase(WHOLE));
         RangeLock ranges = new RangeLock();
-        log.tidy(true, region -> ranges.tryExclusive(region, 1));
+        log.clearMarks(true, region -> ranges.tryExclusive(region, 1));
         FaultDevice.Rule _ = device.add(Fault.error(Kind.IO).on(Operation.FLUSH));
     }
 
@@ -52,7 +52,7 @@ class CrashLogTest {
 
     @Test
     void the_state_is_stored_even_if_the_bitmap_cannot_be_rebased() throws BlockException {
-        assertFalse(log.follow(Optional.of(new Nonce(3, 4))));
+        assertFalse(log.rebase(Optional.of(new Nonce(3, 4))));
         assertGivenUp();
     }
 

@@ -24,7 +24,7 @@ import org.jspecify.annotations.Nullable;
 /// A step locks its range from the local read to the peer's reply, and a guest's write locks its range
 /// until it is on both disks. Neither can therefore overwrite newer data. Holes are zeroed on the peer
 /// unless it has holes there too.
-final class InitialSync {
+final class ResyncTask {
     /// Large enough to saturate the link, and small enough to delay a guest's write by only 1 ms at 10
     /// Gbit/s.
     private static final int STEP_BYTES = 1 << 20;
@@ -54,7 +54,7 @@ final class InitialSync {
     /// Creates a resync, which may be run once.
     ///
     /// @param onlyLacking whether to copy only the out-of-sync clusters
-    InitialSync(PairDevice pair, boolean onlyLacking) {
+    ResyncTask(PairDevice pair, boolean onlyLacking) {
         this.pair = pair;
         this.onlyLacking = onlyLacking;
         Gate source = new Gate(new Selection(new Gate(new Steps()), this::part));
@@ -93,7 +93,7 @@ final class InitialSync {
     /// Returns the number of bytes to copy.
     long totalBytes() {
         ClusterBitmap only = lacking;
-        return only == null ? pair.size() : Lacking.bytes(only, pair.size());
+        return only == null ? pair.size() : OutOfSyncTracker.bytes(only, pair.size());
     }
 
     /// Selects the out-of-sync ranges, except those that are holes on both disks. The copy calls this from
@@ -105,7 +105,7 @@ final class InitialSync {
         ClusterBitmap only = lacking;
         Selection.Part part = only == null
                 ? new Selection.Part(extent.length(), true)
-                : Selection.marked(extent, only, Lacking.CLUSTER_BYTES);
+                : Selection.marked(extent, only, OutOfSyncTracker.CLUSTER_BYTES);
         if (!part.taken() || extent.kind() == Extent.Kind.DATA) {
             return part;
         }
@@ -124,7 +124,7 @@ final class InitialSync {
         }
         if (peerExtents.isEmpty() || peerExtents.getFirst().offset() > offset) {
             peerExtents.clear();
-            peerExtents.addAll(pair.twins().peerExtents(offset, Math.min(QUERY_BYTES, pair.size() - offset)));
+            peerExtents.addAll(pair.resyncIo().peerExtents(offset, Math.min(QUERY_BYTES, pair.size() - offset)));
         }
         return peerExtents.getFirst();
     }
@@ -138,11 +138,11 @@ final class InitialSync {
         @Override
         public void read(long offset, ByteBuffer target) throws BlockException {
             int length = target.remaining();
-            pair.share.enter();
+            pair.throttle.enter();
             try {
-                pair.twins().copy(offset, target);
+                pair.resyncIo().copy(offset, target);
             } finally {
-                pair.share.leave();
+                pair.throttle.leave();
             }
             done.add(length);
         }
@@ -165,13 +165,13 @@ final class InitialSync {
         public void zero(long offset, long length) throws BlockException {
             for (long at = offset; at < offset + length; at += ZERO_BYTES) {
                 long step = Math.min(ZERO_BYTES, offset + length - at);
-                pair.share.enter();
+                pair.throttle.enter();
                 try {
-                    if (!pair.twins().copyZeroes(at, step)) {
+                    if (!pair.resyncIo().copyZeroes(at, step)) {
                         copyData(at, at + step);
                     }
                 } finally {
-                    pair.share.leave();
+                    pair.throttle.leave();
                 }
                 done.add(step);
             }
@@ -181,7 +181,7 @@ final class InitialSync {
             ByteBuffer buffer = CopyBuffers.take();
             try {
                 for (long at = from; at < to; at += buffer.limit()) {
-                    pair.twins().copy(at, buffer.clear().limit((int) Math.min(CopyBuffers.BYTES, to - at)));
+                    pair.resyncIo().copy(at, buffer.clear().limit((int) Math.min(CopyBuffers.BYTES, to - at)));
                 }
             } finally {
                 CopyBuffers.giveBack(buffer);

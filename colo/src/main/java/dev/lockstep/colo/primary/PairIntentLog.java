@@ -21,24 +21,24 @@ import org.slf4j.LoggerFactory;
 
 /// The [WriteIntentBitmap] of a pair, in the state machine's terms. Its baseline is the generation in
 /// which the peer was last in sync.
-final class CrashLog implements AutoCloseable {
+final class PairIntentLog implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 
     private final Path file;
     private final WriteIntentBitmap log;
 
     /// Takes ownership of an open log. Its file is deleted on closing if it has no baseline.
-    CrashLog(Path file, RegionLog log, long diskBytes) {
+    PairIntentLog(Path file, RegionLog log, long diskBytes) {
         this.file = file;
-        this.log = new WriteIntentBitmap(file, log, diskBytes, CrashLog::warn);
+        this.log = new WriteIntentBitmap(file, log, diskBytes, PairIntentLog::warn);
     }
 
     /// Opens or creates the bitmap of a disk. Returns null if the file cannot be written.
     ///
     /// @throws IOException if the file is not a bitmap, or if it is unusable and cannot be deleted
-    static @Nullable CrashLog open(Path file, long diskBytes, long... starts) throws IOException {
+    static @Nullable PairIntentLog open(Path file, long diskBytes, long... starts) throws IOException {
         try {
-            return new CrashLog(file, RegionLog.open(file, diskBytes, starts), diskBytes);
+            return new PairIntentLog(file, RegionLog.open(file, diskBytes, starts), diskBytes);
         } catch (BlockException e) {
             if (e.kind() == Kind.INVALID) {
                 throw e;
@@ -74,7 +74,7 @@ final class CrashLog implements AutoCloseable {
 
     /// Adds every cluster of a marked region.
     void addTo(ClusterBitmap lacking) {
-        log.addMarkedTo(lacking, Lacking.CLUSTER_BYTES);
+        log.addMarkedTo(lacking, OutOfSyncTracker.CLUSTER_BYTES);
     }
 
     /// Marks a range that is about to be written to, if that needs no waiting.
@@ -87,10 +87,10 @@ final class CrashLog implements AutoCloseable {
         log.mark(offset, length);
     }
 
-    /// Sets or removes the baseline. Must not run concurrently with [#tidy].
+    /// Sets or removes the baseline. Must not run concurrently with [#clearMarks].
     ///
     /// @return whether a new baseline was set, which marks every region
-    boolean follow(Optional<Nonce> wholeIn) throws BlockException {
+    boolean rebase(Optional<Nonce> wholeIn) throws BlockException {
         if (log.isDisabled() || wholeIn.equals(wholeIn())) {
             return false;
         }
@@ -106,7 +106,7 @@ final class CrashLog implements AutoCloseable {
     ///
     /// @param all whether to include regions written since the previous call
     /// @param hold locks a region against writes; returns null if it may be out of sync
-    void tidy(boolean all, LongFunction<RangeLock.@Nullable Hold> hold) throws BlockException {
+    void clearMarks(boolean all, LongFunction<RangeLock.@Nullable Hold> hold) throws BlockException {
         if (log.isDisabled()) {
             return;
         }
