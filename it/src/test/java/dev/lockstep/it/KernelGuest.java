@@ -11,6 +11,8 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
@@ -38,18 +40,23 @@ final class KernelGuest implements AutoCloseable {
         Thread.ofPlatform().daemon().start(this::drain);
     }
 
-    /// Returns once the guest's shell listens.
-    static KernelGuest boot() {
+    /// Boots a guest with additional QEMU options, and returns once its shell listens.
+    static KernelGuest boot(String... options) {
+        KernelGuest guest = start(options);
+        assertEquals("ready", guest.nextLine("the boot"));
+        return guest;
+    }
+
+    /// Starts QEMU with additional options and does not wait for a boot, as for the destination of a migration.
+    static KernelGuest start(String... options) {
         Debian13.program("qemu-system-x86_64");
+        List<String> command =
+                new ArrayList<>(List.of(Debian13.RIGS.resolve("guest").toString()));
+        command.addAll(List.of(options));
         try {
             Path messages = Files.createTempFile("guest", ".log");
-            KernelGuest guest = new KernelGuest(
-                    new ProcessBuilder(Debian13.RIGS.resolve("guest").toString())
-                            .redirectError(messages.toFile())
-                            .start(),
-                    messages);
-            assertEquals("ready", guest.nextLine("the boot"));
-            return guest;
+            return new KernelGuest(
+                    new ProcessBuilder(command).redirectError(messages.toFile()).start(), messages);
         } catch (IOException e) {
             throw new UncheckedIOException(e);
         }
