@@ -311,7 +311,7 @@ class PairBreakIT {
     }
 
     @Test
-    void a_flush_that_failed_on_the_secondary_ends_the_pair() {
+    void a_flush_that_failed_on_the_secondary_ends_replication_until_a_resync() throws IOException {
         Lockstep secondary = pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "none");
         try (Fault _ = Fault.inject(secondary.pid(), pair.secondaryDisk, Fault.SYNCS, "error=EIO")) {
@@ -320,7 +320,11 @@ class PairBreakIT {
         }
         Guest.run(primary.uri(), "write -P 2 0 64k", "flush");
         Pair.awaitState(pair.secondaryMonitor(), "stale");
-        assertSays(pair.resync(), "every flush fails");
+        // The secondary reopens its disk when it tests it, and then gets the writes that the flush may have lost.
+        await().atMost(Duration.ofMinutes(1))
+                .until(() -> !pair.secondaryStatus().get("disk").asText().equals("failed"));
+        pair.resync("--wait").expectSuccess();
+        assertDisksEqualAfterCheckpoint();
     }
 
     /// Each write of qemu-io asks to be durable.

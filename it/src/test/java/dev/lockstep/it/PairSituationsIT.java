@@ -157,7 +157,7 @@ class PairSituationsIT {
             leader.network.cut(LINK);
             follower.awaitStatus("state:stale");
             awaitWrites();
-            assertTrue(follower.colo("failover").expectOneSentence().contains("lacks writes"));
+            assertTrue(follower.colo("failover").expectOneSentence().contains("is outdated"));
             leader.network.mend();
             leader.awaitStatus("state:running");
             assertEquals(List.of(), guest.failures());
@@ -237,8 +237,8 @@ class PairSituationsIT {
         }
         awaitChange();
         follower.awaitStatus("state:running");
-        Guest.run(follower.uri("vdb"), "write -P 7 0 4k");
-        Guest.run(leader.uri("vdb"), "read -P 7 0 4k");
+        Guest.run(follower.uri("vdb"), "write -P 7 8M 4k");
+        Guest.run(leader.uri("vdb"), "read -P 7 8M 4k");
     }
 
     /// `connect-differing-sizes`.

@@ -383,7 +383,8 @@ public final class NodeOptions {
             return this;
         }
 
-        /// Puts a device between the node and its disk, for example to inject faults in a test.
+        /// Puts a device between the node and its disk, for example to inject faults in a test. The function is
+        /// called at the start, and again after each demotion and resize.
         public Builder diskDecorator(UnaryOperator<Gate> diskDecorator) {
             this.diskDecorator = diskDecorator;
             return this;

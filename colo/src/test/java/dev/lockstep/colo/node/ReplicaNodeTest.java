@@ -39,7 +39,9 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.function.UnaryOperator;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
@@ -58,7 +60,12 @@ class ReplicaNodeTest {
     Path folder;
 
     private final Map<String, ReplicaNode> nodes = new HashMap<>();
-    private final Map<String, FaultDevice> faults = new ConcurrentHashMap<>();
+    private final Map<String, FaultDevice> devices = new ConcurrentHashMap<>();
+
+    /// The faults of each host's disk, which also apply to the device that a demotion creates.
+    private final Map<String, Fault> faults = new ConcurrentHashMap<>();
+
+    private final List<FaultDevice.Rule> rules = new CopyOnWriteArrayList<>();
 
     @BeforeEach
     void createDisks() throws IOException {
@@ -102,12 +109,12 @@ class ReplicaNodeTest {
     void a_client_on_either_host_does_not_notice_that_the_primarys_disk_fails(String host) throws Exception {
         startPair(it -> it);
         try (VerifyingClient client = new VerifyingClient(export(host))) {
-            FaultDevice.Rule rule = fault("a").add(Fault.error(Kind.IO).on(Operation.WRITE));
+            failWrites("a", Kind.IO);
             await().atMost(SOON).until(() -> node("b").status().role() == Role.PRIMARY);
             client.awaitProgress();
-            assertEquals(DiskState.FAILED, health("a").disk());
+            await().atMost(SOON).until(() -> health("a").disk() == DiskState.FAILED);
 
-            rule.remove();
+            rules.forEach(FaultDevice.Rule::remove);
             awaitPair("b", "a");
             client.awaitProgress();
         }
@@ -118,7 +125,7 @@ class ReplicaNodeTest {
     void a_client_on_the_secondary_does_not_notice_that_its_hosts_disk_fails() throws Exception {
         startPair(it -> it);
         try (VerifyingClient client = new VerifyingClient(export("b"))) {
-            fault("b").add(Fault.error(Kind.NO_SPACE).on(Operation.WRITE));
+            failWrites("b", Kind.NO_SPACE);
             await().atMost(SOON).until(() -> node("a").status().state() == State.DEGRADED);
             client.awaitProgress();
         }
@@ -243,7 +250,8 @@ class ReplicaNodeTest {
                 .heartbeatTimeout(Duration.ofSeconds(10))
                 .diskDecorator(disk -> {
                     FaultDevice device = new FaultDevice(disk);
-                    faults.put(host, device);
+                    devices.put(host, device);
+                    Optional.ofNullable(faults.get(host)).map(device::add).ifPresent(rules::add);
                     return new Gate(device);
                 });
         nodes.put(host, ReplicaNode.start(options.apply(builder).build()));
@@ -271,8 +279,10 @@ class ReplicaNodeTest {
         return Objects.requireNonNull(nodes.get(host));
     }
 
-    private FaultDevice fault(String host) {
-        return Objects.requireNonNull(faults.get(host));
+    private void failWrites(String host, Kind kind) {
+        Fault fault = Fault.error(kind).on(Operation.WRITE);
+        faults.put(host, fault);
+        rules.add(Objects.requireNonNull(devices.get(host)).add(fault));
     }
 
     private Status.Health health(String host) {

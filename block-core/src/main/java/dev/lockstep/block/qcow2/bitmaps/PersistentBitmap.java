@@ -2,14 +2,13 @@ package dev.lockstep.block.qcow2.bitmaps;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.bitmap.ClusterBitmap;
-import dev.lockstep.block.bitmap.DirtyBitmap;
 
-/// A dirty bitmap of an open image. Every instance is a [DirtyBitmap].
+/// A dirty bitmap of an open image. Every instance is a [dev.lockstep.block.bitmap.DirtyBitmap].
 ///
-/// @deprecated use [DirtyBitmap]
+/// @deprecated use [dev.lockstep.block.bitmap.DirtyBitmap]
 @Deprecated
 public abstract class PersistentBitmap {
-    /// For [DirtyBitmap] only.
+    /// For [dev.lockstep.block.bitmap.DirtyBitmap] only.
     protected PersistentBitmap() {}
 
     /// See [DirtyBitmap#name].
