@@ -8,18 +8,19 @@ import dev.lockstep.block.Seeds;
 import dev.lockstep.block.SoakOnly;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteOptions;
+import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Random;
+import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 
-/// A pair of the last release becomes one of this program, a side at a time, under a guest that
-/// writes and sees no failure.
+/// Upgrades a pair of each release, one node at a time, under a guest that must see no failure.
 @SoakOnly
 @NeedsPeers
 class UpgradeIT {
@@ -41,10 +42,7 @@ class UpgradeIT {
     @CsvSource({"true, false", "true, true", "false, false", "false, true"})
     void no_write_fails_or_is_lost(boolean secondaryFirst, boolean paused) throws Exception {
         System.out.printf("-Dlockstep.seed=%d%n", SEED);
-        ProcessBuilder rig =
-                new ProcessBuilder(Debian13.RIGS.resolve("released").toString());
-        Path released = Path.of(
-                Peer.run(rig, Duration.ofMinutes(8)).expectSuccess().output().strip());
+        Path released = released("e9fe883");
         String[] buffers = {"--buffers", folder.resolve("buffers").toString(), "--durable"};
         try (Pair pair = new Pair(folder, SIZE);
                 Lockstep secondary = Lockstep.start(released, pair.secondaryCommand(buffers));
@@ -69,12 +67,76 @@ class UpgradeIT {
             }
             pause();
             pair.checkpoint();
-            for (Path disk : List.of(pair.primaryDisk, pair.secondaryDisk)) {
-                List<String> findings = History.judge(
-                        ByteBuffer.wrap(Files.readAllBytes(disk)), history, new History(), History.Cut.AT_THE_END);
-                assertEquals(List.of(), findings.stream().limit(10).toList(), disk::toString);
+            verify(pair.primaryDisk);
+            verify(pair.secondaryDisk);
+        }
+    }
+
+    @Test
+    void a_colo_node_pair_with_durable_buffers_is_upgraded_under_a_guest() throws Exception {
+        Path released = released("1e432fad");
+        for (String host : List.of("a", "b")) {
+            Files.write(folder.resolve(host + ".raw"), new byte[SIZE]);
+        }
+        try (Lockstep oldPrimary = Lockstep.start(released, node("a", "b"));
+                Lockstep oldSecondary = Lockstep.start(released, node("b", "a"))) {
+            Lockstep.succeed("colo", "failover", "--to", "latest", "--force", "--monitor", socket("a.mon"));
+            awaitNodes();
+            guest = attach(oldPrimary);
+            awaitWrites();
+            assertEquals(0, oldSecondary.terminate(), oldSecondary::toString);
+            try (Lockstep secondary = Lockstep.start(node("b", "a"))) {
+                awaitNodes();
+                awaitWrites();
+                assertEquals(0, oldPrimary.terminate(), oldPrimary::toString);
+                try (Lockstep primary = Lockstep.start(node("a", "b"))) {
+                    awaitNodes();
+                    awaitWrites();
+                    Lockstep.succeed("colo", "switchover", "--monitor", socket("a.mon"));
+                    awaitNodes();
+                    awaitWrites();
+                    pause();
+                    assertEquals(0, secondary.terminate(), secondary::toString);
+                    assertEquals(0, primary.terminate(), primary::toString);
+                }
             }
         }
+        verify(folder.resolve("a.raw"));
+        verify(folder.resolve("b.raw"));
+    }
+
+    private String[] node(String host, String peer) {
+        return ("colo node --name vm1 -f raw --disk %1$s.raw --buffers %1$s.buffers --durable --checkpoint-every 2"
+                        + " --export unix:%1$s.sock --listen unix:%1$s.repl --monitor unix:%1$s.mon"
+                        + " --peer unix:%2$s.repl --peer-monitor unix:%2$s.mon")
+                .formatted(folder.resolve(host), folder.resolve(peer))
+                .split(" ");
+    }
+
+    private String socket(String name) {
+        return "unix:" + folder.resolve(name);
+    }
+
+    /// A node of 1e432fad closes its monitor while it changes its role.
+    private void awaitNodes() {
+        for (String monitor : List.of(socket("a.mon"), socket("b.mon"))) {
+            await().atMost(SOON)
+                    .ignoreExceptions()
+                    .until(() -> Pair.status(monitor).get("state").asText().equals("running"));
+        }
+    }
+
+    private static Path released(String commit) {
+        ProcessBuilder rig =
+                new ProcessBuilder(Debian13.RIGS.resolve("released").toString(), commit);
+        return Path.of(
+                Peer.run(rig, Duration.ofMinutes(8)).expectSuccess().output().strip());
+    }
+
+    private void verify(Path disk) throws IOException {
+        List<String> findings = History.judge(
+                ByteBuffer.wrap(Files.readAllBytes(disk)), history, new History(), History.Cut.AT_THE_END);
+        assertEquals(List.of(), findings.stream().limit(10).toList(), disk::toString);
     }
 
     private Writers attach(Lockstep primary) {
