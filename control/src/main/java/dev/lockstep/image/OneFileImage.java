@@ -3,7 +3,6 @@ package dev.lockstep.image;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.format.DiskFormat;
-import dev.lockstep.block.format.DiskFormat.NewDisk;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
@@ -19,7 +18,7 @@ import java.util.Map;
 public record OneFileImage(Gate file, String filename) implements ImageFiles {
     /// Makes it in place of what the file held.
     ///
-    /// @param given values of the format's settings, as [NewDisk] has them
+    /// @param given values of the format's settings, as `DiskFormat.NewDisk` has them
     /// @throws BlockException also if the format does not have one of them
     /// @deprecated unused; [NewImage#write] creates images of all formats
     @Deprecated

@@ -164,7 +164,8 @@ class GuestFailoverIT {
         awaitWrites(guest);
     }
 
-    /// Waits until each writer has compared and overwritten all four of its files, and asserts that none has failed.
+    /// Waits until each writer has compared and overwritten all four of its files, and asserts that none has
+    /// failed.
     private static void awaitWrites(KernelGuest guest) {
         assertEquals("", guest.run("""
                 for i in 1 2 3 4 5; do

@@ -10,7 +10,8 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.UUID;
 
-/// The encoded form of a [Message]: fixed-size fields in the command, and everything of variable length in the data.
+/// The encoded form of a [Message]: fixed-size fields in the command, and everything of variable length in the
+/// data.
 ///
 /// @param command little-endian, between position and limit
 /// @param data between position and limit

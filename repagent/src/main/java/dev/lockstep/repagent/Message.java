@@ -76,8 +76,8 @@ public sealed interface Message {
     /// @param data the data read; empty for zeroes and for a write
     record RemoteIoRes(int reqId, int ioStatus, long volumeId, long sequence, ByteBuffer data) implements Message {}
 
-    /// A boundary between two sequence numbers, queued like a write. The agent sends one each second and in reply to
-    /// a [Mark].
+    /// A boundary between two sequence numbers, queued like a write. The agent sends one each second and in reply
+    /// to a [Mark].
     ///
     /// @param sequence the last sequence number before the boundary
     /// @param timeMillis the agent's time, in milliseconds since 1970

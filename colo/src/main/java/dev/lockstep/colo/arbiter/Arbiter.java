@@ -15,7 +15,8 @@ public interface Arbiter extends AutoCloseable {
     final class Refusal extends IOException {
         private static final long serialVersionUID = 1;
 
-        /// [FailureSource#PEER_PROMOTED] if the peer holds the grant; [FailureSource#ARBITER] if a retry may succeed.
+        /// [FailureSource#PEER_PROMOTED] if the peer holds the grant; [FailureSource#ARBITER] if a retry may
+        /// succeed.
         public final FailureSource source;
 
         /// Creates a refusal with a message for the operator.

@@ -41,7 +41,8 @@ sealed interface Operation {
             START,
             /// A degraded primary resynchronises its peer. It stays degraded on failure.
             RESYNC,
-            /// A node that was stopped cleanly as the primary resumes. It becomes the primary when the peer accepts.
+            /// A node that was stopped cleanly as the primary resumes. It becomes the primary when the peer
+            /// accepts.
             RESUME,
             /// The node has taken over in a switchover. It continues alone on failure.
             TAKEOVER,

@@ -144,7 +144,8 @@ final class Host {
     }
 
     /// Whether a new request reaches the disk. The real runtime holds it whenever nothing is acknowledged; the
-    /// simulation relies on that only after a clean end of the session, and so also covers the race with that check.
+    /// simulation relies on that only after a clean end of the session, and so also covers the race with that
+    /// check.
     boolean admitsWrites() {
         return guestOpen
                 && up().record().filter(it -> !it.open() && it.isShared()).isEmpty();

@@ -89,8 +89,8 @@ public final class Agent implements DiskAgent {
         hook = program == null ? null : new FreezeHook(program);
     }
 
-    /// Starts the agent that `--object repagent` defines. The options are `name` (the machine), `hub` (its address),
-    /// `tls-creds`, `tls-hostname`, `insecure` (allow a remote hub without TLS) and `freeze-hook`.
+    /// Starts the agent that `--object repagent` defines. The options are `name` (the machine), `hub` (its
+    /// address), `tls-creds`, `tls-hostname`, `insecure` (allow a remote hub without TLS) and `freeze-hook`.
     public static DiskAgent start(OptionReader options, Function<String, TlsCredentials> credentials)
             throws BlockException {
         String creds = options.textOrNull("tls-creds");

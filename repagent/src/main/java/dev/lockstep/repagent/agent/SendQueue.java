@@ -18,8 +18,8 @@ import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /// The messages waiting for the hub, in one order for all disks of a machine. A write gets the next sequence number
-/// after it reaches the disk and before the guest receives the reply. The replicas are therefore crash-consistent at
-/// every boundary between two numbers.
+/// after it reaches the disk and before the guest receives the reply. The replicas are therefore crash-consistent
+/// at every boundary between two numbers.
 ///
 /// The queue never blocks a guest: if it is full or there is no hub, writes are marked in [Volume#stale].
 final class SendQueue {

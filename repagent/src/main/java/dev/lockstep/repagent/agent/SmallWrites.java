@@ -8,8 +8,8 @@ import java.nio.ByteOrder;
 import java.util.ArrayList;
 import java.util.List;
 
-/// The newest small writes of a [SendQueue], already encoded for the wire. Each write is copied once, and the sender
-/// handles them as one block. Guarded by the queue's lock.
+/// The newest small writes of a [SendQueue], already encoded for the wire. Each write is copied once, and the
+/// sender handles them as one block. Guarded by the queue's lock.
 final class SmallWrites {
     /// The largest small write. Copying it holds the lock for a few microseconds.
     static final int BYTES_MAX = 64 << 10;

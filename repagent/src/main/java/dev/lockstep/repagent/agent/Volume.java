@@ -20,8 +20,8 @@ import org.slf4j.LoggerFactory;
 
 /// A protected disk and the state of its replica.
 ///
-/// **Ordering.** A thread that changes a range, or reads it for the hub, holds the range until the result is queued.
-/// The queue therefore has the changes to each byte in the same order as the disk.
+/// **Ordering.** A thread that changes a range, or reads it for the hub, holds the range until the result is
+/// queued. The queue therefore has the changes to each byte in the same order as the disk.
 final class Volume {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.repagent");
     private static final int UNREADABLE_MAX = 1024;

@@ -139,7 +139,8 @@ final class AgentListener implements AutoCloseable {
         }
     }
 
-    /// Sends the reason and drains the socket. Closing it while the agent is still sending would discard the reason.
+    /// Sends the reason and drains the socket. Closing it while the agent is still sending would discard the
+    /// reason.
     private static void refuse(SocketChannel socket, MessageChannel channel, String reason) throws IOException {
         channel.write(new Message.Refused(reason));
         channel.flush();

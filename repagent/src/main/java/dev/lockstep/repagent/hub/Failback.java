@@ -18,8 +18,8 @@ import java.util.function.BooleanSupplier;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Copies the disks of a recovered machine back to its source host. It first sends the clusters whose hashes differ,
-/// and then the writes that the guest keeps making on the hub.
+/// Copies the disks of a recovered machine back to its source host. It first sends the clusters whose hashes
+/// differ, and then the writes that the guest keeps making on the hub.
 final class Failback {
     private static final int CLUSTER_BYTES = Protocol.CLUSTER_BYTES;
 

@@ -276,8 +276,8 @@ public final class Hub implements AutoCloseable {
                 - options.spaceBytes();
     }
 
-    /// Deletes the oldest recovery points of all machines until the limits are met. Free space is queried only once,
-    /// because some file systems release the space of a deleted file seconds later.
+    /// Deletes the oldest recovery points of all machines until the limits are met. Free space is queried only
+    /// once, because some file systems release the space of a deleted file seconds later.
     private void freeSpace() {
         File disk = options.folder().toFile();
         long lackingOnDisk = disk.getTotalSpace() / RESERVED_PART - disk.getUsableSpace();

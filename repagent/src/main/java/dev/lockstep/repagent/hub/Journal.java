@@ -159,8 +159,8 @@ final class Journal implements Closeable {
         confirmed = sequence;
     }
 
-    /// Adds a recovery point for the current state of the images. All changes must be confirmed. An unnamed point is
-    /// skipped if nothing has changed.
+    /// Adds a recovery point for the current state of the images. All changes must be confirmed. An unnamed point
+    /// is skipped if nothing has changed.
     void reach(RecoveryPoint point) throws IOException {
         OpenSegment open = tail;
         boolean same = open != null && open.start() != null && open.runs() == 0;

@@ -11,9 +11,9 @@ import java.time.format.DateTimeFormatter;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// Finds the recovery point that an operator specifies. `14:03:20` is the most recent occurrence of that local time,
-/// `2026-12-20T14:03:20` is a local date and time, and `2026-12-20T13:03:20Z` is in UTC. Anything else is the name
-/// of a recovery point.
+/// Finds the recovery point that an operator specifies. `14:03:20` is the most recent occurrence of that local
+/// time, `2026-12-20T14:03:20` is a local date and time, and `2026-12-20T13:03:20Z` is in UTC. Anything else is the
+/// name of a recovery point.
 final class RecoveryPointSelector {
     private RecoveryPointSelector() {}
 

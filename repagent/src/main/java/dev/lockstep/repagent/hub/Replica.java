@@ -13,8 +13,8 @@ import java.util.stream.Stream;
 
 /// The images of a machine's disks together with their journal. One thread changes it.
 ///
-/// **Write ordering.** Before-images are durable in the journal before the image is overwritten, and the new data is
-/// durable before its sequence number is confirmed. A crash therefore leaves every recovery point intact, and
+/// **Write ordering.** Before-images are durable in the journal before the image is overwritten, and the new data
+/// is durable before its sequence number is confirmed. A crash therefore leaves every recovery point intact, and
 /// resending the unconfirmed writes restores the newest state.
 final class Replica {
     private final Journal journal;

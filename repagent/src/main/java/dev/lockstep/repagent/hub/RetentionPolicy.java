@@ -7,9 +7,9 @@ import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// Decides which recovery points are kept: one a second for the last hour, one a minute for the last day, and one an
-/// hour before that. Ages are measured from the newest point, so nothing expires while the agent is disconnected.
-/// Named points are exempt from thinning, but not from the retention period.
+/// Decides which recovery points are kept: one a second for the last hour, one a minute for the last day, and one
+/// an hour before that. Ages are measured from the newest point, so nothing expires while the agent is
+/// disconnected. Named points are exempt from thinning, but not from the retention period.
 ///
 /// @param keep the retention period
 record RetentionPolicy(Duration keep) {

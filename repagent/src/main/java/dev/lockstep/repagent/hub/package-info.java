@@ -1,9 +1,9 @@
 /// The hub, which stores the replicas of machines' disks and their recovery points (continuous data protection).
 ///
 /// The newest state of a disk is a sparse raw image with a checksum file. Before a cluster is overwritten for the
-/// first time since the last recovery point, its before-image goes to the machine's undo **journal**. The journal is
-/// a sequence of **segments**, each a file that starts at a recovery point. To read a cluster at a recovery point,
-/// the hub takes it from the oldest segment since then that has it, or else from the image.
+/// first time since the last recovery point, its before-image goes to the machine's undo **journal**. The journal
+/// is a sequence of **segments**, each a file that starts at a recovery point. To read a cluster at a recovery
+/// point, the hub takes it from the oldest segment since then that has it, or else from the image.
 ///
 /// A recovery point is removed by merging its segment into the previous one, or by deleting the first segment.
 ///

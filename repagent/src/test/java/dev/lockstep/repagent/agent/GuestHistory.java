@@ -4,8 +4,8 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 
-/// The writes of one guest, in order. A disk is modelled as an array of sectors, each holding the number of the step
-/// that last wrote it, or 0 for zeroes.
+/// The writes of one guest, in order. A disk is modelled as an array of sectors, each holding the number of the
+/// step that last wrote it, or 0 for zeroes.
 final class GuestHistory {
     private final List<Step> steps = new ArrayList<>();
     final int[][] newest;

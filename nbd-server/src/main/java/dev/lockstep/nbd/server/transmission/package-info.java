@@ -5,7 +5,8 @@
 /// 2. `TransmissionHandler` decodes every request in the buffer.
 /// 3. **Fast path.** Reads and writes are tried with `readNow` or `writeNow` and answered in the same tick, without
 /// allocation. A large read is answered in several chunks if the client supports them, and a large write is
-/// executed in pieces as it arrives (`InlineIo`). For a file this can be zero-copy (`ZeroCopyReads`, `PayloadPipe`).
+/// executed in pieces as it arrives (`InlineIo`). For a file this can be zero-copy (`ZeroCopyReads`,
+/// `PayloadPipe`).
 /// 4. **Slow path.** Everything else becomes a `Request`, which runs as blocking code on its own virtual thread.
 /// Completed requests are pushed onto a lock-free stack, and the loop is woken once for all of them.
 /// 5. `Outbox` collects the small replies of a tick in one buffer and sends it with one system call. Large replies
