@@ -16,7 +16,7 @@ class PasswordKeyTest {
 
     @ParameterizedTest
     @ValueSource(strings = {"sha1", "sha224", "sha256", "sha384", "sha512"})
-    void a_password_becomes_the_key_that_the_jdk_makes_of_it(String hash) throws Exception {
+    void key_derivation_matches_the_jdk(String hash) throws Exception {
         String password = "Käsekuchen";
         byte[] expected = SecretKeyFactory.getInstance("PBKDF2WithHmac" + hash.toUpperCase(Locale.ROOT))
                 .generateSecret(new PBEKeySpec(password.toCharArray(), SALT, 77, 8 * 100))
@@ -28,7 +28,7 @@ class PasswordKeyTest {
 
     @ParameterizedTest
     @ValueSource(ints = {32, 48, 64})
-    void a_key_that_was_spread_is_put_together_again(int bytes) {
+    void a_split_key_is_merged_back_to_the_original(int bytes) {
         SecureRandom random = new SecureRandom();
         byte[] key = new byte[bytes];
         random.nextBytes(key);

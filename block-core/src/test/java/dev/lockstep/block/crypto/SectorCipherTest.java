@@ -15,9 +15,9 @@ class SectorCipherTest {
             .parseHex("2718281828459045235360287471352662497757247093699959574966967627"
                     + "3141592653589793238462643383279502884197169399375105820974944592");
 
-    /// Vector 10 of IEEE 1619: 512 bytes that count up twice, as sector 0xff.
+    /// Uses vector 10 of IEEE 1619: the byte values 0 to 255 twice, as sector 0xff.
     @Test
-    void a_sector_is_encrypted_as_the_standard_has_it() {
+    void sector_encryption_matches_the_ieee_1619_test_vector() {
         ByteBuffer plain = ByteBuffer.allocate(SectorCipher.SECTOR_BYTES);
         for (int at = 0; at < plain.capacity(); at++) {
             plain.put(at, (byte) at);
@@ -30,7 +30,7 @@ class SectorCipherTest {
     }
 
     @Test
-    void what_was_encrypted_in_any_pieces_is_decrypted_in_any_others() {
+    void data_round_trips_however_encryption_and_decryption_are_split() {
         long seed = Seeds.next("SectorCipherTest");
         Random random = new Random(seed);
         SectorCipher cipher = new SectorCipher(CipherSpec.AES_XTS, KEY);
@@ -57,7 +57,7 @@ class SectorCipherTest {
     }
 
     @Test
-    void a_part_of_a_sector_is_refused() {
+    void a_partial_sector_is_rejected() {
         SectorCipher cipher = new SectorCipher(CipherSpec.AES_XTS, KEY);
         assertThrows(IllegalArgumentException.class, () -> cipher.decrypt(0, ByteBuffer.allocate(100)));
         assertThrows(IllegalArgumentException.class, () -> cipher.decrypt(8, ByteBuffer.allocate(512)));

@@ -1,4 +1,4 @@
-/// Tests of the arithmetic of encrypted disks, with published vectors and beside the JDK.
+/// Tests of the disk encryption primitives, against published test vectors and the JDK.
 @NullMarked
 package dev.lockstep.block.crypto;
 

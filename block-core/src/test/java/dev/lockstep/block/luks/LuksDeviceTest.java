@@ -18,10 +18,10 @@ import org.junit.jupiter.api.Test;
 
 class LuksDeviceTest {
     private static final byte[] PASSWORD = {1, 2, 3};
-    private static final int LESS = 64 << 10;
+    private static final int GROWN_BYTES = 64 << 10;
 
     @Test
-    void what_is_new_reads_as_zeroes_also_where_there_was_no_room_for_more() throws Exception {
+    void a_grown_range_reads_as_zeroes_after_a_larger_grow_ran_out_of_space() throws Exception {
         try (FileDevice memory = FileDevice.inMemory("luks", LuksVolume.OVERHEAD_BYTES)) {
             FaultDevice file = new FaultDevice(new Gate(memory));
             LuksVolume _ =
@@ -31,8 +31,8 @@ class LuksDeviceTest {
             BlockException failure = assertThrows(BlockException.class, () -> disk.grow(1 << 20));
             assertEquals(Kind.NO_SPACE, failure.kind());
             full.remove();
-            disk.grow(LESS);
-            assertArrayEquals(new byte[LESS], DiskModel.read(disk, 0, LESS));
+            disk.grow(GROWN_BYTES);
+            assertArrayEquals(new byte[GROWN_BYTES], DiskModel.read(disk, 0, GROWN_BYTES));
         }
     }
 }

@@ -28,7 +28,7 @@ class LuksHeaderTest {
     }
 
     @Test
-    void a_header_is_read_as_it_was_written() throws BlockException {
+    void a_header_round_trips() throws BlockException {
         ByteBuffer bytes = header();
         LuksHeader read = LuksHeader.parse(bytes.duplicate(), VOLUME_BYTES, "disk");
         assertEquals(bytes, read.encode());
@@ -44,7 +44,7 @@ class LuksHeaderTest {
     }
 
     @Test
-    void what_a_header_names_and_is_not_known_here_is_named_in_the_refusal() throws BlockException {
+    void an_unsupported_header_value_is_named_in_the_error() throws BlockException {
         ByteBuffer bytes = header();
         bytes.put(40, "ctr-plain64\0".getBytes(StandardCharsets.US_ASCII));
         BlockException refused =
@@ -61,7 +61,7 @@ class LuksHeaderTest {
         assertTrue(refused.getMessage().contains("4294967295"), refused.getMessage());
     }
 
-    /// Whatever it accepts keeps what is read of it within the volume.
+    /// An accepted header must not cause reads outside the volume.
     @Test
     void a_damaged_header_is_refused_or_harmless() throws BlockException {
         long seed = Seeds.next("LuksHeaderTest");
@@ -84,7 +84,7 @@ class LuksHeaderTest {
                     assertTrue(!slot.active() || (slot.offset() > 0 && end <= payload), () -> "seed " + seed);
                 }
             } catch (BlockException _) {
-                // One sentence is what a damaged header deserves.
+                // A clean error is the expected result for a damaged header.
             }
         }
     }

@@ -1,4 +1,4 @@
-/// Tests of LUKS volumes; beside QEMU's they are in the module `it`.
+/// Tests of LUKS volumes. The comparisons with QEMU are in the `it` module.
 @NullMarked
 package dev.lockstep.block.luks;
 

@@ -30,7 +30,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Compressed clusters, theirs and ours, with `qemu-img` as the judge.
+/// Tests compressed clusters written by QEMU and by Lockstep, and verifies the results with `qemu-img`.
 @NeedsPeers
 class CompressedImageTest {
     private final Random random = new Random(Seeds.next("CompressedImageTest"));
@@ -40,7 +40,7 @@ class CompressedImageTest {
 
     @ParameterizedTest
     @ValueSource(strings = {"zlib", "zstd"})
-    void what_qemu_compressed_reads_the_same_in_pages_and_as_a_whole(String type) throws Exception {
+    void data_compressed_by_qemu_reads_the_same_in_pages_and_as_a_whole(String type) throws Exception {
         for (int bits = 9; bits <= 21; bits += 3) {
             byte[] disk = disk((3 << bits) + 1024);
             Files.write(raw(), disk);
@@ -70,7 +70,7 @@ class CompressedImageTest {
     }
 
     @Test
-    void images_with_any_mix_of_writes_are_what_qemu_finds_right() throws Exception {
+    void qemu_verifies_images_after_any_mix_of_writes() throws Exception {
         for (int turn = 0; turn < 24; turn++) {
             int bits = 9 + random.nextInt(13);
             boolean extended = bits >= 14 && random.nextBoolean();
@@ -118,7 +118,7 @@ class CompressedImageTest {
     }
 
     @Test
-    void many_threads_compress_at_once() throws Exception {
+    void many_threads_compress_concurrently() throws Exception {
         int cluster = 1 << 16;
         byte[] disk = disk(200 * cluster);
         create(options(16, "zlib"), disk.length);
@@ -141,7 +141,7 @@ class CompressedImageTest {
     }
 
     @Test
-    void clusters_share_a_cluster_of_the_file_as_long_as_they_fit() throws Exception {
+    void compressed_clusters_share_a_host_cluster_while_they_fit() throws Exception {
         int cluster = 1 << 16;
         create(options(16, "zlib"), 64 * cluster);
         byte[] disk = new byte[64 * cluster];
@@ -152,12 +152,12 @@ class CompressedImageTest {
             opened.gate.writeCompressed(0, ByteBuffer.wrap(disk));
         }
         judge(disk);
-        // The header, a refcount table, a block, the L1 table, an L2 table and one for all data.
+        // One cluster each: header, refcount table, refcount block, L1 table, L2 table and all the data.
         assertEquals(6L * cluster, Files.size(image()));
     }
 
     @Test
-    void what_does_not_shrink_is_written_as_it_is() throws Exception {
+    void incompressible_data_is_written_uncompressed() throws Exception {
         int cluster = 1 << 16;
         byte[] noise = new byte[4 * cluster];
         random.nextBytes(noise);
@@ -171,7 +171,7 @@ class CompressedImageTest {
     }
 
     @Test
-    void a_compressed_write_is_of_whole_clusters() throws Exception {
+    void a_compressed_write_must_cover_whole_clusters() throws Exception {
         create(options(16, "zlib"), 100_000);
         try (Opened opened = new Opened()) {
             assertEquals(1 << 16, opened.gate.compressedUnit());
@@ -185,7 +185,7 @@ class CompressedImageTest {
     }
 
     @Test
-    void a_damaged_cluster_is_an_error_and_its_neighbours_are_not() throws Exception {
+    void a_damaged_cluster_fails_without_affecting_its_neighbours() throws Exception {
         int cluster = 1 << 16;
         byte[] disk = new byte[2 * cluster];
         Arrays.fill(disk, (byte) 7);
@@ -220,7 +220,7 @@ class CompressedImageTest {
         return "cluster_size=%d,compression_type=%s".formatted(1 << bits, type);
     }
 
-    /// Stretches that shrink, some that are alike throughout, and some that do not shrink.
+    /// Returns a mix of compressible, uniform and incompressible ranges.
     private byte[] disk(int bytes) {
         byte[] made = new byte[bytes];
         for (int at = 0; at < bytes; ) {

@@ -21,7 +21,7 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Nested;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The contract for images whose disk may lose power, and which are healthy at every moment.
+/// Runs the block device contract, including power loss, on qcow2 images, which must be consistent at all times.
 @NeedsPeers
 class CrashContractTest {
     abstract static class Image extends BlockDeviceContract {
@@ -62,7 +62,7 @@ class CrashContractTest {
             return open(new RecordingDevice(survived));
         }
 
-        /// Also while it is open an image has no damage, unless it says that it may have.
+        /// Even an open image must have no corruption, unless it is marked dirty.
         @Override
         protected void checkHealth(BlockDevice device) throws Exception {
             byte[] contents = Objects.requireNonNull(disk).contents();

@@ -13,23 +13,22 @@ import java.nio.ByteBuffer;
 import java.util.Random;
 import java.util.Set;
 
-/// What random writers do to an image, told to the guest's history.
+/// Runs random writers on an image and records their operations in the guest's history.
 ///
-/// Each of several writers keeps to stripes of its own, a few sectors long, so that they share
-/// clusters but no sectors.
+/// Each writer uses its own stripes of a few sectors, so writers share clusters but not sectors.
 ///
-/// @param gate the way to the image
-/// @param changes what is done to the image as a whole; nothing if there are several writers
-/// @param clock of the disk below, which all of this is timed by
+/// @param gate the gate to the image
+/// @param changes the whole-image operations; none if there are several writers
+/// @param clock the underlying disk, which provides the timestamps
 record CrashHistory(Recipe recipe, Gate gate, ImageChanges changes, GuestHistory guest, RecordingDevice clock) {
     private static final int STEPS = 24;
     private static final int STRIPE_BYTES = 3 * SECTOR_BYTES;
 
-    /// Does some random operations as one of the writers.
+    /// Runs random operations as one of the writers.
     void run(Random random, int writer, int writers) throws BlockException {
         int steps = 3 + random.nextInt(STEPS);
         int size = (int) gate.size();
-        // A few favourite places make overwrites and the reuse of freed clusters likely.
+        // A few preferred offsets make overwrites and the reuse of freed clusters likely.
         int[] favourites = random.ints(4, 0, size).toArray();
         for (int step = 0; step < steps; step++) {
             int place = random.nextInt(3) == 0 ? random.nextInt(size) : favourites[random.nextInt(favourites.length)];
@@ -89,7 +88,7 @@ record CrashHistory(Recipe recipe, Gate gate, ImageChanges changes, GuestHistory
         guest.changed(began, clock.tick(), offset, bytes, fua);
     }
 
-    /// A whole cluster, half of it noise. Several writers never have one for themselves.
+    /// Writes a whole compressed cluster, half of it random. With several writers, none owns a whole cluster.
     private void compressed(Random random, int place, int writers) throws BlockException {
         if (writers > 1 || recipe.external()) {
             return;

@@ -41,35 +41,35 @@ import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Whatever subset of the sectors written since the last sync survives a power cut, the image
-/// opens, holds what was flushed, and at worst has leaked clusters or is marked as dirty and
-/// repairs.
+/// Tests the crash consistency of qcow2 images. Whichever unsynced sectors survive a power failure, the image
+/// must open and hold all flushed data. At worst it has leaked clusters, or is marked dirty and can be
+/// repaired.
 ///
-/// Random histories are recorded below the image, every disk that a crash may have left is judged
-/// by ours, and some by `qemu-img check`.
+/// The test records random histories on the underlying file. Lockstep checks every resulting crash state, and
+/// `qemu-img check` checks a sample.
 @NeedsPeers
 class CrashProofTest {
 
-    /// So that one that does not end is a failure; it takes less than a second.
-    private static final Duration HISTORY_MAX = Duration.ofMinutes(2);
+    /// The timeout that fails a hanging history. A history normally takes less than a second.
+    private static final Duration HISTORY_TIMEOUT = Duration.ofMinutes(2);
 
-    /// Between two syncs, at most.
+    /// The maximum number of crash states between two syncs.
     private static final int STATES_MAX = 40;
 
-    /// One state in so many is shown to qemu-img too, which takes as long as hundreds of ours.
-    private static final int PEER_EVERY = 40;
+    /// One in this many states is also checked by qemu-img, which takes as long as hundreds of Lockstep's checks.
+    private static final int QEMU_EVERY = 40;
 
-    /// The same while such a state is repaired.
+    /// The maximum number of crash states between two syncs during a repair.
     private static final int REPAIR_STATES_MAX = 8;
 
-    /// Of so many states that are repaired one is interrupted in that, at every point.
+    /// One in this many repairs is itself interrupted, at every point.
     private static final int REPAIRS_EVERY = 50;
 
     private static final String SNAPSHOT = "snapshot";
     private static final String BITMAP = "bitmap";
 
-    /// An image, what is in it before the history begins, how many write at once, and what is done
-    /// to it as a whole meanwhile.
+    /// A test scenario: the image, its initial contents, the number of concurrent writers and the whole-image
+    /// operations.
     private record Scene(Recipe recipe, List<String> before, int writers, Set<Kind> changes) {
         static Scene of(String options, int size) {
             return new Scene(Recipe.of(options, size), List.of(), 1, Set.of());
@@ -95,21 +95,21 @@ class CrashProofTest {
             return before.contains(BITMAP);
         }
 
-        /// Version 2 cannot be marked as dirty: a crash while a snapshot is made or deleted leaves
-        /// COPIED flags which do not go with the refcounts, and do no harm.
+        /// Whether a crash may leave COPIED flags that do not match the refcounts. This is harmless. It
+        /// happens during snapshot creation or deletion in version 2, which has no dirty flag.
         boolean leavesFlags() {
             return recipe.old() && changes.contains(Kind.SNAPSHOTS);
         }
 
-        /// How long the disk may become.
+        /// Returns the maximum disk size in bytes.
         int room() {
             return changes.contains(Kind.RESIZES) ? 2 * recipe.size() : recipe.size();
         }
     }
 
-    /// A crash, and what it left.
+    /// The state that a crash left.
     ///
-    /// @param data of the external data file, or null
+    /// @param data the contents of the external data file, or null
     @SuppressWarnings("ArrayRecordComponent") // Crashes are not compared.
     private record Crash(byte[] image, byte @Nullable [] data, long instant, String choice) {
         Gate file() {
@@ -126,14 +126,14 @@ class CrashProofTest {
         }
     }
 
-    /// What happened to an image, as its guest and its owner know it.
+    /// The history of an image, as seen by its guest and by the code that manages it.
     @SuppressWarnings("ArrayRecordComponent") // Not compared.
     private record Told(GuestHistory guest, ImageChanges changes, byte[] before) {}
 
     private static final List<Scene> SCENES = List.of(
             Scene.of("cluster_size=512", 200_704),
             Scene.of("cluster_size=512", 400_896).writers(3),
-            // Tables of 64 entries: blocks and the refcount table itself run over.
+            // Tables have 64 entries, so both the refcount blocks and the refcount table overflow.
             Scene.of("cluster_size=512,refcount_bits=64", 3 << 20).after("write -q -P 1 0 1950k"),
             Scene.of("cluster_size=512,refcount_bits=1", 200_704)
                     .above(Below.SHORT_RAW)
@@ -158,7 +158,7 @@ class CrashProofTest {
             Scene.of("cluster_size=512,compat=0.10", 100_352).with(Kind.SNAPSHOTS, Kind.RESIZES),
             Scene.of("cluster_size=16384,extended_l2=on,lazy_refcounts=on", 400_896)
                     .with(Kind.SNAPSHOTS, Kind.RESIZES),
-            // Some become longer than a cluster of L1 entries covers, which is 2 MiB.
+            // Some disks grow beyond the 2 MiB that one cluster of L1 entries covers.
             Scene.of("cluster_size=512", 1_203_712).above(Below.RAW).with(Kind.RESIZES),
             Scene.of("cluster_size=512", 200_704).after(BITMAP).writers(2),
             Scene.of("cluster_size=4096,lazy_refcounts=on", 200_704).after("write -q -P 1 0 100k", BITMAP),
@@ -187,7 +187,7 @@ class CrashProofTest {
     private long shown;
 
     @Test
-    void no_crash_loses_what_was_flushed_or_damages_the_image() throws Exception {
+    void no_crash_loses_flushed_data_or_corrupts_the_image() throws Exception {
         Random seeds = new Random(Seeds.next("CrashProofTest"));
         IntPredicate more = Rounds.atLeast(SCENES.size());
         int histories = 0;
@@ -195,7 +195,7 @@ class CrashProofTest {
             long seed = seeds.nextLong();
             Scene scene = SCENES.get(histories % SCENES.size());
             try {
-                assertTimeoutPreemptively(HISTORY_MAX, () -> prove(scene, seed));
+                assertTimeoutPreemptively(HISTORY_TIMEOUT, () -> prove(scene, seed));
             } catch (Throwable e) {
                 throw new AssertionError("seed %d: %s".formatted(seed, scene), e);
             }
@@ -237,10 +237,10 @@ class CrashProofTest {
                 new GuestHistory(contents), new ImageChanges(scene.changes, scene.recipe, scene.room()), contents);
     }
 
-    /// Judges what crashes leave of two files, which do not tell each other when they are synced.
+    /// Checks the crash states of two files that are synced independently.
     ///
-    /// @param varied the file of which every state is judged, together with some of the other
-    /// @param data whether that is the external data file
+    /// @param varied the file whose every state is checked, combined with some states of the other file
+    /// @param data whether `varied` is the external data file
     private long crash(
             Scene scene,
             Told told,
@@ -259,7 +259,7 @@ class CrashProofTest {
         });
     }
 
-    /// Nothing and everything more often than by chance.
+    /// Returns a random probability that is biased towards exactly 0 and exactly 1.
     private static double chance(Random random) {
         return Math.clamp(3 * random.nextDouble() - 1, 0, 1);
     }
@@ -306,7 +306,7 @@ class CrashProofTest {
         if (dirty && judged % REPAIRS_EVERY == 0) {
             judgeRepair(scene, survivor, crash, told, image);
         }
-        if (judged++ % PEER_EVERY == 0) {
+        if (judged++ % QEMU_EVERY == 0) {
             showPeer(crash, dirty || scene.leavesFlags(), image);
         }
     }
@@ -324,7 +324,7 @@ class CrashProofTest {
         }
     }
 
-    /// A repair may be cut short as well: it is recorded, and what a crash leaves of it is opened.
+    /// Checks the crash states of a recorded repair, because a repair can also be interrupted.
     private static void judgeRepair(Scene scene, RecordingDevice repaired, Crash crash, Told told, Path image)
             throws Exception {
         new CrashStates(repaired).judgeEach(new Random(crash.instant), REPAIR_STATES_MAX, state -> {
@@ -350,7 +350,7 @@ class CrashProofTest {
         Gate file = crash.file();
         try (OpenImage opened = OpenImage.open(scene.recipe, file, crash.dataFile(), image, OpenImage.ROOMY)) {
             if (scene.hasBitmap()) {
-                // One that cannot be believed stands in the way of another length.
+                // An inconsistent bitmap prevents resizing.
                 opened.device().bitmaps().remove("b");
             }
             told.changes.checkSnapshots(crash.instant, opened.device());
@@ -358,8 +358,8 @@ class CrashProofTest {
         check(scene, file);
     }
 
-    /// A bitmap says that it cannot be believed, or marks everything that is not what it was, but
-    /// for what is new at the disk's end.
+    /// Asserts that a bitmap is marked inconsistent or covers every change, except for ranges added at the
+    /// end of the disk.
     private static void judgeBitmap(Scene scene, Crash crash, Told told, Path image) throws Exception {
         byte[] before = told.before;
         byte[] now;
@@ -383,7 +383,7 @@ class CrashProofTest {
         }
     }
 
-    /// The disk, and zeroes up to how long it may become.
+    /// Returns the disk contents, padded with zeroes to the maximum disk size.
     private static byte[] read(Gate gate, Scene scene) throws BlockException {
         return Arrays.copyOf(DiskModel.read(gate, 0, (int) gate.size()), scene.room());
     }

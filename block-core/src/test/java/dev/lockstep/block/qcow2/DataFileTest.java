@@ -24,7 +24,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// External data files, raw ones too, with `qemu-img` as the judge.
+/// Tests qcow2 external data files, including raw ones, and verifies the results with `qemu-img`.
 @NeedsPeers
 class DataFileTest {
     private final Random random = new Random(Seeds.next("DataFileTest"));
@@ -34,7 +34,7 @@ class DataFileTest {
 
     @ParameterizedTest
     @ValueSource(strings = {"off", "on"})
-    void images_with_any_mix_of_writes_are_what_qemu_finds_right(String raw) throws Exception {
+    void qemu_verifies_images_after_any_mix_of_writes(String raw) throws Exception {
         for (int turn = 0; turn < 16; turn++) {
             int bits = 9 + random.nextInt(13);
             boolean extended = bits >= 14 && random.nextBoolean();
@@ -54,7 +54,7 @@ class DataFileTest {
             Host.run("qemu-img", "check", image().toString());
             Host.run("qemu-img", "compare", "-f", "raw", "-F", "qcow2", raw().toString(), image().toString());
             if (raw.equals("on")) {
-                // QEMU too leaves a whole last cluster there.
+                // QEMU also leaves a whole last cluster in the data file.
                 ByteBuffer there = ByteBuffer.wrap(Files.readAllBytes(data()));
                 assertEquals(ByteBuffer.wrap(disk), there.limit(disk.length), options);
             }
@@ -86,7 +86,7 @@ class DataFileTest {
     }
 
     @Test
-    void what_is_discarded_reads_as_zeroes_and_is_released_if_asked() throws Exception {
+    void discarded_ranges_read_as_zeroes_and_are_released_on_request() throws Exception {
         create("cluster_size=65536,data_file_raw=off", 1 << 20);
         byte[] full = new byte[1 << 20];
         Arrays.fill(full, (byte) 7);
@@ -101,7 +101,7 @@ class DataFileTest {
     }
 
     @Test
-    void there_are_no_compressed_clusters() throws Exception {
+    void compressed_clusters_are_not_supported() throws Exception {
         create("data_file_raw=off", 1 << 20);
         try (Opened opened = new Opened()) {
             assertEquals(0, opened.gate.compressedUnit());
@@ -112,7 +112,7 @@ class DataFileTest {
     }
 
     @Test
-    void a_cluster_that_lies_elsewhere_than_the_guest_sees_it_is_corrupt() throws Exception {
+    void a_cluster_whose_host_offset_differs_from_its_guest_offset_is_corrupt() throws Exception {
         create("data_file_raw=on", 1 << 20);
         try (RandomAccessFile file = new RandomAccessFile(image().toFile(), "rw")) {
             file.seek(40);

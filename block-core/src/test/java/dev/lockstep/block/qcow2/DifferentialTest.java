@@ -28,18 +28,18 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// The same operations by ours and by qemu-io, on two images that qemu-img made alike.
+/// Applies the same operations with Lockstep and with qemu-io to two identical qcow2 images, and compares the results.
 @NeedsPeers
 class DifferentialTest {
 
-    /// So that a round that does not end is a failure; it takes a second.
-    private static final Duration ROUND_MAX = Duration.ofMinutes(2);
+    /// The timeout that fails a hanging round. A round normally takes a second.
+    private static final Duration ROUND_TIMEOUT = Duration.ofMinutes(2);
 
     @TempDir(factory = Folder.class)
     private Path folder;
 
     @Test
-    void random_operations_on_random_images_end_as_with_qemu_io() throws Exception {
+    void random_operations_on_random_images_match_qemu_io() throws Exception {
         Random seeds = new Random(Seeds.next("DifferentialTest"));
         IntPredicate more = Rounds.atLeast(12);
         int rounds = 0;
@@ -52,10 +52,10 @@ class DifferentialTest {
         System.out.println("DifferentialTest: %d images".formatted(rounds));
     }
 
-    /// A discard that took the beginning of the next cluster of the data file with it.
+    /// Regression: a discard also removed the start of the next cluster of the data file.
     @ParameterizedTest
     @ValueSource(longs = {5994105615258567802L, 5849487289179717861L})
-    void what_once_went_wrong_ends_as_with_qemu_io(long seed) {
+    void regression_seeds_match_qemu_io(long seed) {
         Random random = new Random(seed);
         compare(seed, Recipe.random(random), random);
     }
@@ -80,7 +80,7 @@ class DifferentialTest {
                 "cluster_size=4096,preallocation=falloc",
                 "cluster_size=4096,preallocation=full"
             })
-    void every_feature_ends_as_with_qemu_io(String options) throws Exception {
+    void every_feature_matches_qemu_io(String options) throws Exception {
         long seed = Seeds.next("DifferentialTest " + options) + options.hashCode();
         Recipe recipe = Recipe.of(options, (5 << 20) - 512);
         compare(seed, recipe, new Random(seed));
@@ -92,7 +92,7 @@ class DifferentialTest {
     }
 
     private void compare(long seed, Recipe recipe, Random random) {
-        assertTimeoutPreemptively(ROUND_MAX, () -> compareInTime(seed, recipe, random));
+        assertTimeoutPreemptively(ROUND_TIMEOUT, () -> compareInTime(seed, recipe, random));
     }
 
     private void compareInTime(long seed, Recipe recipe, Random random) throws Exception {
@@ -108,7 +108,7 @@ class DifferentialTest {
             applyOurs(recipe, ours, operations.subList(0, half));
             Peer.apply(operations.subList(0, half), theirs);
             judge(recipe, ours, theirs);
-            // Each goes on with what the other has written.
+            // Each implementation continues on the image that the other wrote.
             applyOurs(recipe, theirs, operations.subList(half, operations.size()));
             Peer.apply(operations.subList(half, operations.size()), ours);
             judge(recipe, theirs, ours);
@@ -146,7 +146,8 @@ class DifferentialTest {
         }
     }
 
-    /// Ours may know that some of what QEMU calls data was never written, and only that.
+    /// Compares the extents with QEMU's. The only allowed difference is that Lockstep may detect that a range
+    /// which QEMU reports as data was never written.
     private static void judgeExtents(Recipe recipe, Path image) throws Exception {
         List<Extent> qemus = Peer.data(image);
         byte[] contents = read(recipe, image);

@@ -25,7 +25,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// What becomes of the space of clusters that are given up: `pass-discard-request`, `-snapshot` and
+/// Tests how the space of freed qcow2 clusters is handled under `pass-discard-request`, `-snapshot` and
 /// `-other`, and `discard-no-unref`.
 @NeedsPeers
 class DiscardTest {
@@ -35,7 +35,7 @@ class DiscardTest {
     @TempDir(factory = Folder.class)
     private Path folder;
 
-    /// A file that counts how much of it is discarded.
+    /// A file that counts the bytes discarded from it.
     private static final class Counting extends FilterDevice implements Resizable {
         private final Gate file;
         private long discarded;
@@ -70,7 +70,7 @@ class DiscardTest {
             file.grow(bytes);
         }
 
-        /// How many clusters since this was last asked.
+        /// Returns the number of clusters discarded since the last call.
         long clusters() {
             long clusters = discarded / CLUSTER;
             discarded = 0;
@@ -106,7 +106,7 @@ class DiscardTest {
         gate.write((long) cluster * CLUSTER, ByteBuffer.wrap(bytes), WriteFlag.NONE);
     }
 
-    /// What a commit unmaps is given up by the next.
+    /// Clusters that one commit unmaps are freed by the next.
     private static void settle(Gate gate) throws BlockException {
         gate.flush();
         gate.flush();
@@ -156,7 +156,7 @@ class DiscardTest {
 
     @ParameterizedTest
     @ValueSource(booleans = {true, false})
-    void what_keeps_its_place_reads_as_zeroes_and_is_written_there_again(boolean request) throws Exception {
+    void a_kept_cluster_reads_as_zeroes_and_is_rewritten_in_place(boolean request) throws Exception {
         RecordingDevice recorded = create("1.1");
         Counting file = new Counting(recorded);
         try (Qcow2Device device =
@@ -175,7 +175,7 @@ class DiscardTest {
             write(gate, 0, 8, 3);
             settle(gate);
             assertArrayEquals(places, places(device));
-            // It grows in steps.
+            // The file grows in steps.
             assertEquals(Math.ceilDiv(length + 4 * CLUSTER, 64 << 10) * (64L << 10), file.size());
         }
         checkClean(recorded);
@@ -190,7 +190,7 @@ class DiscardTest {
     }
 
     @Test
-    void version_2_cannot_keep_places() throws Exception {
+    void version_2_does_not_support_discard_no_unref() throws Exception {
         Gate file = new Gate(create("0.10"));
         BlockException e = assertThrows(
                 BlockException.class, () -> Qcow2Device.open(file, null, null, options(true, true, true, true), false));

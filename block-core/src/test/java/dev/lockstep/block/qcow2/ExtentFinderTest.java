@@ -29,7 +29,7 @@ class ExtentFinderTest {
 
     @ParameterizedTest
     @CsvSource({"metadata, ZERO", "off, HOLE"})
-    void clusters_that_lie_in_holes_of_the_file_read_as_zeroes(String preallocation, Kind rest) throws Exception {
+    void clusters_in_holes_of_the_file_read_as_zeroes(String preallocation, Kind rest) throws Exception {
         Path image = folder.resolve("disk.qcow2");
         String options = "preallocation=" + preallocation;
         Host.run("qemu-img", "create", "-q", "-f", "qcow2", "-o", options, image.toString(), "200M");

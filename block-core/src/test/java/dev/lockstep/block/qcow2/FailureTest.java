@@ -33,7 +33,7 @@ import java.util.Random;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// What an image is after the file below it has failed somewhere in the middle of a request.
+/// Tests the state of a qcow2 image after its underlying file fails in the middle of a request.
 @NeedsPeers
 class FailureTest {
     private static final int SIZE = 1 << 20;
@@ -42,17 +42,16 @@ class FailureTest {
     /// An L2 table maps 32 KiB here, and the smallest cache holds eight.
     private static final int TABLE_COVERAGE = CLUSTER * CLUSTER / Long.BYTES;
 
-    /// One refcount block's: no request takes more at once.
+    /// The number of clusters that one refcount block covers. No request allocates more at once.
     private static final int ALLOCATED_MAX = CLUSTER / Short.BYTES;
 
     @TempDir(factory = Folder.class)
     private Path folder;
 
-    /// A write to all of the disk, whose L2 tables do not fit the cache, meets reads that fail,
-    /// each of them in turn: those that find the old mappings, and those before the new ones are
-    /// set.
+    /// Writes the whole disk, whose L2 tables do not fit in the cache, and fails each table read in turn.
+    /// This covers the reads that look up the old mappings and those that precede setting the new ones.
     @Test
-    void a_write_that_cannot_read_a_table_loses_nothing_and_the_next_one_works() throws Exception {
+    void a_write_that_cannot_read_a_table_loses_no_data_and_the_next_write_succeeds() throws Exception {
         byte[] before = new byte[SIZE];
         byte[] image = imageWithEveryTable(before);
         byte[] fresh = BlockDeviceContract.randomBytes(new Random(2), SIZE);
@@ -92,7 +91,7 @@ class FailureTest {
         }
     }
 
-    /// Returns whether there are both.
+    /// Asserts that each part holds its old or its new data, and returns whether both occur.
     private static boolean checkEachIsOldOrNew(byte[] found, byte[] before, byte[] fresh) {
         int written = 0;
         for (int at = 0; at < SIZE; at += CLUSTER) {
@@ -105,8 +104,8 @@ class FailureTest {
         return written > 0 && written < SIZE / CLUSTER;
     }
 
-    /// An image in which each L2 table maps something that a snapshot shares, so that no cluster
-    /// can be written in place, in a file that is long enough.
+    /// Returns an image in a sufficiently large file. Each L2 table maps data that is shared with a snapshot,
+    /// so no cluster can be written in place.
     private byte[] imageWithEveryTable(byte[] contents) throws Exception {
         Path image = folder.resolve("image.qcow2");
         Recipe recipe = Recipe.of("cluster_size=" + CLUSTER, SIZE);
@@ -123,7 +122,7 @@ class FailureTest {
         return Arrays.copyOf(file.contents(), 2 * SIZE);
     }
 
-    /// A table that is not read refers to what then looks unused.
+    /// The clusters that an unreadable table refers to would appear unused.
     @Test
     void a_repair_that_cannot_read_a_table_frees_nothing() throws Exception {
         byte[] contents = new byte[SIZE];
@@ -153,7 +152,7 @@ class FailureTest {
     }
 
     @Test
-    void what_cannot_be_freed_at_once_is_freed_later() throws Exception {
+    void clusters_that_cannot_be_freed_immediately_are_freed_later() throws Exception {
         byte[] image = imageWithEveryTable(new byte[SIZE]);
         int failures = 0;
         for (boolean failed = true; failed; ) {
@@ -214,14 +213,14 @@ class FailureTest {
         }
     }
 
-    /// The file may end anywhere around where the refcount table has to move.
+    /// Space may run out at any point near where the refcount table has to move.
     @Test
-    void an_image_on_a_full_disk_goes_on_when_there_is_room_again() throws Exception {
+    void an_image_on_a_full_disk_recovers_when_space_is_available_again() throws Exception {
         Path path = folder.resolve("growing.qcow2");
         Recipe.of("cluster_size=512,refcount_bits=64", 4 * SIZE).create(path);
         byte[] image = Files.readAllBytes(path);
         byte[] wanted = BlockDeviceContract.randomBytes(new Random(3), 4 * SIZE);
-        // One cluster of the table counts 2 MiB.
+        // One cluster of the refcount table covers 2 MiB.
         for (int clusters = -8; clusters < 8; clusters++) {
             RecordingDevice file = new RecordingDevice(image);
             Limited limited = new Limited(new Gate(file), 2 * SIZE + (long) clusters * CLUSTER);

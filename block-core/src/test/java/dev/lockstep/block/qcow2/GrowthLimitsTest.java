@@ -13,7 +13,7 @@ import dev.lockstep.block.qcow2.create.Qcow2Creator;
 import java.nio.ByteBuffer;
 import org.junit.jupiter.api.Test;
 
-/// No change may leave an image that cannot be opened again.
+/// Tests that no change grows a qcow2 image beyond the limits within which it can be reopened.
 class GrowthLimitsTest {
     private static final long TIB = 1L << 40;
 

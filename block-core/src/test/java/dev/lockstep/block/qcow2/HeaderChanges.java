@@ -12,15 +12,15 @@ import java.util.List;
 import java.util.Random;
 import org.jspecify.annotations.Nullable;
 
-/// What a history records in an image's header, and which of that a crash may leave: the old or the
-/// new, never a part of either. Each is durable when it returns.
+/// Changes an image's header in a crash test, and checks that a crash leaves the old or the new header, never
+/// a mix. Each change is durable when it returns.
 final class HeaderChanges {
     private static final int NAME_BYTES_MAX = 1023;
 
-    /// What else there is, with the format of the backing file.
+    /// The size of the rest of the header, including the backing format.
     private static final int FIELDS_BYTES = 144;
 
-    /// What the extensions and the fields say.
+    /// The values of the header's fields and extensions.
     private record Said(
             @Nullable String backing,
             @Nullable String format,
@@ -50,7 +50,7 @@ final class HeaderChanges {
         this.recipe = recipe;
     }
 
-    /// Changes something.
+    /// Applies a random header change.
     void step(Random random, Qcow2Device device, RecordingDevice clock) throws BlockException {
         if (changes.isEmpty()) {
             changes.add(new Change(0, 0, said(clock)));
@@ -72,7 +72,7 @@ final class HeaderChanges {
         }
     }
 
-    /// As long as there is room for two of them beside each other.
+    /// Returns a random name short enough for two such names to fit in the header cluster.
     private String name(Random random) {
         int cluster = recipe.clusterBytes();
         int shared = recipe.external() ? cluster / 4 - 200 : (cluster - FIELDS_BYTES) / 2;
@@ -91,7 +91,7 @@ final class HeaderChanges {
         return Said.by(Qcow2Device.header(new Gate(disk)));
     }
 
-    /// Fails unless a crash may leave this header.
+    /// Asserts that the header is valid for a crash at the given instant.
     void check(long instant, Gate file) throws BlockException {
         if (changes.isEmpty()) {
             return;

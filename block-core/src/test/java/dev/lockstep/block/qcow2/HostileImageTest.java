@@ -29,7 +29,7 @@ import java.util.zip.DeflaterOutputStream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Images that somebody made to do harm, or that a disk has damaged.
+/// Tests malicious and corrupted qcow2 images.
 @NeedsPeers
 class HostileImageTest {
 
@@ -38,7 +38,7 @@ class HostileImageTest {
 
     private static final long PROBE_BYTES_MAX = 256L << 20;
 
-    /// The layout of a fresh image of qemu-img: one cluster each.
+    /// The cluster size. In a new qemu-img image, each structure below takes one cluster.
     private static final int CLUSTER = 65536;
 
     private static final int REFCOUNT_TABLE = CLUSTER;
@@ -53,7 +53,7 @@ class HostileImageTest {
     private Path folder;
 
     @Test
-    void random_damage_is_met_with_sentences() throws Exception {
+    void random_corruption_causes_only_clean_errors() throws Exception {
         Random seeds = new Random(Seeds.next("HostileImageTest"));
         List<byte[]> images = images();
         IntPredicate more = Rounds.atLeast(1000);
@@ -76,7 +76,7 @@ class HostileImageTest {
         assertTrue(opened > probed / 10, "hardly any was opened");
     }
 
-    /// Whether it could be opened.
+    /// Probes the image and returns whether it could be opened.
     private static boolean probe(byte[] image, Random random) {
         ThreadMXBean memory = (ThreadMXBean) ManagementFactory.getThreadMXBean();
         long allocated = memory.getCurrentThreadAllocatedBytes();
@@ -119,7 +119,7 @@ class HostileImageTest {
         return images;
     }
 
-    /// Changes some bytes or words, most of them where the metadata is.
+    /// Changes some bytes or words, mostly in the metadata.
     private static byte[] damage(byte[] image, Random random) {
         ByteBuffer words = ByteBuffer.wrap(image);
         for (int count = 1 + random.nextInt(6); count > 0; count--) {
@@ -138,7 +138,7 @@ class HostileImageTest {
         return random.nextInt(10) == 0 ? Arrays.copyOf(image, random.nextInt(image.length)) : image;
     }
 
-    /// The header, or a place that is not empty.
+    /// Returns an offset in the header or in a non-empty part of the image.
     private static int somewhere(byte[] image, Random random) {
         if (random.nextInt(4) == 0) {
             return random.nextInt(Math.min(image.length, 512));
@@ -154,7 +154,7 @@ class HostileImageTest {
     }
 
     @Test
-    void numbers_of_the_header_that_cannot_be_are_named() throws Exception {
+    void invalid_header_values_are_named_in_the_error() throws Exception {
         assertRefused("cluster_bits", patch(20, 4, 63));
         assertRefused("cluster_bits", patch(20, 4, 8));
         assertRefused("cluster_bits", patch(20, 4, -1));
@@ -185,7 +185,7 @@ class HostileImageTest {
     }
 
     @Test
-    void an_entry_that_points_beyond_the_file_or_between_clusters_is_corrupt() throws Exception {
+    void an_entry_that_is_unaligned_or_points_beyond_the_file_is_corrupt() throws Exception {
         assertCorrupt(patch(L1, 8, (1L << 50) | COPIED));
         assertCorrupt(patch(L1, 8, L2 + 512 | COPIED));
         assertCorrupt(patch(L1, 8, L2 | COPIED | (1L << 60)));
@@ -195,7 +195,7 @@ class HostileImageTest {
     }
 
     @Test
-    void a_cluster_that_is_metadata_is_never_written_as_data() throws Exception {
+    void a_metadata_cluster_is_never_overwritten_with_data() throws Exception {
         for (int table : new int[] {REFCOUNT_TABLE, REFCOUNT_BLOCK, L1, L2}) {
             byte[] image = patch(L2, 8, table | COPIED);
             Prober prober = new Prober(image, null).probe(new WritesAtZero());
@@ -206,9 +206,9 @@ class HostileImageTest {
         }
     }
 
-    /// Nobody has looked at the second table yet when the cluster is written to.
+    /// The second table has not been loaded yet when the cluster is written.
     @Test
-    void an_l2_table_that_was_not_met_is_not_written_as_data_either() throws Exception {
+    void an_l2_table_that_was_never_loaded_is_not_overwritten_with_data() throws Exception {
         Path file = folder.resolve("tables.qcow2");
         Recipe.of("cluster_size=512", 128 << 10).create(file);
         Host.run("qemu-io", "-f", "qcow2", "-c", "write -q 0 512", "-c", "write -q 64k 512", file + "");
@@ -224,7 +224,7 @@ class HostileImageTest {
     }
 
     @Test
-    void a_table_that_is_its_own_entry_is_met_with_sentences() throws Exception {
+    void a_table_that_points_to_itself_causes_only_clean_errors() throws Exception {
         assertCorrupt(new Prober(patch(L1, 8, L1 | COPIED), null).probe(new WritesAtZero()));
         for (long place : new long[] {REFCOUNT_TABLE, 1L << 50, 512}) {
             // Nothing is mapped, so that the write has to allocate.
@@ -234,14 +234,14 @@ class HostileImageTest {
     }
 
     @Test
-    void a_compressed_cluster_beyond_the_end_or_of_noise_is_corrupt() throws Exception {
+    void a_compressed_cluster_beyond_the_file_or_with_random_bytes_is_corrupt() throws Exception {
         assertCorrupt(patch(L2, 8, 1L << 45 | COMPRESSED));
         assertCorrupt(patch(L2, 8, (DATA + 100L) | COMPRESSED));
         assertCorrupt(patch(L2, 8, 0x3fffL << 48 | DATA | COMPRESSED));
     }
 
     @Test
-    void a_compressed_cluster_that_never_ends_inflates_to_no_more_than_a_cluster() throws Exception {
+    void an_endless_compressed_stream_inflates_to_at_most_one_cluster() throws Exception {
         ByteArrayOutputStream bomb = new ByteArrayOutputStream();
         Deflater raw = new Deflater(9, true);
         try (DeflaterOutputStream out = new DeflaterOutputStream(bomb, raw)) {
@@ -258,7 +258,7 @@ class HostileImageTest {
         assertTrue(bytes < 32 << 20, () -> "it took %d bytes".formatted(bytes));
     }
 
-    /// Every choice is the first: writes at the beginning of the disk.
+    /// A generator that always picks the first choice, so that writes go to the start of the disk.
     private static final class WritesAtZero extends Random {
         private static final long serialVersionUID = 1L;
 
@@ -295,7 +295,7 @@ class HostileImageTest {
         assertEquals(Kind.CORRUPT, failures.getFirst().kind(), () -> failures.toString());
     }
 
-    /// An image with one cluster of data, and some numbers changed: position, bytes, value.
+    /// Returns an image with one data cluster and some patched fields, each given as offset, width in bytes and value.
     private byte[] patch(long... changes) throws IOException, InterruptedException {
         Path file = folder.resolve("patched.qcow2");
         Recipe.of("cluster_size=65536", 1 << 20).create(file);

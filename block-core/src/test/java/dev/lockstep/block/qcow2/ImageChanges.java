@@ -19,13 +19,12 @@ import java.util.Map;
 import java.util.Random;
 import java.util.Set;
 
-/// What a history does to an image as a whole, while nothing else is done to it, and what of that a
-/// crash may leave: each is durable when it returns.
+/// Applies whole-image operations in a crash test, and checks the states that a crash may leave. Each
+/// operation runs with no other request in flight and is durable when it returns.
 ///
-/// The guest's history is as long as the disk may become; what lies beyond the disk's end reads as
-/// zeroes there.
+/// The guest's history covers the maximum disk size. In it, the range beyond the end of the disk reads as zeroes.
 final class ImageChanges {
-    /// What may be done.
+    /// The types of whole-image operation.
     enum Kind {
         SNAPSHOTS,
         RESIZES,
@@ -38,15 +37,15 @@ final class ImageChanges {
 
     private record Length(long began, long ended, int bytes) {}
 
-    /// A snapshot, with the moments between which it was made, and deleted.
+    /// A snapshot, with the time intervals in which it was created and deleted.
     @SuppressWarnings("ArrayRecordComponent") // Snapshots are not compared.
     private record Snapshot(String name, byte[] contents, long began, long ended, long deleteBegan, long deleteEnded) {
-        /// Whether it must be there after a crash.
+        /// Whether the snapshot must exist after a crash at the given instant.
         boolean must(long instant) {
             return ended <= instant && (deleteBegan == NEVER || deleteBegan > instant);
         }
 
-        /// Whether it may be there after a crash.
+        /// Whether the snapshot may exist after a crash at the given instant.
         boolean may(long instant) {
             return began <= instant && (deleteEnded == NEVER || deleteEnded > instant);
         }
@@ -59,7 +58,7 @@ final class ImageChanges {
     private final List<Length> lengths = new ArrayList<>();
     private final List<Snapshot> snapshots = new ArrayList<>();
 
-    /// @param room how long the disk may become
+    /// @param room the maximum disk size in bytes
     ImageChanges(Set<Kind> kinds, Recipe recipe, int room) {
         this.kinds = kinds;
         this.recipe = recipe;
@@ -68,9 +67,9 @@ final class ImageChanges {
         lengths.add(new Length(0, 0, recipe.size()));
     }
 
-    /// Does something, now and then.
+    /// Occasionally applies a random operation.
     ///
-    /// @return whether it did
+    /// @return whether an operation was applied
     boolean step(Random random, Qcow2Device device, GuestHistory guest, RecordingDevice clock) throws BlockException {
         if (kinds.contains(Kind.RESIZES) && random.nextInt(6) == 0) {
             return resize(random, device, guest, clock);
@@ -90,7 +89,7 @@ final class ImageChanges {
         void run() throws BlockException;
     }
 
-    /// Refcounts of few bits cannot count each reference; nothing has changed then.
+    /// Runs the operation and returns false if it overflows a narrow refcount. The image is then unchanged.
     private static boolean isPossible(Work work) {
         try {
             work.run();
@@ -142,8 +141,7 @@ final class ImageChanges {
                 new Snapshot(snapshot.name, snapshot.contents, snapshot.began, snapshot.ended, began, clock.tick()));
     }
 
-    /// While the disk becomes shorter, what will be beyond its end may be what lies below the
-    /// image.
+    /// Resizes the disk. During a shrink, the range being removed may show the backing file's contents.
     private boolean resize(Random random, Qcow2Device device, GuestHistory guest, RecordingDevice clock)
             throws BlockException {
         if (recipe.old() && !present().isEmpty()) {
@@ -163,17 +161,17 @@ final class ImageChanges {
         return true;
     }
 
-    /// The shortest length that the disk had.
+    /// Returns the smallest size that the disk has had.
     int shortest() {
         return lengths.stream().mapToInt(Length::bytes).min().orElseThrow();
     }
 
-    /// Fails unless a crash may leave the header of this image.
+    /// Asserts that the image's header is valid for a crash at the given instant.
     void checkHeader(long instant, Gate file) throws BlockException {
         headers.check(instant, file);
     }
 
-    /// Fails unless a disk may have this length after a crash.
+    /// Asserts that the disk size is valid for a crash at the given instant.
     void checkLength(long instant, long found) {
         Length durable = lengths.getFirst();
         List<Integer> possible = new ArrayList<>();
@@ -189,8 +187,8 @@ final class ImageChanges {
         assertTrue(possible.contains((int) found), () -> found + " bytes, not " + possible);
     }
 
-    /// Fails unless the snapshots are those that there may be, and the disk is what it was when one
-    /// is applied. Others, which were there before the history, are left alone.
+    /// Asserts that the set of snapshots is valid for a crash at the given instant, and that applying a
+    /// snapshot restores its contents. Snapshots that predate the history are ignored.
     void checkSnapshots(long instant, Qcow2Device device) throws BlockException {
         Map<String, Snapshot> known = snapshots.stream().collect(toMap(Snapshot::name, snapshot -> snapshot));
         List<String> found =

@@ -3,12 +3,11 @@ package dev.lockstep.block.qcow2;
 import java.util.Arrays;
 import java.util.Random;
 
-/// Whole images: whatever the bytes are, opening, reading and changing them ends soon and harms
-/// nobody.
+/// Fuzz target for whole qcow2 images. Opening, reading and modifying any input must finish quickly and safely.
 final class ImageFuzz {
     private ImageFuzz() {}
 
-    /// What Jazzer calls.
+    /// The entry point for Jazzer.
     public static void fuzzerTestOneInput(byte[] input) {
         new Prober(input, null).probe(new Random(Arrays.hashCode(input)));
     }

@@ -7,7 +7,7 @@ import org.junit.jupiter.api.Test;
 @Slow
 class ImageFuzzTest {
     @Test
-    void no_image_does_harm() throws Exception {
+    void fuzzed_images_are_handled_safely() throws Exception {
         Fuzzing.run("dev.lockstep.block.qcow2.ImageFuzz", "dev.lockstep.block.qcow2.**", 8192, 30);
     }
 }

@@ -20,7 +20,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 
-/// A large disk that is empty costs what its L1 table costs.
+/// Tests that the cost of opening a large empty qcow2 image depends only on its L1 table.
 @NeedsPeers
 class OpenCostTest {
     private static final Duration OPEN_MAX = Duration.ofMillis(500);
@@ -28,7 +28,7 @@ class OpenCostTest {
     @TempDir(factory = Folder.class)
     private Path folder;
 
-    /// The L1 tables have 256 KiB, 128 B, 512 KiB and 32 MiB, the most there may be.
+    /// The L1 tables take 256 KiB, 128 B, 512 KiB and 32 MiB, which is the maximum.
     @ParameterizedTest
     @CsvSource({
         "cluster_size=65536, 16T, 8",

@@ -11,18 +11,18 @@ import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// An image that is open with everything that it is made of. Closing it closes all of that.
+/// An open qcow2 image with all its underlying devices. Closing it closes all of them.
 final class OpenImage implements AutoCloseable {
-    /// Nothing has to leave the caches, and discards reach the file.
+    /// Options with caches large enough to avoid eviction. Discards are passed to the file.
     static final Qcow2Options ROOMY = options(Qcow2Options.UNSAID, Qcow2Options.UNSAID, false);
 
-    /// The caches are as small as they can be.
+    /// Options with the smallest possible caches.
     static final Qcow2Options TIGHT = options(0, 512, false);
 
-    /// What is discarded keeps its place; not in version 2.
+    /// Options under which discarded clusters stay allocated. Not valid for version 2.
     static final Qcow2Options KEEPING = options(0, 512, true);
 
-    /// The image first.
+    /// All open devices, starting with the image.
     private final List<BlockDevice> devices = new ArrayList<>();
 
     private final Qcow2Options options;
@@ -47,7 +47,7 @@ final class OpenImage implements AutoCloseable {
                 null);
     }
 
-    /// Opens an image that a recipe made.
+    /// Opens an image that was created from a recipe.
     static OpenImage open(Recipe recipe, Path image, boolean readOnly) throws BlockException {
         OpenImage opened = new OpenImage(readOnly ? ROOMY : TIGHT);
         try {
@@ -60,7 +60,7 @@ final class OpenImage implements AutoCloseable {
         }
     }
 
-    /// Opens an image whose file, and external data file if it has one, are some other devices.
+    /// Opens an image on the given devices for its file and, if it has one, its external data file.
     static OpenImage open(Recipe recipe, Gate file, @Nullable Gate data, Path image, Qcow2Options options)
             throws BlockException {
         OpenImage opened = new OpenImage(options);
@@ -73,7 +73,7 @@ final class OpenImage implements AutoCloseable {
         }
     }
 
-    /// A way to the image.
+    /// Returns a gate to the image.
     Gate gate() {
         return new Gate(device());
     }

@@ -8,11 +8,11 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.Random;
 
-/// Something that can be done to an image by us and by qemu-io alike.
+/// An operation that both Lockstep and qemu-io can apply to an image.
 ///
-/// @param value what every byte becomes
+/// @param value the fill byte
 record Operation(Kind kind, long offset, int length, int value) {
-    /// What is done.
+    /// The type of operation.
     enum Kind {
         WRITE,
         DURABLE_WRITE,
@@ -25,13 +25,13 @@ record Operation(Kind kind, long offset, int length, int value) {
 
     private static final int BYTES_MAX = 300_000;
 
-    /// Any operation that fits an image.
+    /// Returns a random operation that is valid for the image.
     static Operation random(Random random, Recipe recipe) {
         Kind kind = Kind.values()[random.nextInt(Kind.values().length)];
         if (kind == Kind.COMPRESSED && recipe.external()) {
             kind = Kind.WRITE;
         }
-        // Over a backing file qemu discards nothing in version 2.
+        // QEMU ignores discards on a version 2 image with a backing file.
         if (recipe.old() && recipe.below() != Recipe.Below.NOTHING) {
             kind = switch (kind) {
                 case DISCARD -> Kind.UNMAP;
@@ -58,7 +58,7 @@ record Operation(Kind kind, long offset, int length, int value) {
         return new Operation(kind, offset, Math.min(length, recipe.size() - offset), 1 + random.nextInt(255));
     }
 
-    /// Does it with ours. Every other write has its place decided before, which nobody notices.
+    /// Applies the operation with Lockstep. Every other write is allocated in advance, which must not be visible.
     void apply(Gate gate) throws BlockException {
         switch (kind) {
             case WRITE -> {
@@ -76,8 +76,7 @@ record Operation(Kind kind, long offset, int length, int value) {
         }
     }
 
-    /// The commands of qemu-io that do it. Other than ours, it compresses only what has no place in
-    /// the image.
+    /// Returns the equivalent qemu-io commands. Unlike Lockstep, qemu-io compresses only unallocated clusters.
     List<String> commands() {
         String range = "%d %d".formatted(offset, length);
         return switch (kind) {

@@ -32,7 +32,7 @@ import java.util.Random;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Copies to images by many workers at once.
+/// Tests copying to qcow2 images with many concurrent workers.
 @NeedsPeers
 class OrderedCopyTest {
     private static final int SIZE = 4 << 20;
@@ -67,7 +67,7 @@ class OrderedCopyTest {
     }
 
     @Test
-    void a_full_image_lies_in_one_piece() throws Exception {
+    void a_full_image_is_stored_contiguously() throws Exception {
         for (int at = 0; at < SIZE; at += 1 << 16) {
             source.write(at, noise(1 << 16), WriteFlag.NONE);
         }
@@ -77,7 +77,7 @@ class OrderedCopyTest {
     }
 
     @Test
-    void a_failure_in_the_middle_ends_those_who_wait_for_their_turn() throws Exception {
+    void a_failure_during_the_copy_stops_the_waiting_workers() throws Exception {
         scribble();
         Fault fault = Fault.error(Kind.NO_SPACE).on(Operation.WRITE).after(5);
         try (FileDevice file = FileDevice.open(FileOptions.of(create("cluster_size=65536")))) {
@@ -125,7 +125,7 @@ class OrderedCopyTest {
         assertArrayEquals(disk, Files.readAllBytes(raw), options);
     }
 
-    /// Noise, text and zeroes.
+    /// Writes random data, text and zeroes.
     private void scribble() throws BlockException {
         for (int i = 0; i < 40; i++) {
             int length = 1 + random.nextInt(200_000);

@@ -23,7 +23,7 @@ import java.util.concurrent.Future;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// What a slow request meets when others pass it.
+/// Tests qcow2 requests that overtake a slow request.
 @NeedsPeers
 class OverlapTest {
     private static final int SIZE = 8 << 20;
@@ -37,9 +37,9 @@ class OverlapTest {
         void run(Gate gate) throws BlockException;
     }
 
-    /// Writes to an image while one write to the file below is held up, and returns the contents.
+    /// Writes to an image while one write to the underlying file is blocked, and returns the contents.
     ///
-    /// @param held where on the guest's disk the slow write goes
+    /// @param held the guest offset of the slow write
     private byte[] pass(String options, Requests before, long held, Requests slow, Requests others) throws Exception {
         Path image = folder.resolve("image.qcow2");
         Recipe.of(options, SIZE).create(image);
@@ -74,9 +74,9 @@ class OverlapTest {
         return bytes;
     }
 
-    /// The first begins in a subcluster that is not there yet, and ends in one that is.
+    /// The first write starts in an unallocated subcluster and ends in an allocated one.
     @Test
-    void two_writes_that_share_a_subcluster_both_stay() throws Exception {
+    void two_writes_that_share_a_subcluster_are_both_preserved() throws Exception {
         int there = 6 * SUBCLUSTER;
         byte[] found = pass(
                 "cluster_size=65536,extended_l2=on",
@@ -88,9 +88,9 @@ class OverlapTest {
         assertArrayEquals(bytes(1024, 3), Arrays.copyOfRange(found, there + 1024, there + 2048));
     }
 
-    /// It began before the first of two commits, and its cluster is unmapped by the second.
+    /// The write starts before the first of two commits, and the second commit unmaps its cluster.
     @Test
-    void a_slow_write_never_lands_in_a_cluster_that_others_have_got() throws Exception {
+    void a_slow_write_never_lands_in_a_reallocated_cluster() throws Exception {
         byte[] found = pass(
                 "cluster_size=65536",
                 gate -> write(gate, 0, 2 * CLUSTER, 1),

@@ -13,12 +13,12 @@ import java.util.List;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
-/// What qemu-img and qemu-io say of an image.
+/// Runs qemu-img and qemu-io on an image and parses their output.
 final class Peer {
     private static final Pattern MAP_ENTRY = Pattern.compile(
             "\"start\": (\\d+), \"length\": (\\d+), \"depth\": (\\d+), \"present\": (\\w+)," + " .*\"data\": (\\w+)");
 
-    /// What `qemu-img check` calls an image: nothing wrong, and only clusters that nobody uses.
+    /// The result of `qemu-img check`, such as clean or only leaked clusters.
     enum Health {
         CLEAN,
         LEAKS,
@@ -27,9 +27,10 @@ final class Peer {
 
     private Peer() {}
 
-    /// Does the operations, in one process as far as that works: qemu 7.2 goes on filling the host
-    /// cluster that it compressed into last even when that was freed and is used for something else
-    /// by now, so it is started anew after each compressed write.
+    /// Applies the operations with qemu-io, in as few processes as possible.
+    ///
+    /// qemu-io is restarted after each compressed write. QEMU 7.2 keeps filling the host cluster of its last
+    /// compressed write, even after that cluster has been freed and reused.
     static void apply(List<Operation> operations, Path image) throws IOException, InterruptedException {
         for (int next = 0; next < operations.size(); ) {
             List<String> command = new ArrayList<>(List.of("qemu-io", "-d", "unmap", "-f", "qcow2"));
@@ -54,7 +55,7 @@ final class Peer {
         };
     }
 
-    /// The image without what it is backed by, and with its data file whatever it calls that.
+    /// Names the image for QEMU without its backing file, and with its data file regardless of the recorded name.
     private static String alone(Path image) {
         String data = Files.exists(Recipe.dataFile(image)) ? ",\"data-file\":" + file(Recipe.dataFile(image)) : "";
         return "json:{\"driver\":\"qcow2\",\"backing\":null,\"file\":%s%s}".formatted(file(image), data);
@@ -64,30 +65,30 @@ final class Peer {
         return "{\"driver\":\"file\",\"filename\":\"%s\"}".formatted(path);
     }
 
-    /// Fails unless the image is clean, and says what is wrong with it.
+    /// Asserts that the image is clean. The failure message lists the problems.
     static void checkClean(String what, Path image) throws IOException, InterruptedException {
         Outcome outcome = Host.outcome("qemu-img", "check", alone(image));
         assertEquals(0, outcome.status(), () -> what + ": qemu-img check: " + outcome.output());
     }
 
-    /// Repairs an image that is marked as dirty; fails unless it is clean afterwards.
+    /// Repairs an image that is marked dirty, and asserts that it is clean afterwards.
     static void repair(Path image) throws IOException, InterruptedException {
         Outcome outcome = Host.outcome("qemu-img", "check", "-r", "all", alone(image));
         assertEquals(0, outcome.status(), () -> "qemu-img check -r all: " + outcome.output());
         checkClean("repaired", image);
     }
 
-    /// Fails unless the guest finds the same in two images.
+    /// Asserts that two images have the same guest-visible contents.
     static void compare(Path one, Path other) throws IOException, InterruptedException {
         Host.run("qemu-img", "compare", "-f", "qcow2", "-F", "qcow2", one.toString(), other.toString());
     }
 
-    /// Where the image has data and in which layer, as an extent each; everything else is zeroes.
+    /// Returns the extents that hold data, each with its layer in the backing chain. Everything else is zero.
     static List<Extent> data(Path image) throws IOException, InterruptedException {
         return mapped(image, 5, Extent.Kind.DATA);
     }
 
-    /// What the images themselves say something about, be it that it is zero, and in which layer.
+    /// Returns the extents that are allocated in the backing chain, as data or as zeroes, each with its layer.
     static List<Extent> present(Path image) throws IOException, InterruptedException {
         return mapped(image, 4, Extent.Kind.ZERO);
     }
@@ -110,7 +111,7 @@ final class Peer {
         return found;
     }
 
-    /// Adds an extent, to the last one if it continues that.
+    /// Appends an extent, merging it with the last one if it continues it.
     static void append(List<Extent> extents, Extent extent) {
         Extent last = extents.isEmpty() ? null : extents.getLast();
         if (last != null && last.end() == extent.offset() && last.depth() == extent.depth()) {

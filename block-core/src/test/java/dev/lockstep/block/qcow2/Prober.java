@@ -13,11 +13,11 @@ import java.util.List;
 import java.util.Random;
 import org.jspecify.annotations.Nullable;
 
-/// Does to a hostile image whatever a guest could do, and notes what it is told.
+/// Runs guest operations on a malicious image and records the errors.
 ///
-/// Every failure has to be a [BlockException] of one line; anything else is thrown on.
+/// Every failure must be a [BlockException] with a one-line message; anything else is rethrown.
 final class Prober {
-    /// A disk of any size is looked at here, at its end, and in between.
+    /// The size of the ranges probed at the start of the disk, at its end and in between.
     private static final int WINDOW_BYTES = 1 << 18;
 
     private static final int PIECE_BYTES = 1 << 14;
@@ -31,12 +31,12 @@ final class Prober {
         this.backing = backing;
     }
 
-    /// What went wrong, in order.
+    /// Returns the failures in the order in which they occurred.
     List<BlockException> failures() {
         return failures;
     }
 
-    /// What became of the image.
+    /// Returns the bytes of the image after probing.
     byte[] image() {
         return file.contents();
     }

@@ -14,10 +14,11 @@ import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.Nested;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The contract for images that `qemu-img` made, in many of their forms; it checks each afterwards.
+/// Runs the block device contract on many variants of qcow2 images. `qemu-img` creates each image and checks
+/// it afterwards.
 @NeedsPeers
 class Qcow2ContractTest {
-    /// Images with some creation options.
+    /// The contract for images with a given set of creation options.
     abstract static class WithOptions extends BlockDeviceContract {
         private final String options;
 
@@ -53,7 +54,7 @@ class Qcow2ContractTest {
             return open();
         }
 
-        /// Closed images have no leaks either.
+        /// A closed image must also have no leaks.
         @Override
         protected void checkHealth(BlockDevice device) throws Exception {
             device.close();

@@ -9,7 +9,7 @@ import dev.lockstep.block.qcow2.Qcow2Options.LazyRefcounts;
 import java.time.Duration;
 import org.junit.jupiter.api.Test;
 
-/// The sizes of caches follow from the image as QEMU's do.
+/// Tests that qcow2 cache sizes are derived from the image as in QEMU.
 class Qcow2OptionsTest {
     private static final long UNSAID = Qcow2Options.UNSAID;
     private static final int CLUSTER = 64 << 10;
@@ -17,7 +17,7 @@ class Qcow2OptionsTest {
     private static final long GIB = 1 << 30;
 
     @Test
-    void a_disk_is_covered_up_to_a_limit_and_refcounts_have_four_clusters() throws Exception {
+    void by_default_the_l2_cache_covers_the_disk_up_to_a_limit_and_refcounts_get_four_clusters() throws Exception {
         assertEquals(new Caches(128 << 10, ENTRY, 4 * CLUSTER), caches(sizes(-1, -1, -1), GIB));
         assertEquals(new Caches(32 << 20, ENTRY, 4 * CLUSTER), caches(sizes(-1, -1, -1), 1024 * GIB));
         assertEquals(new Caches(CLUSTER, ENTRY, 4 * CLUSTER), caches(sizes(-1, -1, -1), 512));
@@ -25,7 +25,7 @@ class Qcow2OptionsTest {
     }
 
     @Test
-    void of_a_total_the_tables_take_what_they_can_use() throws Exception {
+    void the_l2_cache_takes_as_much_of_the_total_as_it_can_use() throws Exception {
         assertEquals(new Caches(128 << 10, ENTRY, (1 << 20) - (128 << 10)), caches(sizes(1 << 20, -1, -1), GIB));
         assertEquals(
                 new Caches((1 << 20) - 4 * CLUSTER, ENTRY, 4 * CLUSTER), caches(sizes(1 << 20, -1, -1), 1024 * GIB));
@@ -34,7 +34,7 @@ class Qcow2OptionsTest {
     }
 
     @Test
-    void sizes_that_contradict_each_other_are_refused() {
+    void conflicting_cache_sizes_are_rejected() {
         assertThrows(BlockException.class, () -> caches(sizes(1 << 20, 1 << 19, 1 << 19), GIB));
         assertThrows(BlockException.class, () -> caches(sizes(1 << 20, 2 << 20, -1), GIB));
         assertThrows(BlockException.class, () -> caches(sizes(1 << 20, -1, 2 << 20), GIB));
@@ -44,7 +44,7 @@ class Qcow2OptionsTest {
     }
 
     @Test
-    void an_entry_may_be_a_part_of_a_table() throws Exception {
+    void a_cache_entry_may_be_smaller_than_a_table() throws Exception {
         assertEquals(512, caches(options(-1, -1, 512, -1), GIB).l2EntryBytes());
     }
 

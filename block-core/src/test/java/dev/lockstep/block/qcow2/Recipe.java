@@ -11,25 +11,25 @@ import java.util.Random;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
-/// How qemu-img makes an image that a test is about.
+/// The parameters with which qemu-img creates a qcow2 test image.
 ///
-/// @param options of the format, as after `qemu-img create -o`; the file of `data_file` is added
-/// @param size what the guest sees, in bytes
-/// @param below what lies under the image
+/// @param options creation options, as passed to `qemu-img create -o`; the path for `data_file` is added
+/// @param size the virtual size in bytes
+/// @param below the kind of backing image
 record Recipe(String options, int size, Below below) {
     private static final Pattern CLUSTER_SIZE = Pattern.compile("cluster_size=(\\d+)");
 
-    /// What an image is backed by.
+    /// The kind of backing image.
     enum Below {
         NOTHING,
         RAW,
-        /// Half as long as the image.
+        /// A raw file of half the image's size.
         SHORT_RAW,
-        /// With other clusters than the image.
+        /// A qcow2 image with a different cluster size.
         QCOW2,
         LONG_QCOW2,
         COMPRESSED,
-        /// Compressed, of version 2.
+        /// A compressed version 2 image.
         OLD_COMPRESSED,
         ZSTD;
 
@@ -38,7 +38,7 @@ record Recipe(String options, int size, Below below) {
         }
     }
 
-    /// An image on its own.
+    /// Returns a recipe for an image without a backing file.
     static Recipe of(String options, int size) {
         return new Recipe(options, size, Below.NOTHING);
     }
@@ -47,7 +47,7 @@ record Recipe(String options, int size, Below below) {
         return new Recipe(options, size, backing);
     }
 
-    /// An image with any of the format's features.
+    /// Returns a recipe with a random combination of qcow2 features.
     static Recipe random(Random random) {
         boolean old = random.nextInt(6) == 0;
         boolean extended = !old && random.nextInt(4) == 0;
@@ -86,37 +86,38 @@ record Recipe(String options, int size, Below below) {
         return options.contains("data_file_raw");
     }
 
-    /// Whether its data file is a raw image too, where we leave the mappings as they are.
+    /// Whether the external data file is also a valid raw image. Lockstep leaves the mappings of such an
+    /// image unchanged.
     boolean rawData() {
         return options.contains("data_file_raw=on");
     }
 
-    /// Version 2 has no zero clusters.
+    /// Whether the image is version 2, which has no zero clusters.
     boolean old() {
         return options.contains("compat=0.10");
     }
 
-    /// Whether qemu's map looks through allocated clusters into the file below them.
+    /// Whether `qemu-img map` queries the underlying file for the status of allocated clusters.
     boolean mapLooksThrough() {
         return options.contains("preallocation=metadata") || external();
     }
 
-    /// Where the data file of an image lies, if it has one.
+    /// Returns the path of the image's external data file, if it has one.
     static Path dataFile(Path image) {
         return image.resolveSibling(image.getFileName() + ".data");
     }
 
-    /// Where what lies under an image is, which other images share.
+    /// Returns the path of the backing file, which is shared with other images.
     Path backingFile(Path image) {
         return image.resolveSibling("%s-%d.base".formatted(below, size));
     }
 
-    /// The image under this one, as a recipe of its own.
+    /// Returns the recipe of the backing image.
     Recipe backing() {
         return Recipe.of("", Math.toIntExact(belowBytes()));
     }
 
-    /// Makes the image, and what lies under it unless an earlier one has it already.
+    /// Creates the image, and its backing file unless that already exists.
     void create(Path image) throws IOException, InterruptedException {
         List<String> command = new ArrayList<>(List.of("qemu-img", "create", "-q", "-f", "qcow2", "-o"));
         command.add(external() ? options + ",data_file=" + dataFile(image) : options);
@@ -164,7 +165,7 @@ record Recipe(String options, int size, Below below) {
         };
     }
 
-    /// What lies under the image: noise, text that can be compressed, and zeroes.
+    /// Returns the contents of the backing image: random data, compressible text and zeroes.
     byte[] backingContents() {
         Random random = new Random(size);
         byte[] contents = new byte[Math.toIntExact(belowBytes())];
@@ -181,12 +182,12 @@ record Recipe(String options, int size, Below below) {
         return contents;
     }
 
-    /// What a guest finds in the fresh image.
+    /// Returns the guest-visible contents of the newly created image.
     byte[] contents() {
         return below == Below.NOTHING ? new byte[size] : Arrays.copyOf(backingContents(), size);
     }
 
-    /// Some of that, and zeroes beyond.
+    /// Returns a range of the initial contents, padded with zeroes beyond the end.
     byte[] contents(int offset, int length) {
         return Arrays.copyOfRange(Arrays.copyOf(contents(), offset + length), offset, offset + length);
     }

@@ -15,7 +15,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// The refcount table runs over and moves, several times where clusters are small and counts wide.
+/// Tests growth of the refcount table. With small clusters and wide refcounts, it overflows and moves several times.
 @NeedsPeers
 class RefcountGrowthTest {
     private static final int PIECE = 64 << 10;
@@ -26,7 +26,7 @@ class RefcountGrowthTest {
 
     @ParameterizedTest
     @ValueSource(strings = {"16", "32", "64", "64,lazy_refcounts=on"})
-    void images_stay_right_while_their_refcount_table_moves(String bits) throws Exception {
+    void images_stay_consistent_while_their_refcount_table_moves(String bits) throws Exception {
         Random random = new Random(Seeds.next("RefcountGrowthTest"));
         for (int turn = 0; turn < 4; turn++) {
             String image = folder.resolve("disk.qcow2").toString();

@@ -39,7 +39,7 @@ class ResizeTest {
     private static final int SIZE = 128 << 10;
     private static final int SIZE_MAX = 1 << 20;
 
-    /// In an entry of the snapshot table: the bytes of the machine's state, and those of the disk.
+    /// The offset of the VM state size and the disk size in a snapshot table entry.
     private static final int SNAPSHOT_EXTRA = 40;
 
     private static final List<String> OPTIONS = List.of(
@@ -63,7 +63,7 @@ class ResizeTest {
     }
 
     @Test
-    void what_is_kept_stays_and_what_is_new_is_zero_also_over_a_backing_file() throws Exception {
+    void resize_preserves_data_and_zeroes_the_new_range_even_over_a_backing_file() throws Exception {
         Random random = new Random(Seeds.next("resizing"));
         byte[] below = new byte[SIZE_MAX / 2];
         random.nextBytes(below);
@@ -96,7 +96,7 @@ class ResizeTest {
     }
 
     @Test
-    void a_length_that_is_not_possible_is_refused() throws Exception {
+    void an_invalid_size_is_rejected() throws Exception {
         RecordingDevice file = new RecordingDevice(create("cluster_size=512", SIZE));
         try (Qcow2Device device = open(file, null)) {
             assertKind(Kind.INVALID, () -> device.resize(1000));
@@ -106,7 +106,7 @@ class ResizeTest {
     }
 
     @Test
-    void the_state_of_a_machine_that_a_snapshot_brought_back_is_not_on_the_disk() throws Exception {
+    void vm_state_restored_with_a_snapshot_is_not_visible_on_the_disk() throws Exception {
         byte[] state = new byte[70_000];
         Arrays.fill(state, (byte) 0x55);
         for (String options : OPTIONS) {
@@ -116,7 +116,7 @@ class ResizeTest {
             for (int first : new int[] {SIZE, SIZE / 2 + 512}) {
                 RecordingDevice file = new RecordingDevice(create(options, SIZE));
                 Header header = Qcow2Device.header(new Gate(file));
-                // As QEMU does, behind what the last L2 table of the disk covers.
+                // As in QEMU, the VM state follows the range that the disk's last L2 table covers.
                 long behind =
                         header.geometry().l1Entries(SIZE) * header.geometry().l2Coverage();
                 try (Qcow2Device device = open(file, null)) {
@@ -160,7 +160,7 @@ class ResizeTest {
         }
     }
 
-    /// Makes the snapshot of a longer disk one of a disk of [#SIZE] bytes and of a machine's state.
+    /// Turns the snapshot of a larger disk into a snapshot of a disk of [#SIZE] bytes plus VM state.
     private static void sayThatTheRestIsState(RecordingDevice file, int stateBytes) throws BlockException {
         long entry = Qcow2Device.header(new Gate(file)).snapshotsOffset();
         ByteBuffer extra =
@@ -173,7 +173,7 @@ class ResizeTest {
     }
 
     @Test
-    void a_crash_leaves_one_length_or_the_other() throws Exception {
+    void a_crash_leaves_the_old_or_the_new_size() throws Exception {
         Random random = new Random(Seeds.next("crashes while resizing"));
         for (String options : OPTIONS) {
             for (int length : new int[] {SIZE / 4 + 512, SIZE_MAX}) {

@@ -54,7 +54,7 @@ class SnapshotsTest {
     @TempDir(factory = Folder.class)
     private Path folder;
 
-    /// What somebody does with a device.
+    /// An action on a device.
     @FunctionalInterface
     private interface Work {
         void run(Qcow2Device device) throws Exception;
@@ -78,7 +78,7 @@ class SnapshotsTest {
         return image;
     }
 
-    /// What the disk and its snapshots hold.
+    /// The expected contents of the disk and its snapshots.
     private static final class Model {
         byte[] disk = new byte[SIZE];
         final Map<String, byte[]> snapshots = new HashMap<>();
@@ -117,7 +117,7 @@ class SnapshotsTest {
     }
 
     @Test
-    void snapshots_hold_what_the_disk_held_and_qemu_agrees() throws Exception {
+    void snapshots_preserve_the_disk_contents_and_qemu_agrees() throws Exception {
         Random random = new Random(Seeds.next("snapshots"));
         for (String options : OPTIONS) {
             Path image = create(options);
@@ -167,7 +167,7 @@ class SnapshotsTest {
                 model.snapshots.remove(name);
             }
         }
-        // The tables in memory are as they should be, too.
+        // This also verifies the tables in memory.
         change(device, model, random);
         assertArrayEquals(model.disk, DiskModel.read(new Gate(device), 0, model.disk.length));
     }
@@ -192,7 +192,7 @@ class SnapshotsTest {
     }
 
     @Test
-    void an_id_is_looked_for_before_a_name_but_not_at_all_to_delete() throws Exception {
+    void apply_matches_an_id_before_a_name_and_delete_matches_only_names() throws Exception {
         Path image = create("cluster_size=4096");
         with(image, device -> {
             assertEquals("1", device.createSnapshot("2", NOW).id());
@@ -209,7 +209,7 @@ class SnapshotsTest {
     }
 
     @Test
-    void a_refcount_that_is_too_narrow_is_an_error_and_changes_nothing() throws Exception {
+    void a_refcount_overflow_fails_and_changes_nothing() throws Exception {
         Path image = create("cluster_size=4096,refcount_bits=1");
         byte[] bytes = new byte[20_000];
         new Random(1).nextBytes(bytes);
@@ -224,7 +224,7 @@ class SnapshotsTest {
     }
 
     @Test
-    void the_length_of_the_disk_comes_back_with_the_snapshot() throws Exception {
+    void applying_a_snapshot_restores_the_disk_size() throws Exception {
         Path image = create("cluster_size=4096");
         with(image, device -> {
             Gate gate = new Gate(device);
@@ -244,7 +244,7 @@ class SnapshotsTest {
     }
 
     @Test
-    void a_crash_leaves_the_disk_as_it_was_or_as_it_was_to_be() throws Exception {
+    void a_crash_leaves_the_disk_in_its_old_or_new_state() throws Exception {
         Random random = new Random(Seeds.next("crashes around snapshots"));
         for (String options : OPTIONS.subList(0, 5)) {
             for (int operation = 0; operation < 3; operation++) {

@@ -21,7 +21,7 @@ import java.util.Random;
 import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.Test;
 
-/// Images that somebody made to do harm, or that a disk has damaged.
+/// Tests malicious and corrupted QED images.
 class HostileQedTest {
     private static final Shape SHAPE = new Shape(4096, 2, 4 << 20, 0);
     private static final int L1 = 4096;
@@ -29,12 +29,12 @@ class HostileQedTest {
     private static final int DATA = L2 + 8192;
     private static final int IMAGES = 600;
 
-    /// An image with four clusters of data, closed.
+    /// Returns a cleanly closed image with four data clusters.
     private static byte[] image() throws BlockException {
         RecordingDevice file = new RecordingDevice(SHAPE.made());
         QedDevice device = QedDevice.open(new Gate(file), null, false);
         Gate gate = new Gate(device);
-        // The L2 table comes first in the file if its first entry is a zero cluster's.
+        // The L2 table comes first in the file if its first entry is a zero cluster.
         gate.write(0, ByteBuffer.wrap(new byte[] {1}), WriteFlag.NONE);
         gate.write(4096, ByteBuffer.wrap(new byte[3 * 4096 - 1]), WriteFlag.NONE);
         device.close();
@@ -68,7 +68,7 @@ class HostileQedTest {
     }
 
     @Test
-    void every_field_of_the_header_is_checked_and_named() throws Exception {
+    void every_header_field_is_validated_and_named_in_the_error() throws Exception {
         assertRefused("magic", 0, 4, 1);
         for (long size : new long[] {0, 2048, 4097, 1L << 27, -1, 1L << 31}) {
             assertRefused("cluster_size", 4, 4, size);
@@ -97,7 +97,7 @@ class HostileQedTest {
     }
 
     @Test
-    void entries_that_lead_astray_are_refused_and_repaired() throws Exception {
+    void entries_with_invalid_offsets_are_rejected_and_repaired() throws Exception {
         List<Long> wrong = List.of(4096L, 8192L, 2L, 4097L, 1L << 40, -4096L, Long.MIN_VALUE, -1L);
         byte[] fresh = image();
         int l2 = (int) ByteBuffer.wrap(fresh).order(ByteOrder.LITTLE_ENDIAN).getLong(L1);
@@ -120,7 +120,7 @@ class HostileQedTest {
     }
 
     @Test
-    void a_cluster_that_is_used_twice_is_told_and_left() throws Exception {
+    void a_cluster_referenced_twice_is_reported_but_not_repaired() throws Exception {
         byte[] image = image();
         ByteBuffer bytes = ByteBuffer.wrap(image).order(ByteOrder.LITTLE_ENDIAN);
         int l2 = (int) bytes.getLong(L1);
@@ -137,7 +137,7 @@ class HostileQedTest {
     }
 
     @Test
-    void leaks_at_the_end_are_given_back() throws Exception {
+    void leaked_clusters_at_the_end_of_the_file_are_reclaimed() throws Exception {
         byte[] image = image();
         byte[] longer = Arrays.copyOf(image, image.length + 5 * 4096);
         Gate gate = new Gate(new RecordingDevice(longer));
@@ -149,7 +149,7 @@ class HostileQedTest {
     }
 
     @Test
-    void random_damage_is_met_with_sentences() throws Exception {
+    void random_corruption_causes_only_clean_errors() throws Exception {
         Random random = new Random(Seeds.next("HostileQedTest"));
         byte[] sound = image();
         int opened = 0;

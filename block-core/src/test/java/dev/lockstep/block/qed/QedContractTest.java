@@ -23,8 +23,8 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Nested;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The contract for images whose disk may lose power. Each is checked by ours while it is open, and
-/// by qemu-img when it is closed.
+/// Runs the block device contract, including power loss, on QED images. Lockstep checks each image while it
+/// is open, and qemu-img checks it after it is closed.
 @NeedsPeers
 class QedContractTest {
     abstract static class Image extends BlockDeviceContract {

@@ -28,13 +28,13 @@ import java.util.function.IntPredicate;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Whatever a power cut leaves of the sectors written since the last sync, the image opens, holds
-/// what was flushed, and has nothing worse than clusters that nobody uses.
+/// Tests the crash consistency of QED images. Whichever unsynced sectors survive a power failure, the image
+/// must open, hold all flushed data and at worst have leaked clusters.
 @NeedsPeers
 class QedCrashTest {
 
     private static final int STATES_MAX = 40;
-    private static final int PEER_EVERY = 60;
+    private static final int QEMU_EVERY = 60;
     private static final int WRITERS = 3;
     private static final int STRIPE_BYTES = 3 * RecordingDevice.SECTOR_BYTES;
 
@@ -42,7 +42,7 @@ class QedCrashTest {
             new Shape(4096, 2, 400_896, 0),
             new Shape(4096, 2, 400_896, 400_896),
             new Shape(65536, 2, 700_416, 300_032),
-            // More than an L2 table's worth: 1024 clusters.
+            // Larger than the 1024 clusters that one L2 table maps.
             new Shape(4096, 2, (4 << 20) + (64 << 10), 0));
 
     @TempDir(factory = Folder.class)
@@ -51,7 +51,7 @@ class QedCrashTest {
     private long judged;
 
     @Test
-    void no_crash_loses_what_was_flushed_or_damages_the_image() throws Exception {
+    void no_crash_loses_flushed_data_or_corrupts_the_image() throws Exception {
         Random seeds = new Random(Seeds.next("QedCrashTest"));
         IntPredicate more = Rounds.atLeast(SHAPES.size());
         int histories = 0;
@@ -83,7 +83,7 @@ class QedCrashTest {
         new CrashStates(disk).judgeEach(random, STATES_MAX, state -> judge(shape, state, guest));
     }
 
-    /// Each writer keeps to stripes of its own, so that they share clusters but no sectors.
+    /// Each writer uses its own stripes, so writers share clusters but not sectors.
     private static void write(
             Shape shape, Gate gate, GuestHistory guest, RecordingDevice clock, Random random, int writer)
             throws BlockException {
@@ -122,7 +122,7 @@ class QedCrashTest {
         QedDevice device = QedDevice.open(file, shape.below(), false);
         guest.checkCrashed(state.instant(), DiskModel.read(device, 0, shape.size()));
         device.close();
-        if (judged++ % PEER_EVERY == 0) {
+        if (judged++ % QEMU_EVERY == 0) {
             Path image = folder.resolve("image.qed");
             Files.write(image, state.contents());
             Files.write(folder.resolve("base.raw"), shape.backing());

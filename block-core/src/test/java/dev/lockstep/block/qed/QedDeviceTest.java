@@ -33,7 +33,7 @@ import java.util.Random;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// What a QED image does beyond what every device does.
+/// Tests QED-specific behaviour that the block device contract does not cover.
 class QedDeviceTest {
     private static final int AUTOCLEAR = 32;
     private static final Shape SHAPE = new Shape(4096, 2, 1 << 20, 300_032);
@@ -64,7 +64,7 @@ class QedDeviceTest {
     }
 
     @Test
-    void the_check_is_needed_from_the_first_new_cluster_to_the_closing() throws Exception {
+    void the_need_check_flag_is_set_from_the_first_allocation_until_close() throws Exception {
         QedDevice device = open();
         device.read(0, ByteBuffer.allocate(4096));
         assertFalse(needsCheck());
@@ -79,7 +79,7 @@ class QedDeviceTest {
     }
 
     @Test
-    void what_was_written_to_clusters_that_an_image_had_is_durable_when_it_is_closed() throws Exception {
+    void writes_to_allocated_clusters_are_durable_after_close() throws Exception {
         for (int value = 1; value <= 2; value++) {
             QedDevice device = open();
             device.write(8192, bytes(4096, value), WriteFlag.NONE);
@@ -90,11 +90,11 @@ class QedDeviceTest {
     }
 
     @Test
-    void an_image_that_needs_a_check_can_be_read_as_it_is_and_is_checked_for_writing() throws Exception {
+    void an_image_that_needs_a_check_is_readable_unchanged_and_is_checked_when_opened_for_writing() throws Exception {
         QedDevice device = open();
         device.write(8192, bytes(4096, 7), WriteFlag.NONE);
         device.flush();
-        // Not closed: as if the process had ended here.
+        // The device is left open to simulate a process crash.
         QedDevice reader = QedDevice.open(Gate.readOnly(disk), SHAPE.below(), true);
         assertEquals(7, DiskModel.read(reader, 8192, 1)[0]);
         reader.close();
@@ -104,7 +104,7 @@ class QedDeviceTest {
     }
 
     @Test
-    void bits_that_nobody_knows_are_cleared_by_the_first_change() throws Exception {
+    void unknown_autoclear_bits_are_cleared_by_the_first_write() throws Exception {
         ByteBuffer unknown = ByteBuffer.allocate(8).order(ByteOrder.LITTLE_ENDIAN);
         file.write(AUTOCLEAR, unknown.putLong(0, 5), WriteFlag.NONE);
         QedDevice device = open();
@@ -115,7 +115,7 @@ class QedDeviceTest {
     }
 
     @Test
-    void what_it_grows_by_reads_as_zeroes_whatever_lies_below() throws Exception {
+    void a_grown_range_reads_as_zeroes_regardless_of_the_backing_file() throws Exception {
         Shape small = new Shape(4096, 2, 100_352, 300_032);
         RecordingDevice grown = new RecordingDevice(small.made());
         QedDevice device = QedDevice.open(new Gate(grown), small.below(), false);
@@ -138,13 +138,13 @@ class QedDeviceTest {
     }
 
     @Test
-    void places_that_were_given_in_order_lie_in_order() throws Exception {
+    void clusters_allocated_in_order_are_stored_in_order() throws Exception {
         QedDevice device = open();
         Gate gate = new Gate(device);
         assertFalse(gate.place(0, 4096), "something is below");
         long start = 400 << 10;
         byte[] before = DiskModel.read(gate, 0, SHAPE.size());
-        // The table that maps them comes behind the first.
+        // The table that maps these clusters follows the first of them.
         assertTrue(gate.place(start - 4096, 4096));
         assertTrue(gate.place(start, 64 << 10));
         assertTrue(gate.place(start + (64 << 10), 64 << 10));
@@ -159,7 +159,7 @@ class QedDeviceTest {
     }
 
     @Test
-    void another_backing_file_is_recorded_wherever_the_old_name_is() throws Exception {
+    void a_new_backing_file_is_recorded_wherever_the_old_name_is_stored() throws Exception {
         String name = "x".repeat(1023);
         for (String each : new String[] {name, "short", name.replace('x', 'y'), "base.raw"}) {
             QedDevice device = open();
@@ -179,7 +179,7 @@ class QedDeviceTest {
     }
 
     @Test
-    void an_empty_image_shows_what_lies_below_and_gives_its_space_back() throws Exception {
+    void an_emptied_image_exposes_its_backing_file_and_releases_its_space() throws Exception {
         QedDevice device = open();
         device.write(100, bytes(500_000, 7), WriteFlag.NONE);
         device.flush();
@@ -196,10 +196,10 @@ class QedDeviceTest {
 
     @Test
     @NeedsPeers
-    void a_large_sparse_image_opens_and_is_checked_at_once() throws Exception {
+    void a_large_sparse_image_is_opened_and_checked_quickly() throws Exception {
         Path image = folder.resolve("large.qed");
         Host.run("qemu-img", "create", "-q", "-f", "qed", image.toString(), "60T");
-        // Of this thread alone: the machine may be busy.
+        // Measure only this thread's CPU time, because the machine may be busy.
         ThreadMXBean clock = ManagementFactory.getThreadMXBean();
         long began = clock.getCurrentThreadCpuTime();
         try (FileDevice lower = FileDevice.open(FileOptions.of(image))) {

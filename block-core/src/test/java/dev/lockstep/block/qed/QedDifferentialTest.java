@@ -25,23 +25,24 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The same operations by ours and by qemu-io, on images that either made.
+/// Applies the same operations with Lockstep and with qemu-io to QED images created by either, and compares
+/// the results.
 @NeedsPeers
 class QedDifferentialTest {
 
     @TempDir(factory = Folder.class)
     private Path folder;
 
-    /// Something that both can do.
+    /// An operation that both Lockstep and qemu-io can apply.
     ///
-    /// @param value what every byte becomes; 0 is written as zeroes
+    /// @param value the fill byte; 0 means a write-zeroes request
     private record Operation(long offset, int length, int value) {
         static Operation random(Random random, Shape shape) {
             int grain = List.of(1, 512, shape.clusterSize()).get(random.nextInt(3));
             int offset = random.nextInt(shape.size()) / grain * grain;
             int length = 1 + random.nextInt(Math.min(300_000, 4 * shape.clusterSize()));
             length = Math.min(shape.size() - offset, (length + grain - 1) / grain * grain);
-            // QEMU 7.2 fills what is around a write into a zero cluster from the backing file.
+            // On a partial write to a zero cluster, QEMU 7.2 fills the rest from the backing file.
             boolean zero = shape.backingBytes() == 0 && random.nextInt(3) == 0;
             int value = zero ? 0 : 1 + random.nextInt(255);
             return new Operation(offset, length, value);
@@ -64,7 +65,7 @@ class QedDifferentialTest {
     }
 
     @Test
-    void random_operations_on_random_images_end_as_with_qemu_io() throws Exception {
+    void random_operations_on_random_images_match_qemu_io() throws Exception {
         Random seeds = new Random(Seeds.next("QedDifferentialTest"));
         IntPredicate more = Rounds.atLeast(10);
         int rounds = 0;
@@ -93,7 +94,7 @@ class QedDifferentialTest {
         applyOurs(shape, ours, operations.subList(0, half));
         applyTheirs(theirs, operations.subList(0, half));
         judge(shape, ours, theirs);
-        // Each goes on with what the other has written.
+        // Each implementation continues on the image that the other wrote.
         applyOurs(shape, theirs, operations.subList(half, operations.size()));
         applyTheirs(ours, operations.subList(half, operations.size()));
         judge(shape, theirs, ours);

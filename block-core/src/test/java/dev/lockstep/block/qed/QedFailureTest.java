@@ -21,12 +21,12 @@ import java.util.Random;
 import java.util.Set;
 import org.junit.jupiter.api.Test;
 
-/// A file below an image that fails now and then, or is full.
+/// Tests QED images whose underlying file fails intermittently or runs out of space.
 class QedFailureTest {
     private static final int ROUNDS = 30;
     private static final int STEPS = 40;
 
-    /// Fails one request in a few, before it has any effect.
+    /// A filter that fails some requests before they have any effect.
     private static final class Unreliable extends ResizableFilter {
         private final Random random;
         private boolean failing = true;
@@ -61,7 +61,7 @@ class QedFailureTest {
         }
     }
 
-    /// Something that may have to be tried again.
+    /// An operation that may need to be retried.
     private interface Attempt {
         void run() throws BlockException;
     }
@@ -78,7 +78,7 @@ class QedFailureTest {
     }
 
     @Test
-    void what_succeeds_at_last_is_there_and_the_image_is_sound() throws Exception {
+    void retried_writes_are_stored_and_the_image_stays_consistent() throws Exception {
         Random random = new Random(Seeds.next("QedFailureTest"));
         Shape shape = new Shape(4096, 2, 1 << 20, 500_224);
         int failures = 0;
@@ -121,9 +121,9 @@ class QedFailureTest {
         assertTrue(failures > ROUNDS * STEPS / 4, "hardly anything failed");
     }
 
-    /// A recorded disk has at most 12 MiB.
+    /// A recording device holds at most 12 MiB.
     @Test
-    void a_full_disk_is_said_to_be_full_and_loses_nothing() throws Exception {
+    void a_full_disk_reports_no_space_and_loses_no_data() throws Exception {
         Shape shape = new Shape(65536, 2, 32 << 20, 0);
         RecordingDevice disk = new RecordingDevice(shape.made());
         QedDevice device = QedDevice.open(new Gate(disk), null, false);

@@ -11,10 +11,10 @@ import java.util.Arrays;
 import java.util.Random;
 import org.jspecify.annotations.Nullable;
 
-/// What an image of a test is like.
+/// The parameters of a QED test image.
 ///
-/// @param size what the guest sees, in bytes
-/// @param backingBytes the length of the raw image below it, or 0 for none
+/// @param size the virtual size in bytes
+/// @param backingBytes the size of the raw backing file, or 0 for none
 record Shape(int clusterSize, int tableSize, int size, int backingBytes) {
     static Shape random(Random random) {
         int clusterSize = 4096 << (random.nextInt(8) == 0 ? 8 : random.nextInt(5));
@@ -30,7 +30,7 @@ record Shape(int clusterSize, int tableSize, int size, int backingBytes) {
         return new Shape(clusterSize, tableSize, size, backing);
     }
 
-    /// What lies under the image: noise and zeroes.
+    /// Returns the contents of the backing file: random data and zeroes.
     byte[] backing() {
         Random random = new Random(backingBytes);
         byte[] contents = new byte[backingBytes];
@@ -43,12 +43,12 @@ record Shape(int clusterSize, int tableSize, int size, int backingBytes) {
         return contents;
     }
 
-    /// What a guest finds in the fresh image.
+    /// Returns the guest-visible contents of the newly created image.
     byte[] contents() {
         return Arrays.copyOf(backing(), size);
     }
 
-    /// The image as ours makes it, over a raw file that is not there.
+    /// Returns the image as Lockstep creates it. The raw backing file that it names does not exist.
     byte[] made() throws BlockException {
         RecordingDevice file = new RecordingDevice(new byte[0]);
         String below = backingBytes == 0 ? null : "base.raw";
@@ -56,13 +56,13 @@ record Shape(int clusterSize, int tableSize, int size, int backingBytes) {
         return file.contents();
     }
 
-    /// The gate to what lies below, or null.
+    /// Returns a gate to the backing image, or null if there is none.
     @Nullable
     Gate below() {
         return backingBytes == 0 ? null : Gate.readOnly(new RecordingDevice(backing()));
     }
 
-    /// Has qemu-img make it.
+    /// Creates the image with qemu-img.
     void create(Path image) throws IOException, InterruptedException {
         String options = "cluster_size=%d,table_size=%d".formatted(clusterSize, tableSize);
         if (backingBytes > 0) {

@@ -1,4 +1,4 @@
-/// Tests of QED images, beside qemu-img and qemu-io.
+/// Tests of QED images, including comparisons with qemu-img and qemu-io.
 @NullMarked
 package dev.lockstep.block.qed;
 

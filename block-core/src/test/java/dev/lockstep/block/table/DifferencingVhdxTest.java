@@ -19,8 +19,8 @@ import java.util.Arrays;
 import java.util.HexFormat;
 import org.junit.jupiter.api.Test;
 
-/// A VHDX whose sectors are its own or its parent's. No tool at hand makes one, so that a dynamic
-/// one becomes it, byte by byte.
+/// Tests differencing VHDX images, in which each sector comes from either the image or its parent. No
+/// available tool creates one, so the test patches a dynamic image.
 class DifferencingVhdxTest {
     private static final int BLOCK = 1 << 20;
     private static final int SIZE = 5 * BLOCK;
@@ -39,8 +39,8 @@ class DifferencingVhdxTest {
     private static final Made MADE =
             new Made("vhdx", "block_size=" + BLOCK, Gate.readOnly(new RecordingDevice(parent())));
 
-    /// Of the first block, the sectors 2 to 7 and 9 are the disk's own. It has all of the second
-    /// one, and the third one is empty.
+    /// Builds a differencing image. In the first block, sectors 2 to 7 and 9 are present. The second block is
+    /// fully present, and the third is empty.
     private static byte[] image() throws BlockException {
         RecordingDevice file = new RecordingDevice(MADE.create(SIZE));
         Image dynamic = MADE.open(new Gate(file), false);
@@ -70,7 +70,7 @@ class DifferencingVhdxTest {
     }
 
     @Test
-    void each_sector_is_read_from_whose_it_is() throws BlockException {
+    void each_sector_is_read_from_the_image_or_its_parent_as_the_bitmap_specifies() throws BlockException {
         byte[] expected = parent();
         Arrays.fill(expected, 2 * 512, 8 * 512, (byte) 7);
         Arrays.fill(expected, 9 * 512, 10 * 512, (byte) 7);
@@ -86,7 +86,7 @@ class DifferencingVhdxTest {
     }
 
     @Test
-    void bits_that_are_nowhere_are_missed() throws BlockException {
+    void an_invalid_sector_bitmap_entry_is_reported_as_corruption() throws BlockException {
         byte[] bytes = image();
         Arrays.fill(bytes, TABLE + GROUP * Long.BYTES, TABLE + (GROUP + 1) * Long.BYTES, (byte) -1);
         Image image = MADE.open(new Gate(new RecordingDevice(bytes)), true);

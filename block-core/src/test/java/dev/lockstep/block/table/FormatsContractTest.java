@@ -26,7 +26,8 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Nested;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The contract for images whose disk may lose power. Each is read by qemu-img when it is closed.
+/// Runs the block device contract, including power loss, on the table-based formats. qemu-img reads each
+/// image after it is closed.
 @NeedsPeers
 class FormatsContractTest {
     abstract static class OfFormat extends BlockDeviceContract {

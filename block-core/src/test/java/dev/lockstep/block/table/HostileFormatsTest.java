@@ -20,11 +20,11 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Images that lie, in any field: each is refused with one sentence, or works as far as it can.
+/// Tests images with arbitrary corrupted fields. Each must be rejected with a one-line error or work as far as it can.
 class HostileFormatsTest {
     private static final int SIZE = 3 << 20;
     private static final int IMAGES = 400;
-    private static final byte[] ODD = {0, 1, 2, 0x7f, (byte) 0x80, (byte) 0xfe, (byte) 0xff};
+    private static final byte[] EDGE_BYTES = {0, 1, 2, 0x7f, (byte) 0x80, (byte) 0xfe, (byte) 0xff};
 
     @ParameterizedTest
     @CsvSource({
@@ -38,7 +38,7 @@ class HostileFormatsTest {
         "qcow, ''"
     })
     @Slow
-    void no_change_of_a_field_does_harm(String format, String settings) throws Exception {
+    void corrupting_any_field_is_handled_safely(String format, String settings) throws Exception {
         long seed = Seeds.next("HostileFormatsTest");
         Random random = new Random(seed);
         Made made = new Made(format, settings, null);
@@ -52,17 +52,17 @@ class HostileFormatsTest {
             byte[] changed = whole.clone();
             int place = interesting(whole, random);
             for (int length = 1 << random.nextInt(4); length > 0; length--) {
-                changed[Math.min(place++, changed.length - 1)] = ODD[random.nextInt(ODD.length)];
+                changed[Math.min(place++, changed.length - 1)] = EDGE_BYTES[random.nextInt(EDGE_BYTES.length)];
             }
             refused += use(made, changed, random.nextBoolean()) ? 0 : 1;
         }
         assertTrue(refused > 0, "seed %d: nothing was refused".formatted(seed));
     }
 
-    /// Otherwise a short file could have a long table, which is looked through.
+    /// Otherwise a short file could declare a huge table, which would then be scanned.
     @ParameterizedTest
     @ValueSource(strings = {"vdi", "vpc", "vhdx", "vmdk", "parallels", "qcow"})
-    void a_file_that_ends_before_its_table_does_is_refused(String format) throws Exception {
+    void a_file_truncated_within_its_table_is_rejected(String format) throws Exception {
         Made made = new Made(format, "", null);
         byte[] start = Arrays.copyOf(made.create(8L << 30), 2048);
         BlockException refused =
@@ -70,7 +70,7 @@ class HostileFormatsTest {
         assertEquals(Kind.CORRUPT, refused.kind());
     }
 
-    /// A place near a byte that is not 0, where fields are.
+    /// Returns an offset near a non-zero byte, which is likely to be in a field.
     private static int interesting(byte[] image, Random random) {
         for (int tries = 0; tries < 100_000; tries++) {
             int place = random.nextInt(image.length);
@@ -81,7 +81,9 @@ class HostileFormatsTest {
         return random.nextInt(512);
     }
 
-    /// @return whether all went well
+    /// Opens and uses the image.
+    ///
+    /// @return whether every operation succeeded
     private static boolean use(Made made, byte[] contents, boolean readOnly) {
         try {
             Image image = made.open(new Gate(new RecordingDevice(contents)), readOnly);

@@ -16,16 +16,16 @@ import java.util.Map;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 
-/// Images in memory, of any format.
+/// Creates and opens in-memory images of any format.
 ///
-/// @param settings as after `-o`
-/// @param below what lies below the image, or null
+/// @param settings creation options, as passed to `-o`
+/// @param below the backing image, or null
 record Made(String format, String settings, @Nullable Gate below) {
     DiskFormat driver() {
         return Objects.requireNonNull(Formats.find(format));
     }
 
-    /// A fresh image.
+    /// Returns the bytes of a newly created image.
     byte[] create(long bytes) throws BlockException {
         Map<String, String> values = new HashMap<>();
         driver().settings().stream()

@@ -18,14 +18,14 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// What a guest wrote stays, whatever happens to the tables beside it.
+/// Tests that metadata updates in table-based formats preserve the guest's data.
 class TableDeviceTest {
     private static final int TABLE_COVERS = 2 << 20;
 
-    /// Above another image, a cluster of qcow has 512 bytes, so that one page of the file has the
-    /// end of a table, a cluster, and the beginning of the next table.
+    /// A qcow image with a backing file has 512-byte clusters, so one page of the file can hold the end of a
+    /// table, a data cluster and the start of the next table.
     @Test
-    void a_cluster_between_two_tables_is_not_written_with_them() throws Exception {
+    void writing_two_tables_does_not_overwrite_the_cluster_between_them() throws Exception {
         Gate below = Gate.readOnly(new RecordingDevice(new byte[4 * TABLE_COVERS]));
         Made made = new Made("qcow", "backing_file=base", below);
         Image image = made.open(new Gate(new RecordingDevice(made.create(4 * TABLE_COVERS))), false);
@@ -40,9 +40,9 @@ class TableDeviceTest {
         image.device().close();
     }
 
-    /// Its entries cannot say that a grain reads as zeroes.
+    /// The table entries of this image cannot mark a grain as zero.
     @Test
-    void zeroes_at_the_end_of_a_disk_leave_the_rest_of_its_last_block() throws Exception {
+    void zeroing_the_end_of_a_disk_preserves_the_rest_of_its_last_block() throws Exception {
         Made made = new Made("vmdk", "subformat=streamOptimized", null);
         Image image = made.open(new Gate(new RecordingDevice(made.create(100_352))), false);
         Gate disk = new Gate(image.device());
@@ -55,9 +55,9 @@ class TableDeviceTest {
         image.device().close();
     }
 
-    /// Whoever is above a VMDK sees by its number that it changed.
+    /// An overlay detects a change to its parent VMDK by the parent's content ID (CID).
     @Test
-    void an_image_says_that_it_changed_when_blocks_are_written_to_that_it_had() throws Exception {
+    void overwriting_allocated_blocks_marks_the_image_as_changed() throws Exception {
         Made made = new Made("vmdk", "", null);
         RecordingDevice file = new RecordingDevice(made.create(1 << 20));
         Object before = writeSector(made, file, 1);
@@ -67,7 +67,7 @@ class TableDeviceTest {
 
     @ParameterizedTest
     @ValueSource(strings = {"vdi", "vpc", "vhdx", "vmdk", "parallels", "qcow"})
-    void what_was_written_to_blocks_that_an_image_had_is_durable_when_it_is_closed(String format) throws Exception {
+    void writes_to_allocated_blocks_are_durable_after_close(String format) throws Exception {
         Made made = new Made(format, "", null);
         RecordingDevice file = new RecordingDevice(made.create(1 << 20));
         writeSector(made, file, 1);
@@ -77,7 +77,9 @@ class TableDeviceTest {
         assertArrayEquals(file.contents(), left, "seed %d".formatted(seed));
     }
 
-    /// @return what a VMDK says of itself afterwards
+    /// Writes one sector to the image.
+    ///
+    /// @return the content ID that a VMDK reports afterwards
     private static @Nullable Object writeSector(Made made, RecordingDevice file, int value) throws Exception {
         Image image = made.open(new Gate(file), false);
         if (!image.device().writeNow(0, sector(value))) {

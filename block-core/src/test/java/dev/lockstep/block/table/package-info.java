@@ -1,4 +1,4 @@
-/// Tests of the formats that are tables, in memory and against qemu-img.
+/// Tests of the table-based image formats, in memory and against qemu-img.
 @NullMarked
 package dev.lockstep.block.table;
 

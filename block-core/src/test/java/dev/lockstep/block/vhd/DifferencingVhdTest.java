@@ -20,8 +20,8 @@ import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
 import org.junit.jupiter.api.Test;
 
-/// A disk whose sectors are its own or its parent's. No tool at hand makes one, so that a dynamic
-/// one becomes it, byte by byte.
+/// Tests differencing VHD images, in which each sector comes from either the image or its parent. No
+/// available tool creates one, so the test patches a dynamic image.
 class DifferencingVhdTest {
     private static final int SIZE = 5 << 20;
     private static final int BLOCK = 2 << 20;
@@ -29,10 +29,12 @@ class DifferencingVhdTest {
     private static final int CHECKSUM = 64;
     private static final int LOCATOR = 512 + 576;
 
-    /// Where a path of the parent is put: behind all else.
+    /// The offset of the parent's path, after everything else in the file.
     private static final int PATH = 3 << 20;
 
-    /// @param backing what lies below
+    /// The parts of a VHD image with a parent.
+    ///
+    /// @param backing the parent image
     private record Below(Gate file, boolean readOnly, Gate backing) implements Parts {
         @Override
         public String filename() {
@@ -57,7 +59,7 @@ class DifferencingVhdTest {
         }
     }
 
-    /// The first block has data; of its first 16 sectors, 2 to 7 and 9 are the disk's own.
+    /// Builds a differencing image whose first block has data. Of its first 16 sectors, 2 to 7 and 9 are present.
     private static byte[] image(Gate below) throws BlockException {
         RecordingDevice file = new RecordingDevice(new byte[0]);
         Chs geometry = Chs.above(SIZE, true);
@@ -84,7 +86,7 @@ class DifferencingVhdTest {
     }
 
     @Test
-    void each_sector_is_read_from_whose_it_is() throws BlockException {
+    void each_sector_is_read_from_the_image_or_its_parent_as_the_bitmap_specifies() throws BlockException {
         byte[] parent = new byte[SIZE];
         Arrays.fill(parent, (byte) 1);
         Gate below = Gate.readOnly(new RecordingDevice(parent));
@@ -105,7 +107,7 @@ class DifferencingVhdTest {
 
     /// Other programs mark only the sectors that they wrote, and read the others as zeroes.
     @Test
-    void what_is_written_into_a_block_of_another_program_counts_there() throws BlockException {
+    void a_write_to_a_block_allocated_by_another_program_updates_its_sector_bitmap() throws BlockException {
         Gate none = Gate.readOnly(new RecordingDevice(new byte[SIZE]));
         byte[] bytes = image(none);
         ByteBuffer fields = ByteBuffer.wrap(bytes);
@@ -122,7 +124,7 @@ class DifferencingVhdTest {
     }
 
     @Test
-    void a_guest_cannot_have_another_disk_opened_by_writing_an_image_to_its_own() throws Exception {
+    void an_image_header_written_by_the_guest_of_a_fixed_disk_does_not_open_a_parent() throws Exception {
         Gate other = Gate.readOnly(new RecordingDevice(new byte[SIZE]));
         byte[] fixed = Arrays.copyOf(image(other), SIZE + Footer.BYTES);
         Chs geometry = Chs.above(SIZE, true);

@@ -1,4 +1,4 @@
-/// Tests of what only VHD has.
+/// Tests of VHD-specific behaviour.
 @NullMarked
 package dev.lockstep.block.vhd;
 

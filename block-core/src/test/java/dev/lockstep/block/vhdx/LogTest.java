@@ -24,7 +24,9 @@ import org.junit.jupiter.api.Test;
 class LogTest {
     private static final int LOG_BYTES = 1 << 20;
 
-    /// @param file the image's
+    /// The parts of a VHDX image that is opened for reading.
+    ///
+    /// @param file the image file
     private record Read(Gate file) implements Parts {
         @Override
         public String filename() {
@@ -52,7 +54,7 @@ class LogTest {
         }
     }
 
-    /// As after a crash while a block was added.
+    /// Simulates a crash during the allocation of a block.
     @Test
     @SuppressWarnings("NullAway") // a VHDX has no other files
     void readers_replay_a_log_that_grows_the_file_and_ignore_a_torn_one() throws BlockException {
@@ -85,9 +87,9 @@ class LogTest {
         assertEquals(4 << 20, new VhdxFormat().open(new Read(torn)).device().size());
     }
 
-    /// Each sector says that an entry begins there which takes all of the log.
+    /// Every sector claims to start an entry that spans the whole log.
     @Test
-    void a_log_of_broken_entries_is_not_read_for_ever() throws BlockException {
+    void scanning_a_log_of_broken_entries_terminates() throws BlockException {
         int start = (int) VhdxHeader.END;
         ByteBuffer contents = ByteBuffer.allocate(start + LOG_BYTES);
         contents.order(ByteOrder.LITTLE_ENDIAN);

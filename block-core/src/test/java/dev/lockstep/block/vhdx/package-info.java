@@ -1,4 +1,4 @@
-/// Tests of what only VHDX has.
+/// Tests of VHDX-specific behaviour.
 @NullMarked
 package dev.lockstep.block.vhdx;
 

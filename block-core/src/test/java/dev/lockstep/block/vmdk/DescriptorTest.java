@@ -15,7 +15,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// A descriptor reads the same however people and programs save it.
+/// Tests that VMDK descriptors parse the same regardless of how an editor or tool saved them.
 class DescriptorTest {
     private static final String TEXT = """
         # Disk DescriptorFile
@@ -63,7 +63,7 @@ class DescriptorTest {
 
     @ParameterizedTest
     @MethodSource("saved")
-    void it_reads_the_same_however_it_is_saved(byte[] bytes) throws BlockException {
+    void a_descriptor_parses_the_same_however_it_is_saved(byte[] bytes) throws BlockException {
         assertEquals(ImageFormat.VMDK, ImageFormat.of(bytes));
         Descriptor read = Descriptor.parse("disk", bytes);
         assertEquals(
@@ -78,7 +78,7 @@ class DescriptorTest {
     }
 
     @Test
-    void an_extent_that_no_number_tells_is_refused() {
+    void an_extent_whose_size_overflows_is_rejected() {
         String long_one = TEXT.replace("4192256", "99999999999999999999");
         BlockException refused = assertThrows(
                 BlockException.class, () -> Descriptor.parse("disk", bytes(long_one, StandardCharsets.UTF_8)));

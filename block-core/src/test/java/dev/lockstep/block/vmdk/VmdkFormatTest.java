@@ -28,10 +28,12 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// What a disk of several files does beyond what each of them does.
+/// Tests VMDK disks that consist of a descriptor and separate extent files.
 class VmdkFormatTest {
-    /// @param extent the only other file
-    /// @param parent what lies below, or null
+    /// The files of a VMDK disk with a single extent.
+    ///
+    /// @param extent the extent file
+    /// @param parent the backing image, or null
     private record Disk(
             Gate file,
             boolean readOnly,
@@ -64,7 +66,7 @@ class VmdkFormatTest {
 
     @ParameterizedTest
     @ValueSource(strings = {"RDONLY 1 FLAT \"b\"", "noaccess 1 FLAT \"b\"", "RW 1 ZERO"})
-    void a_disk_is_only_read_if_a_part_of_it_is(String part) throws BlockException {
+    void a_disk_with_an_unwritable_extent_opens_only_read_only(String part) throws BlockException {
         String text = "version=1\nRW 1 FLAT \"a\"\n" + part;
         Gate file = new Gate(new RecordingDevice(text.getBytes(StandardCharsets.UTF_8)));
         byte[] sector = new byte[512];
@@ -79,7 +81,7 @@ class VmdkFormatTest {
 
     @ParameterizedTest
     @ValueSource(strings = {"0000000a", "abfec2f"})
-    void a_flat_disk_has_another_number_before_it_changes(String number) throws BlockException {
+    void a_flat_disk_gets_a_new_cid_before_its_first_write(String number) throws BlockException {
         String text = "version=1\nCID=%s\nRW 1 FLAT \"a\"\n".formatted(number);
         RecordingDevice file = new RecordingDevice(text.getBytes(StandardCharsets.UTF_8));
         Gate extent = new Gate(new RecordingDevice(new byte[512]));

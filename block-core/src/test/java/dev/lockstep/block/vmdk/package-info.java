@@ -1,4 +1,4 @@
-/// Tests of what only VMDK has.
+/// Tests of VMDK-specific behaviour.
 @NullMarked
 package dev.lockstep.block.vmdk;
 

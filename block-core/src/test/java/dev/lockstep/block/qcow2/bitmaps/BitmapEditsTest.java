@@ -38,7 +38,7 @@ import java.util.function.IntPredicate;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The same edits of bitmaps by ours and by qemu-img, on two images that were made alike.
+/// Applies the same bitmap edits with Lockstep and with qemu-img to two identical images, and compares the results.
 @NeedsPeers
 class BitmapEditsTest {
 
@@ -49,7 +49,7 @@ class BitmapEditsTest {
     private Path folder;
 
     @Test
-    void random_edits_end_as_with_qemu_img() throws Exception {
+    void random_edits_match_qemu_img() throws Exception {
         Random seeds = new Random(Seeds.next("BitmapEditsTest"));
         IntPredicate more = Rounds.atLeast(6);
         int rounds = 0;
@@ -66,13 +66,13 @@ class BitmapEditsTest {
     }
 
     @Test
-    void a_disk_grows_whose_last_cluster_has_several_bits() throws Exception {
+    void a_disk_can_grow_when_its_last_cluster_spans_several_bits() throws Exception {
         round(new Random(-2019999937663896910L), new ArrayList<>());
     }
 
-    /// Of bitmaps that recorded, a crash may leave that they are not to be believed.
+    /// A crash may leave enabled bitmaps marked inconsistent.
     @Test
-    void a_crash_leaves_the_bitmaps_before_the_edits_or_after_them() throws Exception {
+    void a_crash_leaves_the_bitmaps_in_their_old_or_new_state() throws Exception {
         Random random = new Random(Seeds.next("crashes around edits of bitmaps"));
         for (int cluster : new int[] {512, 65536}) {
             Path image = folder.resolve("crash.qcow2");
@@ -103,7 +103,7 @@ class BitmapEditsTest {
         }
     }
 
-    /// Fails one request that changes it.
+    /// A filter that fails one modifying request.
     private static final class FailingOnce extends ResizableFilter {
         private int left;
 
@@ -132,7 +132,7 @@ class BitmapEditsTest {
     }
 
     @Test
-    void no_failure_to_store_edits_leaves_a_bitmap_that_lacks_a_write() throws Exception {
+    void a_failure_to_store_edits_never_leaves_a_bitmap_that_misses_a_write() throws Exception {
         Path image = folder.resolve("failing.qcow2");
         create(image, 512, 1 << 20);
         byte[] empty = Files.readAllBytes(image);
@@ -166,7 +166,7 @@ class BitmapEditsTest {
         assertTrue(failures > 5, failures + " failures");
     }
 
-    /// The image opens, and what records and can be believed has the write.
+    /// Asserts that the image opens and that every enabled, consistent bitmap includes the write.
     private static void judge(RecordingDevice file, int request) throws BlockException {
         RecordingDevice left = new RecordingDevice(file.contents());
         try (Qcow2Device device = Qcow2Device.open(Gate.readOnly(left), null, null, Qcow2Options.DEFAULTS, true)) {
@@ -182,7 +182,7 @@ class BitmapEditsTest {
         return Qcow2Device.open(new Gate(file), null, null, Qcow2Options.DEFAULTS, false);
     }
 
-    /// Names, how many bits are set, and whether they can be believed.
+    /// Describes each bitmap: its name, the number of set bits and whether it is consistent.
     private static String bitmaps(RecordingDevice file) throws BlockException {
         HostFile host = HostFile.ofImage(new Gate(file));
         List<String> found = new ArrayList<>();
@@ -223,7 +223,7 @@ class BitmapEditsTest {
             }
             compare(ours, theirs);
         }
-        // Each goes on with what the other has written.
+        // Each implementation continues on the image that the other wrote.
         edit(random, theirs, ours, other, done);
         compare(theirs, ours);
     }
@@ -268,7 +268,7 @@ class BitmapEditsTest {
         qemuIo(theirs, "write -P 0 %d %d".formatted(offset, length));
     }
 
-    /// Several actions at once, until one of them fails.
+    /// Applies several actions at once, stopping at the first failure.
     private static void edit(Random random, Path ours, Path theirs, Path other, List<String> done) throws Exception {
         String name = NAMES.get(random.nextInt(NAMES.size()));
         boolean elsewhere = random.nextInt(3) == 0;
@@ -350,13 +350,13 @@ class BitmapEditsTest {
         assertEquals(dirty(theirs), dirty(ours));
     }
 
-    /// What qemu-img says of an image, but for the lengths of its name and file.
+    /// Returns qemu-img's description of an image, ignoring the lengths of its name and file.
     private static String facts(Path image) throws Exception {
         String info = Host.run("qemu-img", "info", "--output=json", image.toString());
         return info.replaceAll("\"(filename|actual-size)\": [^,]*,", "");
     }
 
-    /// Offset and length of each range that a bitmap marks.
+    /// Returns the offset and length of each dirty range, by bitmap name.
     private static Map<String, List<String>> dirty(Path image) throws BlockException {
         Map<String, List<String>> all = new TreeMap<>();
         try (Disk disk = Disk.open(image, true)) {
@@ -373,7 +373,7 @@ class BitmapEditsTest {
         return all;
     }
 
-    /// An image that is open.
+    /// An open image and its file.
     private record Disk(FileDevice file, Qcow2Device device) implements AutoCloseable {
         static Disk open(Path image, boolean readOnly) throws BlockException {
             FileOptions options = FileOptions.of(image);

@@ -29,7 +29,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Bitmaps that qemu-img made, kept by us, beside what QEMU makes of them.
+/// Tests Lockstep's handling of bitmaps created by qemu-img, and compares it with QEMU's.
 @NeedsPeers
 class ImageBitmapsTest {
     private static final int SIZE = 16 << 20;
@@ -39,7 +39,7 @@ class ImageBitmapsTest {
 
     private Path image;
 
-    /// With clusters of 512 bytes a bitmap of 32768 bits is eight clusters.
+    /// With 512-byte clusters, a bitmap of 32768 bits takes eight clusters.
     @BeforeEach
     void makeImage() throws Exception {
         image = folder.resolve("d.qcow2");
@@ -53,7 +53,7 @@ class ImageBitmapsTest {
     }
 
     @Test
-    void what_is_written_is_recorded_and_stored_when_the_image_is_closed() throws Exception {
+    void writes_are_recorded_and_the_bitmap_is_stored_on_close() throws Exception {
         qemuIo("write 1M 1k");
         try (Disk disk = Disk.open(image, false)) {
             disk.gate().write(2 << 20, ByteBuffer.allocate(1025), WriteFlag.NONE);
@@ -75,7 +75,7 @@ class ImageBitmapsTest {
     }
 
     @Test
-    void a_bitmap_says_that_it_is_in_use_from_the_first_write_on_until_it_is_stored() throws Exception {
+    void a_bitmap_is_marked_in_use_from_the_first_write_until_it_is_stored() throws Exception {
         try (Disk _ = Disk.open(image, true)) {
             assertEquals("auto", flags("on"));
         }
@@ -93,7 +93,7 @@ class ImageBitmapsTest {
     }
 
     @Test
-    void a_bitmap_that_was_not_saved_is_not_believed_and_stays_so() throws Exception {
+    void a_bitmap_that_was_not_saved_stays_inconsistent() throws Exception {
         Path crashed = folder.resolve("crashed.qcow2");
         try (Disk disk = Disk.open(image, false)) {
             disk.gate().write(0, ByteBuffer.allocate(512), WriteFlag.NONE);
@@ -113,8 +113,8 @@ class ImageBitmapsTest {
     }
 
     @Test
-    void bitmaps_of_an_image_that_a_stranger_wrote_to_are_gone() throws Exception {
-        // The autoclear bits, as somebody leaves them who knows none.
+    void bitmaps_are_dropped_after_a_program_without_bitmap_support_wrote_to_the_image() throws Exception {
+        // Clear the autoclear bits, as a program that supports none of them would.
         try (FileDevice file = FileDevice.open(FileOptions.of(image))) {
             new Gate(file).write(88, ByteBuffer.allocate(8), WriteFlag.NONE);
         }
@@ -126,7 +126,7 @@ class ImageBitmapsTest {
     }
 
     @Test
-    void random_writes_leave_the_same_bitmap_as_qemus() throws Exception {
+    void random_writes_produce_the_same_bitmap_as_in_qemu() throws Exception {
         for (String options : List.of("cluster_size=512", "lazy_refcounts=on", "cluster_size=2M")) {
             long seed = Seeds.next("ImageBitmapsTest " + options);
             Random random = new Random(seed);
@@ -153,7 +153,7 @@ class ImageBitmapsTest {
                     Disk other = Disk.open(theirs, true)) {
                 assertEquals(other.dirty("on"), ours.dirty("on"));
             }
-            // QEMU reads what we stored: merged into an empty one it is the same again.
+            // QEMU can read the stored bitmap: merging it into an empty one gives the same bits.
             Host.run("qemu-img", "bitmap", "--add", "-g", "512", image.toString(), "copy");
             Host.run("qemu-img", "bitmap", "--merge", "on", image.toString(), "copy");
             try (Disk ours = Disk.open(image, true)) {
@@ -182,7 +182,7 @@ class ImageBitmapsTest {
         assertEquals(0, check().status(), check().output());
     }
 
-    /// An image that is open.
+    /// An open image and its file.
     private record Disk(FileDevice file, Qcow2Device device) implements AutoCloseable {
         static Disk open(Path image, boolean readOnly) throws BlockException {
             FileOptions options = FileOptions.of(image);
@@ -209,7 +209,7 @@ class ImageBitmapsTest {
             return bitmap;
         }
 
-        /// Offset and length of each dirty range.
+        /// Returns the offset and length of each dirty range.
         List<String> dirty(String name) throws BlockException {
             DirtyBitmap bitmap = bitmap(name);
             ClusterBitmap bits = bitmap.bits();

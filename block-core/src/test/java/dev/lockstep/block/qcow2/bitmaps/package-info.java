@@ -1,4 +1,4 @@
-/// Tests of the dirty bitmaps inside images.
+/// Tests of persistent dirty bitmaps in qcow2 images.
 @NullMarked
 package dev.lockstep.block.qcow2.bitmaps;
 

@@ -9,7 +9,7 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.Random;
 
-/// Damages an image where it hurts: in its tables.
+/// Corrupts the metadata tables of a qcow2 image.
 final class Damage {
     private Damage() {}
 
@@ -47,7 +47,7 @@ final class Damage {
         return image;
     }
 
-    /// Where refcount table, refcount blocks, L1 table and L2 tables begin.
+    /// Returns the offsets of the refcount table, the refcount blocks, the L1 table and the L2 tables.
     static List<Long> tables(byte[] image) throws BlockException {
         ByteBuffer bytes = ByteBuffer.wrap(image);
         Header header = Header.parse(bytes, Long.MAX_VALUE, "image");

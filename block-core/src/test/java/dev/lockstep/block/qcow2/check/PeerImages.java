@@ -6,14 +6,14 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Random;
 
-/// Images that QEMU's tools made, with something of everything in them.
+/// Creates test images with QEMU's tools, using a mix of qcow2 features.
 final class PeerImages {
     static final int SIZE = 4 << 20;
 
     private PeerImages() {}
 
-    /// Makes one, and says with which options. QEMU finds it sound: its own images are not always,
-    /// when a write has failed.
+    /// Creates an image that passes QEMU's check, and returns its creation options. QEMU's own images do not
+    /// always pass after a failed write.
     static String create(Path path, Random random) throws Exception {
         while (true) {
             String options = tryCreate(path, random);
@@ -66,7 +66,7 @@ final class PeerImages {
                     });
         }
         command.add(image);
-        // QEMU does not compress over what is there: that write fails, the others succeed.
+        // QEMU rejects a compressed write to an allocated cluster. That write fails; the others succeed.
         Host.outcome(command.toArray(String[]::new));
     }
 }

@@ -40,7 +40,7 @@ class Qcow2CheckerTest {
     @TempDir
     private Path directory;
 
-    /// What a check says about an image as a whole; the constants are in the order of severity.
+    /// The overall result of a check, in order of increasing severity.
     private enum Verdict {
         CLEAN(0),
         LEAKS(3),
@@ -84,7 +84,7 @@ class Qcow2CheckerTest {
     }
 
     @Test
-    void a_sound_image_is_described_as_qemu_img_describes_it() throws Exception {
+    void the_check_of_a_consistent_image_matches_qemu_img() throws Exception {
         Random random = new Random(Seeds.next("sound images"));
         for (int round = 0; round < 20; round++) {
             Path path = directory.resolve("sound");
@@ -105,7 +105,7 @@ class Qcow2CheckerTest {
     }
 
     @Test
-    void a_damaged_image_is_judged_as_qemu_img_judges_it_and_repaired_to_its_content() throws Exception {
+    void the_verdict_on_a_damaged_image_matches_qemu_img_and_repair_preserves_its_contents() throws Exception {
         Random random = new Random(Seeds.next("damaged images"));
         int repaired = 0;
         int corrupt = 0;
@@ -139,22 +139,24 @@ class Qcow2CheckerTest {
         }
     }
 
-    /// Where QEMU's check gives up in the middle, ours goes on to the end. It does not look at the
-    /// lowest bit of extended entries, which is reserved.
+    /// Asserts that both verdicts agree, apart from two known differences. Lockstep's check completes where
+    /// QEMU's aborts. QEMU's check ignores the reserved lowest bit of extended entries.
     private static void assertSameVerdict(Verdict theirs, Verdict ours, String what) {
         if (theirs == Verdict.UNREADABLE) {
             assertTrue(ours == Verdict.CORRUPT || ours == Verdict.UNREADABLE, what);
         } else if (theirs != ours && what.contains("extended_l2=on")) {
             assertTrue(what.matches("(?s).*has reserved bits set: 0x1[\\],].*"), what);
         } else if (theirs == Verdict.LEAKS && what.contains("also used for something")) {
-            // QEMU sees no more there than that the counts are high enough.
+            // Here QEMU only verifies that the refcounts are high enough.
             assertEquals(Verdict.CORRUPT, ours, what);
         } else {
             assertEquals(theirs, ours, what);
         }
     }
 
-    /// @return whether the image is sound after that; QEMU must agree
+    /// Repairs the image.
+    ///
+    /// @return whether the image is consistent afterwards; QEMU must agree
     private boolean repair(byte[] image, String what) throws Exception {
         RecordingDevice device = new RecordingDevice(image);
         CheckResult result = check(device, Repair.ALL, new ArrayList<>());
@@ -163,7 +165,7 @@ class Qcow2CheckerTest {
             Host.Outcome theirs = qemu(after);
             assertEquals(0, theirs.status(), () -> what + "\nafter the repair: " + theirs);
             byte @Nullable [] before = guest(image);
-            // What showed the guest refcounts or a table shows something else after its repair.
+            // A guest cluster that overlapped refcounts or a table has different contents after the repair.
             if (what.contains("also used for something else") || sharesTable(image, what)) {
                 before = null;
             }
@@ -174,14 +176,14 @@ class Qcow2CheckerTest {
         return result.isClean();
     }
 
-    /// Whether something of what was found is about a cluster that is a table.
+    /// Whether any finding concerns a cluster that holds a table.
     private static boolean sharesTable(byte[] image, String found) throws BlockException {
         int clusterBytes = Header.clusterBytes(ByteBuffer.wrap(image), "image");
         return Damage.tables(image).stream()
                 .anyMatch(table -> found.contains("cluster %d:".formatted(table / clusterBytes)));
     }
 
-    /// What the guest sees according to QEMU, or null if it cannot read it.
+    /// Returns the guest-visible contents as QEMU reads them, or null if it cannot read the image.
     private byte @Nullable [] guest(byte[] image) throws Exception {
         Path path = directory.resolve("seen");
         Path raw = directory.resolve("seen.raw");
@@ -192,7 +194,7 @@ class Qcow2CheckerTest {
     }
 
     @Test
-    void leaks_alone_are_repaired_without_touching_anything_else() throws Exception {
+    void repairing_only_leaks_changes_nothing_else() throws Exception {
         Random random = new Random(Seeds.next("leaks"));
         Path path = directory.resolve("leaking");
         PeerImages.create(path, random);
@@ -213,9 +215,9 @@ class Qcow2CheckerTest {
         assertEquals(0, qemu(device.contents()).status());
     }
 
-    /// Wrong COPIED flags are leaks' companions: QEMU puts them right as well.
+    /// Wrong COPIED flags accompany leaks, and QEMU repairs them together.
     @Test
-    void flags_are_repaired_with_leaks_unless_more_is_wrong() throws Exception {
+    void copied_flags_are_repaired_with_leaks_unless_there_are_other_errors() throws Exception {
         Path path = directory.resolve("flags");
         Host.run("qemu-img", "create", "-q", "-f", "qcow2", path.toString(), "1M");
         Host.run("qemu-io", "-c", "write 0 192k", path.toString());
@@ -238,7 +240,7 @@ class Qcow2CheckerTest {
     }
 
     @Test
-    void a_crash_while_an_image_is_repaired_makes_nothing_worse() throws Exception {
+    void a_crash_during_repair_causes_no_further_damage() throws Exception {
         Random random = new Random(Seeds.next("crashes while an image is repaired"));
         for (int round = 0; round < 10; round++) {
             Path path = directory.resolve("crashing");

@@ -1,4 +1,4 @@
-/// The checker agrees with QEMU's, and what it has repaired QEMU finds sound.
+/// Tests that the qcow2 checker agrees with `qemu-img check`, and that repaired images pass that check.
 @NullMarked
 package dev.lockstep.block.qcow2.check;
 

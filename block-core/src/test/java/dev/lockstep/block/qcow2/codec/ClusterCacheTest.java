@@ -54,7 +54,7 @@ class ClusterCacheTest {
     }
 
     @Test
-    void the_least_recently_used_cluster_makes_room() throws BlockException {
+    void the_least_recently_used_cluster_is_evicted() throws BlockException {
         ClusterCache cache = new ClusterCache(LARGE);
         for (int key = 0; key < LARGE_MAX; key++) {
             assertEquals(key, read(cache, key));
@@ -67,7 +67,7 @@ class ClusterCacheTest {
     }
 
     @Test
-    void a_cluster_that_cannot_be_had_is_asked_for_again() throws BlockException {
+    void a_cluster_that_failed_to_load_is_loaded_again() throws BlockException {
         ClusterCache cache = new ClusterCache(LARGE);
         for (int turn = 0; turn < 2 * LARGE_MAX; turn++) {
             assertThrows(
@@ -80,7 +80,7 @@ class ClusterCacheTest {
     }
 
     @Test
-    void a_forgotten_cluster_is_loaded_again() throws BlockException {
+    void an_invalidated_cluster_is_loaded_again() throws BlockException {
         ClusterCache cache = new ClusterCache(512);
         assertEquals(1, read(cache, 1));
         cache.forget(1);
@@ -90,7 +90,7 @@ class ClusterCacheTest {
     }
 
     @Test
-    void many_readers_with_few_slots_all_read_what_is_theirs() throws Exception {
+    void many_readers_with_few_slots_each_get_the_right_cluster() throws Exception {
         long seed = Seeds.next("ClusterCacheTest");
         ClusterCache cache = new ClusterCache(LARGE);
         try (ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {

@@ -26,7 +26,7 @@ class ClusterCodecTest {
 
     @ParameterizedTest
     @FieldSource("CODECS")
-    void a_cluster_of_any_size_comes_back_whatever_follows_its_bytes(ClusterCodec codec) throws BlockException {
+    void a_cluster_of_any_size_round_trips_despite_trailing_bytes(ClusterCodec codec) throws BlockException {
         for (int bits = 9; bits <= 21; bits++) {
             for (int turn = 0; turn < (bits > 16 ? 1 : 8); turn++) {
                 ByteBuffer cluster = cluster(1 << bits);
@@ -45,7 +45,7 @@ class ClusterCodecTest {
 
     @ParameterizedTest
     @FieldSource("CODECS")
-    void what_does_not_shrink_is_refused(ClusterCodec codec) throws BlockException {
+    void incompressible_data_is_rejected(ClusterCodec codec) throws BlockException {
         for (int bits = 9; bits <= 21; bits++) {
             byte[] noise = new byte[1 << bits];
             random.nextBytes(noise);
@@ -57,7 +57,7 @@ class ClusterCodecTest {
 
     @ParameterizedTest
     @FieldSource("DEFLATES")
-    void no_match_reaches_back_further_than_4_KiB(ClusterCodec codec) throws BlockException {
+    void match_distances_do_not_exceed_4_KiB(ClusterCodec codec) throws BlockException {
         byte[] noise = new byte[5000];
         random.nextBytes(noise);
         ByteBuffer cluster = ByteBuffer.allocateDirect(1 << 16);
@@ -70,7 +70,7 @@ class ClusterCodecTest {
     }
 
     @Test
-    void the_machine_has_a_libz() {
+    void libz_is_available() {
         try (RawDeflater deflater = Libz.newDeflater()) {
             assertFalse(deflater instanceof ForgetfulDeflater);
         }
@@ -78,7 +78,7 @@ class ClusterCodecTest {
 
     @ParameterizedTest
     @FieldSource("CODECS")
-    void truncated_bytes_are_corrupt(ClusterCodec codec) throws BlockException {
+    void truncated_input_is_reported_as_corrupt(ClusterCodec codec) throws BlockException {
         ByteBuffer stored = ByteBuffer.allocateDirect(1 << 16);
         assertTrue(codec.compress(cluster(1 << 16), stored));
         for (int turn = 0; turn < 100; turn++) {
@@ -91,7 +91,7 @@ class ClusterCodecTest {
 
     @ParameterizedTest
     @FieldSource("CODECS")
-    void hostile_bytes_make_a_cluster_or_are_corrupt(ClusterCodec codec) throws BlockException {
+    void malicious_input_yields_a_cluster_or_is_reported_as_corrupt(ClusterCodec codec) throws BlockException {
         for (int turn = 0; turn < 1000; turn++) {
             int size = 1 << (9 + random.nextInt(8));
             ByteBuffer stored = ByteBuffer.allocateDirect(size);
@@ -113,7 +113,7 @@ class ClusterCodecTest {
     }
 
     @Test
-    void a_bomb_fills_one_cluster_and_no_more() throws BlockException {
+    void a_decompression_bomb_fills_only_one_cluster() throws BlockException {
         ByteBuffer large = ByteBuffer.allocateDirect(2 << 20);
         ByteBuffer stored = ByteBuffer.allocateDirect(64 << 10);
         assertTrue(ClusterCodec.deflate().compress(large.slice(), stored));
@@ -128,7 +128,7 @@ class ClusterCodecTest {
         assertEquals(Kind.CORRUPT, e.kind());
     }
 
-    /// Bytes that shrink, with matches near and far.
+    /// Returns compressible data with both short and long match distances.
     private ByteBuffer cluster(int bytes) {
         byte[] made = new byte[bytes];
         int seen = 16;

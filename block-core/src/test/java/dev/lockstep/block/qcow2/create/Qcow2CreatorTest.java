@@ -57,7 +57,7 @@ class Qcow2CreatorTest {
         }
     }
 
-    /// The same options for `qemu-img create -o`.
+    /// Formats the options for `qemu-img create -o`.
     private static String words(CreateOptions options) {
         List<String> words = new ArrayList<>();
         words.add("compat=" + (options.version() == 2 ? "0.10" : "1.1"));
@@ -125,7 +125,7 @@ class Qcow2CreatorTest {
     }
 
     @Test
-    void whatever_qemu_img_creates_is_created_the_same_and_what_it_refuses_is_refused() throws Exception {
+    void creation_matches_qemu_img_for_accepted_and_rejected_options() throws Exception {
         Random random = new Random(Seeds.next("creating images"));
         Files.write(path("base.raw"), new byte[SIZE_MAX]);
         int made = 0;
@@ -171,7 +171,7 @@ class Qcow2CreatorTest {
 
     @ParameterizedTest
     @EnumSource
-    void preallocation_takes_the_space_that_it_says(Preallocation preallocation) throws Exception {
+    void preallocation_allocates_the_expected_space(Preallocation preallocation) throws Exception {
         CreateOptions all = CreateOptions.of(SIZE_MAX);
         CreateOptions options = new CreateOptions(
                 all.size(),
@@ -198,7 +198,7 @@ class Qcow2CreatorTest {
     }
 
     @Test
-    void a_large_disk_costs_what_its_tables_cost() throws Exception {
+    void a_large_disk_costs_only_its_tables() throws Exception {
         create("image", CreateOptions.of(16L << 40));
         assertEquals(0, qemu("qemu-img", "check", "image").status());
         assertTrue(Files.size(path("image")) < 1 << 20);
@@ -206,7 +206,7 @@ class Qcow2CreatorTest {
     }
 
     @Test
-    void a_device_of_fixed_length_must_have_room() throws Exception {
+    void a_fixed_size_device_must_be_large_enough() throws Exception {
         CreateOptions options = CreateOptions.of(1 << 20);
         Gate small = new Gate(new MemoryDevice(200_000));
         BlockException e = assertThrows(BlockException.class, () -> Qcow2Creator.create(small, null, options));
@@ -223,7 +223,7 @@ class Qcow2CreatorTest {
     }
 
     @Test
-    void until_it_is_complete_nobody_takes_it_for_an_image() throws Exception {
+    void an_incomplete_image_is_not_recognised_as_an_image() throws Exception {
         Random random = new Random(Seeds.next("crashes while an image is made"));
         for (Preallocation preallocation : List.of(Preallocation.OFF, Preallocation.METADATA)) {
             byte[] old = new byte[20_480];
@@ -256,7 +256,7 @@ class Qcow2CreatorTest {
         }
     }
 
-    /// Whether all that is there was there before.
+    /// Whether the file contains only remnants of its old contents.
     private static boolean isRemainder(byte[] found, byte[] old) {
         for (int at = 0; at < found.length; at += RecordingDevice.SECTOR_BYTES) {
             int end = at + RecordingDevice.SECTOR_BYTES;

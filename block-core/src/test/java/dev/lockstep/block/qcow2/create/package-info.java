@@ -1,4 +1,4 @@
-/// New images are what QEMU's tools would have made, and nothing until they are complete.
+/// Tests that new qcow2 images match those of QEMU's tools and are not recognised as images until complete.
 @NullMarked
 package dev.lockstep.block.qcow2.create;
 

@@ -20,7 +20,7 @@ import org.junit.jupiter.params.provider.CsvSource;
 class HeaderTest {
     private static final long FILE_BYTES = 1 << 20;
 
-    /// A header with something in every field.
+    /// Returns a header builder with every field set.
     private static HeaderBuilder full() {
         return Header.builder()
                 .size(5L << 30)
@@ -44,7 +44,7 @@ class HeaderTest {
     }
 
     @Test
-    void what_was_written_is_read_again_with_all_that_is_unknown() throws Exception {
+    void a_header_round_trips_with_its_unknown_parts() throws Exception {
         Header header = full().build();
         ByteBuffer bytes = header.encode();
         assertEquals(0, bytes.remaining() % 512);
@@ -53,7 +53,7 @@ class HeaderTest {
     }
 
     @Test
-    void version_2_has_neither_features_nor_refcounts_of_another_width() throws Exception {
+    void version_2_supports_neither_feature_bits_nor_other_refcount_widths() throws Exception {
         Header header = Header.builder()
                 .version(2)
                 .size(1 << 20)
@@ -65,22 +65,22 @@ class HeaderTest {
     }
 
     @Test
-    void what_does_not_fit_into_the_first_cluster_is_refused_and_the_names_of_bits_give_way() throws Exception {
+    void a_header_larger_than_a_cluster_drops_its_feature_names_or_is_rejected() throws Exception {
         HeaderBuilder small = Header.builder().clusterBits(9).l1(0x600, 0).refcountTable(0x200, 1);
         assertEquals(512, small.backing("b".repeat(300), "raw").build().encode().remaining());
         Header tooLarge = small.backing("b".repeat(400), "raw").build();
         assertKind(Kind.INVALID, "does not fit", tooLarge::encode);
     }
 
-    /// With the fields that are unknown as they were in the beginning.
+    /// Returns the header with its unknown fields reset to their initial values.
     private static Header without(Header header) {
         ByteBuffer known = full().build().unknownFields();
         return header.but().unknown(header.unknownExtensions(), known).build();
     }
 
-    /// Another program may have put the name across the first sector's end.
+    /// Another program may have stored the name across the end of the first sector.
     @Test
-    void whatever_a_header_takes_the_place_of_stays_whole_until_the_first_sector_is_written() throws Exception {
+    void the_old_header_stays_intact_until_the_first_sector_is_written() throws Exception {
         Random random = new Random(Seeds.next("headers in turn"));
         ByteBuffer file = ByteBuffer.allocate(1 << 16);
         Header header =
@@ -107,7 +107,7 @@ class HeaderTest {
     }
 
     @Test
-    void names_that_fit_into_a_small_cluster_together_take_turns_there() throws Exception {
+    void two_names_that_fit_in_a_small_cluster_alternate_between_offsets() throws Exception {
         ByteBuffer file = ByteBuffer.allocate(1 << 10);
         Header header = Header.builder()
                 .clusterBits(10)
@@ -129,7 +129,7 @@ class HeaderTest {
     }
 
     @Test
-    void bitmaps_without_the_bit_that_vouches_for_them_are_forgotten() throws Exception {
+    void bitmaps_are_dropped_if_their_autoclear_bit_is_clear() throws Exception {
         ByteBuffer bytes = full().build().encode();
         bytes.putLong(88, 0);
         Header header = parse(bytes);
@@ -138,7 +138,7 @@ class HeaderTest {
     }
 
     @Test
-    void an_unknown_feature_is_named_as_the_image_names_it() throws Exception {
+    void an_unknown_feature_is_reported_by_its_name_in_the_image() throws Exception {
         ByteBuffer bytes = Header.builder().refcountTable(0x10000, 1).build().encode();
         bytes.putLong(72, 1L << 42 | 1L << 63);
         int entry = 112 + 8;
@@ -152,7 +152,7 @@ class HeaderTest {
         "2, CORRUPT, the encryption header extension is missing",
         "3, UNSUPPORTED, crypt_method is 3",
     })
-    void encryption_that_cannot_be_is_refused(int method, Kind kind, String words) throws Exception {
+    void invalid_encryption_settings_are_rejected(int method, Kind kind, String words) throws Exception {
         ByteBuffer bytes = full().encryption(null).build().encode();
         bytes.putInt(32, method);
         assertKind(kind, words, () -> parse(bytes));
@@ -189,7 +189,7 @@ class HeaderTest {
         "8, 72, 0, compression_type is 1",
         "4, 124, 0x7fffffff, has a length of 2147483647",
     })
-    void every_field_is_checked(int width, int at, String value, String words) throws Exception {
+    void every_field_is_validated(int width, int at, String value, String words) throws Exception {
         ByteBuffer bytes = full().build().encode();
         long number = value.startsWith("0x") ? Long.parseUnsignedLong(value.substring(2), 16) : Long.parseLong(value);
         switch (width) {
@@ -203,7 +203,7 @@ class HeaderTest {
     }
 
     @Test
-    void a_damaged_header_is_refused_or_keeps_its_promises() throws Exception {
+    void a_damaged_header_is_rejected_or_satisfies_its_invariants() throws Exception {
         Random random = new Random(Seeds.next("damaged headers"));
         byte[] sound = full().build().encode().array();
         for (int round = 0; round < 20_000; round++) {

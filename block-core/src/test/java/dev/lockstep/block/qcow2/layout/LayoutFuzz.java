@@ -4,15 +4,17 @@ import dev.lockstep.block.BlockException;
 import java.nio.ByteBuffer;
 import java.util.List;
 
-/// The first bytes of an image are a header, those after its cluster a snapshot table, and a bitmap
-/// directory: whatever they are, they are read or refused, and what was read is written so that it
-/// is read again as the same.
+/// Fuzz target for the qcow2 header, snapshot table and bitmap directory parsers.
+///
+/// The start of the input is parsed as a header, and the bytes after the header cluster as a snapshot table
+/// and a bitmap directory. Each must be either rejected or parsed. A parsed structure must survive a round
+/// trip unchanged.
 final class LayoutFuzz {
     private static final String NAME = "fuzz";
 
     private LayoutFuzz() {}
 
-    /// What Jazzer calls.
+    /// The entry point for Jazzer.
     public static void fuzzerTestOneInput(byte[] input) {
         ByteBuffer image = ByteBuffer.wrap(input);
         try {
@@ -35,7 +37,7 @@ final class LayoutFuzz {
         try {
             encoded = header.encode();
         } catch (BlockException _) {
-            // The feature names and the padding may need more room than was there.
+            // The feature names and the padding may need more space than the input used.
             return;
         }
         try {

@@ -7,7 +7,7 @@ import org.junit.jupiter.api.Test;
 @Slow
 class LayoutFuzzTest {
     @Test
-    void no_header_or_table_does_harm() throws Exception {
+    void fuzzed_headers_and_tables_are_handled_safely() throws Exception {
         Fuzzing.run("dev.lockstep.block.qcow2.layout.LayoutFuzz", "dev.lockstep.block.qcow2.layout.**", 2048, 50_000);
     }
 }

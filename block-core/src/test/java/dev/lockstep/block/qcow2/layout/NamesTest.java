@@ -10,7 +10,7 @@ import org.junit.jupiter.api.Test;
 
 class NamesTest {
     @Test
-    void names_in_utf8_are_what_they_say() {
+    void utf8_names_are_decoded() {
         for (String name : new String[] {"", "plain", "ümläut", "\ud83d\udcbe disk", "\u0000"}) {
             byte[] bytes = name.getBytes(StandardCharsets.UTF_8);
             assertEquals(name, RecordedNames.decode(bytes));
@@ -19,7 +19,7 @@ class NamesTest {
     }
 
     @Test
-    void names_in_anything_else_keep_their_bytes() {
+    void non_utf8_names_keep_their_bytes() {
         Random random = new Random(Seeds.next("NamesTest"));
         for (int round = 0; round < 2000; round++) {
             byte[] bytes = new byte[random.nextInt(20)];

@@ -44,14 +44,14 @@ class TableEntriesTest {
     }
 
     @Test
-    void snapshots_that_were_written_are_read_again() throws Exception {
+    void snapshot_entries_round_trip() throws Exception {
         ByteBuffer table = SnapshotEntry.encodeTable(SNAPSHOTS);
         assertEquals(0, table.remaining() % 8);
         assertEquals(SNAPSHOTS, SnapshotEntry.parseTable(table, header(0), "image"));
     }
 
     @Test
-    void a_snapshot_table_that_was_not_read_to_its_end_asks_for_more() throws Exception {
+    void a_partly_read_snapshot_table_requests_more_bytes() throws Exception {
         ByteBuffer table = SnapshotEntry.encodeTable(SNAPSHOTS);
         for (int bytes = 0; bytes < table.limit() - 8; bytes++) {
             assertNull(SnapshotEntry.parseTable(table.slice(0, bytes), header(0), "image"));
@@ -59,14 +59,14 @@ class TableEntriesTest {
     }
 
     @Test
-    void bitmaps_that_were_written_are_read_again() throws Exception {
+    void bitmap_entries_round_trip() throws Exception {
         ByteBuffer directory = BitmapEntry.encodeDirectory(BITMAPS);
         Header header = header(directory.remaining());
         assertEquals(BITMAPS, BitmapEntry.parseDirectory(directory, header, "image"));
     }
 
     @Test
-    void two_bitmaps_do_not_share_a_name() {
+    void duplicate_bitmap_names_are_rejected() {
         ByteBuffer directory = BitmapEntry.encodeDirectory(List.of(BITMAPS.getFirst(), BITMAPS.getFirst()));
         Header header = header(directory.remaining());
         BlockException e =
@@ -75,7 +75,7 @@ class TableEntriesTest {
     }
 
     @Test
-    void damaged_tables_are_refused_or_read() {
+    void damaged_tables_are_either_rejected_or_parsed() {
         Random random = new Random(Seeds.next("damaged tables"));
         byte[] snapshots = SnapshotEntry.encodeTable(SNAPSHOTS).array();
         byte[] bitmaps = BitmapEntry.encodeDirectory(BITMAPS).array();

@@ -1,4 +1,4 @@
-/// Tests of the bytes of qcow2 images.
+/// Tests of the on-disk structures of qcow2 images.
 @NullMarked
 package dev.lockstep.block.qcow2.layout;
 
