@@ -23,37 +23,39 @@ import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 
-/// What every block device keeps to, whatever it is made of. A device's test extends this and says
-/// how to make one; the optional hooks let it also be reopened, crashed and checked.
+/// Contract tests that every block device must pass.
+///
+/// A device's test extends this class and supplies a factory method. Optional hooks add reopen, crash and
+/// consistency checks.
 public abstract class BlockDeviceContract {
     private static final int REQUEST_MAX = 96 << 10;
 
     private @Nullable BlockDevice opened;
 
-    /// Makes a fresh device that reads as `contents`.
+    /// Creates a device with the given contents.
     protected abstract BlockDevice create(byte[] contents) throws Exception;
 
-    /// The size that the tests use: small, and not a multiple of anything but a sector.
+    /// Returns the test device's size in bytes: small, and aligned only to a sector.
     protected int size() {
         return (1 << 20) + 3 * 512;
     }
 
-    /// How many random operations are tried; lower it where each is slow.
+    /// Returns the number of random operations. Override it with a lower number for slow devices.
     protected int operations() {
         return 1500;
     }
 
-    /// Closes the device and opens it again; null if it does not outlive its closing.
+    /// Closes and reopens the device. Returns null if the device is not persistent.
     protected @Nullable BlockDevice reopen(BlockDevice device) throws Exception {
         return null;
     }
 
-    /// Loses what was not flushed, as a power cut would, and opens it again; null if it cannot.
+    /// Simulates a power failure and reopens the device. Returns null if that is not supported.
     protected @Nullable BlockDevice crash(BlockDevice device, Random random) throws Exception {
         return null;
     }
 
-    /// Looks for damage that reading does not show, such as wrong reference counts.
+    /// Checks for corruption that reads do not reveal, such as wrong reference counts.
     protected void checkHealth(BlockDevice device) throws Exception {}
 
     @AfterEach
@@ -85,7 +87,7 @@ public abstract class BlockDeviceContract {
     }
 
     @Test
-    void it_describes_itself_the_same_way_every_time() throws Exception {
+    void device_properties_are_stable() throws Exception {
         open(new byte[size()]);
         BlockDevice device = Objects.requireNonNull(opened);
         assertFalse(device.description().isBlank());
@@ -238,7 +240,7 @@ public abstract class BlockDeviceContract {
     }
 
     @Test
-    void a_request_beyond_the_end_is_refused_and_changes_nothing() throws Exception {
+    void a_request_beyond_the_end_is_rejected_and_changes_nothing() throws Exception {
         byte[] contents = randomContents(new Random(1));
         Gate gate = open(contents);
         long end = size();
@@ -263,7 +265,7 @@ public abstract class BlockDeviceContract {
     }
 
     @Test
-    void a_zero_reads_as_zeroes_whatever_its_flags_and_leaves_its_neighbours() throws Exception {
+    void write_zeroes_clears_exactly_its_range_with_any_flags() throws Exception {
         byte[] contents = new byte[size()];
         Arrays.fill(contents, (byte) 7);
         Gate gate = open(contents);
@@ -286,7 +288,7 @@ public abstract class BlockDeviceContract {
     }
 
     @Test
-    void buffers_may_be_slices_read_only_heap_or_direct_and_are_not_kept() throws Exception {
+    void buffers_may_be_sliced_read_only_heap_or_direct_and_are_not_retained() throws Exception {
         Gate gate = open(new byte[size()]);
         byte[] bytes = randomBytes(new Random(3), 3000);
         for (ByteBuffer whole : List.of(ByteBuffer.wrap(bytes.clone()), direct(bytes))) {
@@ -322,7 +324,7 @@ public abstract class BlockDeviceContract {
     }
 
     @Test
-    void concurrent_writers_of_disjoint_ranges_do_not_disturb_each_other() throws Exception {
+    void concurrent_writes_to_disjoint_ranges_do_not_interfere() throws Exception {
         long seed = Seeds.next(getClass().getSimpleName());
         Gate gate = open(new byte[size()]);
         int writers = 8;
@@ -352,7 +354,7 @@ public abstract class BlockDeviceContract {
     }
 
     @Test
-    void of_concurrent_overlapping_writes_each_byte_holds_what_one_wrote() throws Exception {
+    void after_concurrent_overlapping_writes_each_byte_comes_from_one_of_them() throws Exception {
         Gate gate = open(new byte[size()]);
         int span = 150_000;
         for (int round = 0; round < 3; round++) {
@@ -368,7 +370,7 @@ public abstract class BlockDeviceContract {
     }
 
     @Test
-    void what_was_flushed_is_there_when_reopened() throws Exception {
+    void flushed_data_survives_a_reopen() throws Exception {
         byte[] contents = randomContents(new Random(5));
         Gate gate = open(contents);
         DiskModel model = new DiskModel(contents);
@@ -401,13 +403,13 @@ public abstract class BlockDeviceContract {
         }
     }
 
-    /// A piece of a test that runs beside others of its kind.
+    /// A task that runs concurrently with other workers.
     public interface Worker {
-        /// Runs as number `index`.
+        /// Runs the worker with the given index.
         void run(int index) throws Exception;
     }
 
-    /// Runs workers 0 to `count` - 1 on virtual threads and fails as the first that failed.
+    /// Runs workers 0 to `count` - 1 on virtual threads and propagates the first failure.
     public static void runAll(int count, Worker worker) throws Exception {
         try (var threads = Executors.newVirtualThreadPerTaskExecutor()) {
             List<Future<?>> results = new ArrayList<>();
@@ -425,7 +427,7 @@ public abstract class BlockDeviceContract {
         }
     }
 
-    /// Random bytes.
+    /// Returns `length` random bytes.
     public static byte[] randomBytes(Random random, int length) {
         byte[] bytes = new byte[length];
         random.nextBytes(bytes);
@@ -436,12 +438,12 @@ public abstract class BlockDeviceContract {
         return random.nextBoolean() ? ByteBuffer.wrap(bytes) : direct(bytes);
     }
 
-    /// A direct buffer with these bytes, ready to be written.
+    /// Returns a direct buffer that contains `bytes`, ready to be written.
     public static ByteBuffer direct(byte[] bytes) {
         return ByteBuffer.allocateDirect(bytes.length).put(bytes).flip();
     }
 
-    /// Writes the parts of `contents` that are not zero to a device that holds zeroes.
+    /// Writes the non-zero parts of `contents` to a zeroed device.
     public static void fill(BlockDevice device, byte[] contents) throws BlockException {
         int piece = 4096;
         for (int at = 0; at < contents.length; at += piece) {
@@ -454,7 +456,7 @@ public abstract class BlockDeviceContract {
 
     /// A request that is expected to fail.
     public interface Request {
-        /// Makes it.
+        /// Issues the request.
         void run() throws Exception;
     }
 

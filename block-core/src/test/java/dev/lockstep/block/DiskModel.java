@@ -7,32 +7,34 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 
-/// What a disk must hold, as the simplest thing that could be right: an array. It also knows which
-/// values each byte may have after a crash: the flushed one, and any that was written since.
+/// Reference model of a disk, backed by a byte array.
+///
+/// It also tracks the values that each byte may have after a crash: the last flushed value, or any value
+/// written since.
 public final class DiskModel {
     private final byte[] now;
     private final byte[] durable;
 
-    /// By byte, how many of `sinceFlush` a FUA write has made impossible.
+    /// For each byte, the number of `sinceFlush` entries that a FUA write has superseded.
     private final int[] superseded;
 
     private final List<Change> sinceFlush = new ArrayList<>();
 
     private record Change(int offset, ByteBuffer bytes) {}
 
-    /// A disk that holds `contents`, all of it durable.
+    /// Creates a model whose initial `contents` are durable.
     public DiskModel(byte[] contents) {
         now = contents.clone();
         durable = contents.clone();
         superseded = new int[contents.length];
     }
 
-    /// The bytes of a range.
+    /// Returns the current contents of a range.
     public byte[] bytes(int offset, int length) {
         return Arrays.copyOfRange(now, offset, offset + length);
     }
 
-    /// Records a write that returned.
+    /// Records a completed write.
     public void write(int offset, byte[] bytes, boolean fua) {
         System.arraycopy(bytes, 0, now, offset, bytes.length);
         sinceFlush.add(new Change(offset, ByteBuffer.wrap(bytes.clone())));
@@ -42,14 +44,14 @@ public final class DiskModel {
         }
     }
 
-    /// Records a flush that returned.
+    /// Records a completed flush.
     public void flush() {
         System.arraycopy(now, 0, durable, 0, now.length);
         sinceFlush.clear();
         Arrays.fill(superseded, 0);
     }
 
-    /// Fails unless `found` is what is there now.
+    /// Asserts that `found` matches the current contents.
     public void check(String what, int offset, byte[] found) {
         int at = Arrays.mismatch(found, 0, found.length, now, offset, offset + found.length);
         if (at >= 0) {
@@ -58,7 +60,7 @@ public final class DiskModel {
         }
     }
 
-    /// Fails unless every byte is what was there, or zero; then it is taken for what is there.
+    /// Asserts that every byte is unchanged or zero, then adopts `found` as the current contents.
     public void adoptDiscarded(int offset, byte[] found) {
         for (int at = 0; at < found.length; at++) {
             if (found[at] != 0 && found[at] != now[offset + at]) {
@@ -70,7 +72,7 @@ public final class DiskModel {
         System.arraycopy(found, 0, now, offset, found.length);
     }
 
-    /// Fails unless every byte has a value that it may have after a crash; then all is durable.
+    /// Asserts that every byte has a valid post-crash value, then adopts `found` as the durable contents.
     public void adoptCrashed(byte[] found) {
         for (int at = 0; at < found.length; at++) {
             if (found[at] != durable[at] && !writtenSince(at, found[at])) {

@@ -7,11 +7,11 @@ import java.nio.file.Path;
 import java.util.List;
 import java.util.concurrent.TimeUnit;
 
-/// Runs the host's programs: the peers that a test compares with, and the tools that make devices.
+/// Runs external programs: reference implementations to compare with, and tools that create devices.
 public final class Host {
     private static final long LIMIT_SECONDS = 60;
 
-    /// What a program printed on either stream, and how it ended.
+    /// A program's exit status and its combined stdout and stderr.
     public record Outcome(int status, String output) {}
 
     private Host() {}

@@ -24,7 +24,7 @@ class RangeLockTest {
     private final RangeLock lock = new RangeLock();
 
     @Test
-    void overlapping_exclusive_ranges_exclude_each_other_and_others_do_not() {
+    void exclusive_ranges_conflict_only_if_they_overlap() {
         try (var _ = lock.exclusive(100, 50)) {
             assertNull(lock.tryExclusive(149, 1));
             assertNull(lock.tryShared(0, 101));
@@ -38,7 +38,7 @@ class RangeLockTest {
     }
 
     @Test
-    void shared_ranges_overlap() {
+    void shared_ranges_may_overlap() {
         try (var _ = lock.shared(0, 10);
                 var second = lock.tryShared(5, 10)) {
             assertNotNull(second);
@@ -106,7 +106,7 @@ class RangeLockTest {
     }
 
     @Test
-    void no_byte_ever_has_a_writer_and_anyone_else() throws Exception {
+    void a_writer_has_exclusive_access_to_its_bytes() throws Exception {
         long seed = Seeds.next("RangeLockTest");
         int bytes = 64;
         // Each holder adds 1 (shared) or 1000 (exclusive) to the bytes it holds.

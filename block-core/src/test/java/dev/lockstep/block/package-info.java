@@ -1,4 +1,4 @@
-/// The contract that every block device keeps, and what the tests of devices share.
+/// The block device contract tests and shared test fixtures.
 @NullMarked
 package dev.lockstep.block;
 

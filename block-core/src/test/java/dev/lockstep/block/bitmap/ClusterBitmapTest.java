@@ -73,7 +73,7 @@ class ClusterBitmapTest {
     }
 
     @Test
-    void a_union_has_the_bits_of_both() {
+    void a_union_contains_the_bits_of_both_bitmaps() {
         ClusterBitmap one = new ClusterBitmap(200_000);
         ClusterBitmap other = new ClusterBitmap(200_000);
         one.set(60, 70);

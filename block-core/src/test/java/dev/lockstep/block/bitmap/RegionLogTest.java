@@ -34,7 +34,7 @@ class RegionLogTest {
     private static final UUID COPY = new UUID(3, 4);
 
     @Test
-    void whatever_a_power_cut_leaves_a_region_that_was_written_to_is_marked() throws Exception {
+    void every_written_region_is_marked_after_a_power_failure() throws Exception {
         Random random = new Random(Seeds.next("RegionLogTest"));
         for (int history = 0; history < 60; history++) {
             Gate disk = new Gate(new MemoryDevice(RegionLog.fileBytes(DISK_BYTES)));
@@ -74,7 +74,7 @@ class RegionLogTest {
     }
 
     @Test
-    void everything_is_marked_where_nothing_is_known(@TempDir(factory = Folder.class) Path folder) throws IOException {
+    void an_unknown_state_marks_all_regions(@TempDir(factory = Folder.class) Path folder) throws IOException {
         Path file = folder.resolve("log");
         try (RegionLog log = RegionLog.open(file, DISK_BYTES)) {
             assertEquals(RegionLog.NOTHING, log.baseline());
@@ -116,7 +116,7 @@ class RegionLogTest {
     }
 
     @Test
-    void of_a_disk_that_became_longer_the_new_part_is_marked() throws IOException {
+    void growing_a_disk_marks_the_added_range() throws IOException {
         long longer = DISK_BYTES + 3L * RegionLog.REGION_BYTES;
         Gate file = new Gate(new MemoryDevice(RegionLog.fileBytes(longer)));
         RegionLog.open(file, DISK_BYTES).settle(COPY);
@@ -129,8 +129,7 @@ class RegionLogTest {
     }
 
     @Test
-    void a_file_that_is_something_else_is_left_as_it_is(@TempDir(factory = Folder.class) Path folder)
-            throws IOException {
+    void an_unrecognised_file_is_left_unchanged(@TempDir(factory = Folder.class) Path folder) throws IOException {
         Path file = folder.resolve("letter");
         Files.writeString(file, "Dear Sir or Madam,".repeat(1000));
         BlockException refused = assertThrows(BlockException.class, () -> RegionLog.open(file, 1 << 20));

@@ -12,7 +12,7 @@ class UnconfirmedTest {
     private static final int CLUSTERS = 50;
 
     @Test
-    void a_cluster_is_remembered_until_all_that_was_sent_of_it_is_confirmed() {
+    void a_cluster_is_tracked_until_all_its_writes_are_confirmed() {
         Random random = new Random(Seeds.next("UnconfirmedTest"));
         Unconfirmed sent = new Unconfirmed(CLUSTERS);
         long[] last = new long[CLUSTERS];
@@ -38,7 +38,7 @@ class UnconfirmedTest {
     }
 
     @Test
-    void what_will_never_be_confirmed_is_lost() {
+    void unconfirmed_clusters_can_be_moved_to_a_bitmap() {
         Unconfirmed sent = new Unconfirmed(CLUSTERS);
         sent.add(1, 2, 1);
         sent.confirm(0);

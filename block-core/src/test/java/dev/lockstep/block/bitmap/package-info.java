@@ -1,4 +1,4 @@
-/// Tests of the bitmap.
+/// Tests of dirty bitmaps and the write-intent bitmap.
 @NullMarked
 package dev.lockstep.block.bitmap;
 

@@ -16,7 +16,8 @@ import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
-/// Requests that a platform thread, as an event loop's, awaits itself, of a library that can be late.
+/// Tests requests that a platform thread, such as an event loop, awaits inline from a client library that may
+/// respond late.
 class LoneRequestsTest {
     private static final int LENGTH = 4096;
 
@@ -32,7 +33,7 @@ class LoneRequestsTest {
                 new Class<?>[] {LibraryDisk.class},
                 (_, method, given) -> call(method.getName(), given));
         device = LibraryDevice.open(() -> library, false);
-        // One that is handed over shows that there are no others, and that the library is quick.
+        // A slow-path request lets the device detect that it is otherwise idle and the library is fast.
         await().until(() -> {
             device.write(0, block(1), WriteFlag.NONE);
             return device.readNow(0, block(0));
@@ -67,7 +68,7 @@ class LoneRequestsTest {
     }
 
     @Test
-    void what_is_answered_in_time_is_done() {
+    void a_request_answered_in_time_completes_inline() {
         ByteBuffer read = block(0);
         assertTrue(device.writeNow(LENGTH, block(2)));
         assertTrue(device.readNow(LENGTH, read));
@@ -75,7 +76,7 @@ class LoneRequestsTest {
     }
 
     @Test
-    void a_late_write_undoes_none_that_follows_and_holds_up_no_other_range() throws Exception {
+    void a_late_write_neither_overwrites_a_later_one_nor_blocks_other_ranges() throws Exception {
         holdsNext = true;
         assertFalse(device.writeNow(0, block(2)));
         FutureTask<Boolean> next = waiting(() -> device.write(0, block(3), WriteFlag.NONE));
@@ -86,7 +87,7 @@ class LoneRequestsTest {
     }
 
     @Test
-    void a_late_read_leaves_the_callers_buffer_alone_and_ends_before_the_disk_is_closed() throws Exception {
+    void a_late_read_does_not_touch_the_callers_buffer_and_completes_before_close() throws Exception {
         ByteBuffer read = block(0);
         holdsNext = true;
         assertFalse(device.readNow(0, read));
@@ -100,7 +101,7 @@ class LoneRequestsTest {
         void run() throws BlockException;
     }
 
-    /// Begins a request on another thread, and returns once it waits.
+    /// Starts a request on another thread and returns once that thread blocks.
     private static FutureTask<Boolean> waiting(Request request) {
         FutureTask<Boolean> task = new FutureTask<>(() -> {
             request.run();

@@ -1,4 +1,4 @@
-/// Tests of this package.
+/// Tests of devices that are backed by a native client library.
 @NullMarked
 package dev.lockstep.block.clientlib;
 

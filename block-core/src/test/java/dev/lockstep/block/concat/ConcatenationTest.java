@@ -54,7 +54,7 @@ class ConcatenationTest {
     }
 
     @Test
-    void at_once_a_range_is_read_and_written_within_a_part_only() throws BlockException {
+    void non_blocking_requests_succeed_only_within_one_part() throws BlockException {
         byte[] noise = new byte[PART / 2];
         random.nextBytes(noise);
         assertTrue(whole.writeNow(2L * PART + 1, ByteBuffer.wrap(noise)));
@@ -75,7 +75,7 @@ class ConcatenationTest {
     }
 
     @Test
-    void what_is_written_lies_across_the_parts() throws BlockException {
+    void a_write_can_span_parts() throws BlockException {
         byte[] noise = new byte[2 * PART];
         random.nextBytes(noise);
         whole.write(PART / 2, ByteBuffer.wrap(noise), WriteFlag.NONE);
@@ -86,14 +86,14 @@ class ConcatenationTest {
     }
 
     @Test
-    void one_part_that_is_only_read_makes_it_read_only() {
+    void one_read_only_part_makes_the_device_read_only() {
         Gate part = Gate.readOnly(new MemoryDevice(PART));
         Gate all = new Gate(new Concatenation(List.of(new Gate(new MemoryDevice(PART)), part)));
         assertThrows(BlockException.class, () -> all.write(0, ByteBuffer.allocate(1), WriteFlag.NONE));
     }
 
     @Test
-    void the_first_byte_that_is_no_zero_is_found() throws BlockException {
+    void the_first_non_zero_byte_is_found() throws BlockException {
         int first = 2 * PART;
         while (content[first] == 0) {
             first++;

@@ -1,4 +1,4 @@
-/// Tests of devices one after the other.
+/// Tests of concatenated devices.
 @NullMarked
 package dev.lockstep.block.concat;
 

@@ -22,14 +22,14 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.junit.jupiter.api.Test;
 
-/// Copies where an end has requests under way by itself.
+/// Tests copies whose source or target supports asynchronous requests.
 class BegunCopyTest {
     private static final int SIZE = 3 << 20;
 
     private final BlockDevice disk = new MemoryDevice(SIZE);
 
     @Test
-    void of_the_writes_of_a_piece_all_are_awaited_when_the_first_fails() throws Exception {
+    void all_writes_of_a_chunk_are_awaited_when_the_first_fails() throws Exception {
         write(0);
         write(8192);
         Gate target = new Gate(new Remote(new MemoryDevice(SIZE)) {
@@ -77,7 +77,7 @@ class BegunCopyTest {
     }
 
     @Test
-    void what_was_read_is_written_before_the_next_turn_has_come() throws Exception {
+    void data_already_read_is_written_while_the_copy_is_throttled() throws Exception {
         write(0);
         write(2 << 20);
         CountDownLatch written = new CountDownLatch(1);
@@ -123,7 +123,7 @@ class BegunCopyTest {
         }
     }
 
-    /// Does what was begun when it is awaited.
+    /// Executes each asynchronous request only when it is awaited.
     private static class Remote extends FilterDevice implements Startable {
         Remote(BlockDevice child) {
             super(child);

@@ -35,7 +35,7 @@ class CopyTest {
     private final Gate target = new Gate(targetDevice);
 
     @Test
-    void every_byte_arrives_whatever_the_options_are() throws Exception {
+    void every_byte_is_copied_with_any_options() throws Exception {
         for (int round = 0; round < ROUNDS; round++) {
             scribble(source);
             scribble(target);
@@ -50,7 +50,7 @@ class CopyTest {
     }
 
     @Test
-    void what_reads_as_zeroes_takes_no_space() throws Exception {
+    void zeroed_ranges_take_no_space_in_the_target() throws Exception {
         target.write(0, ByteBuffer.wrap(new byte[SIZE]), WriteFlag.NONE);
         source.write(1 << 20, bytes(1 << 16), WriteFlag.NONE);
         source.write(2 << 20, ByteBuffer.allocate(1 << 20), WriteFlag.NONE);
@@ -59,7 +59,7 @@ class CopyTest {
     }
 
     @Test
-    void nothing_is_done_about_zeroes_where_the_target_has_them_already() throws Exception {
+    void zeroes_are_skipped_if_the_target_is_already_zeroed() throws Exception {
         source.write(0, bytes(4096), WriteFlag.NONE);
         FaultDevice noZeroes = new FaultDevice(target, Fault.error(Kind.IO).on(Operation.ZERO));
         CopyOptions options = CopyOptions.DEFAULT.withTargetIsZero();
@@ -68,7 +68,7 @@ class CopyTest {
     }
 
     @Test
-    void the_first_failure_ends_it_and_nothing_is_in_flight_then() throws Exception {
+    void the_first_failure_ends_the_copy_with_no_request_in_flight() throws Exception {
         scribble(source);
         source.write(0, bytes(SIZE), WriteFlag.NONE);
         Fault full = Fault.error(Kind.NO_SPACE).on(Operation.WRITE).after(1);
@@ -102,7 +102,7 @@ class CopyTest {
     }
 
     @Test
-    void a_stream_goes_in_and_comes_out_as_it_was() throws Exception {
+    void a_stream_round_trips_unchanged() throws Exception {
         scribble(source);
         ByteArrayOutputStream stream = new ByteArrayOutputStream();
         new StreamCopy(options()).write(source, SIZE - 5, Channels.newChannel(stream));
@@ -148,7 +148,7 @@ class CopyTest {
         return ByteBuffer.wrap(bytes);
     }
 
-    /// Data, written zeroes and holes, at any positions.
+    /// Fills the disk with data, written zeroes and holes at arbitrary offsets.
     private void scribble(Gate disk) throws BlockException {
         for (int i = 0; i < 10; i++) {
             int length = 1 + random.nextInt(1 << 18);

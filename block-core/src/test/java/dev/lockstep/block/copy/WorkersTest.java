@@ -16,7 +16,7 @@ class WorkersTest {
     private static final int STEPS_MAX = 100_000;
 
     @Test
-    void where_each_step_waits_all_of_them_begin_and_no_more() throws Exception {
+    void blocking_steps_start_exactly_the_maximum_number_of_workers() throws Exception {
         Set<Thread> workers = ConcurrentHashMap.newKeySet();
         AtomicInteger steps = new AtomicInteger();
         try (ExecutorService disk = Executors.newSingleThreadExecutor()) {

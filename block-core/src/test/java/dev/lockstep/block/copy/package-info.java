@@ -1,4 +1,4 @@
-/// Tests of copies: every byte arrives, empty stays empty, and a failure is no half success.
+/// Tests of disk copying: data integrity, sparseness and failure handling.
 @NullMarked
 package dev.lockstep.block.copy;
 

@@ -15,38 +15,39 @@ import java.util.Random;
 import java.util.Set;
 import java.util.TreeMap;
 
-/// The disks that a power cut may leave behind.
+/// Enumerates the disk states that a power failure can leave.
 ///
-/// A change is durable once a sync has returned that began after the change had returned. Of the
-/// other changes, each sector has one of the values it had since it last was durable, whatever the
-/// other sectors have; the file's length likewise. What can be left behind at some moment can be
-/// left behind at every later one until the next sync returns, so it is enough to look at the
-/// moments just before one returns, and at the end. Each object is asked once.
+/// A change is durable once a sync that started after the change completed has itself completed. Otherwise
+/// each sector independently holds any value it has had since it was last durable, and so does the file
+/// length. A state that is possible at one time stays possible until the next sync completes, so it is enough
+/// to examine the time just before each sync completes, and the end of the recording.
+///
+/// An instance supports only one query.
 public final class CrashStates {
-    /// What a crash may leave.
+    /// One possible state after a crash.
     ///
     /// @param files each device's contents
-    /// @param instant the moment of the crash
-    /// @param choice what survived, for people
+    /// @param instant the logical time of the crash
+    /// @param choice a human-readable description of which changes survived
     public record State(List<byte[]> files, long instant, String choice) {
-        /// Those of the first device.
+        /// Returns the contents of the first device.
         public byte[] contents() {
             return files.getFirst();
         }
     }
 
-    /// Whoever looks at the states.
+    /// Validates crash states.
     @FunctionalInterface
     public interface Judge {
-        /// Fails if the state must not be.
+        /// Fails if the state is invalid.
         void judge(State state) throws Exception;
     }
 
-    /// A value that a place had from a moment on.
+    /// The value of a sector or file length from logical time `since` on.
     @SuppressWarnings("ArrayRecordComponent") // Versions are not compared.
     private record Version(long since, byte[] bytes) {}
 
-    /// Something of a device that a crash leaves or does not: a sector, or as number -1 its length.
+    /// A unit that survives a crash atomically: a sector of a device, or its length (sector -1).
     private record Spot(int device, int sector) implements Comparable<Spot> {
         @Override
         public int compareTo(Spot other) {
@@ -62,11 +63,11 @@ public final class CrashStates {
         }
     }
 
-    /// What may differ.
+    /// A sector or file length that can differ between crash states.
     ///
-    /// @param versions the durable one, then the others, oldest first
+    /// @param versions the durable version, then the others, oldest first
     private record Place(Spot spot, List<Version> versions) {
-        /// The number of the newest version that is not younger than a moment.
+        /// Returns the index of the newest version written at or before `moment`.
         int at(long moment) {
             int newest = 0;
             for (int index = 1; index < versions.size(); index++) {
@@ -75,12 +76,12 @@ public final class CrashStates {
             return newest;
         }
 
-        /// The number of the version that came at a moment, or of the durable one.
+        /// Returns the index of the version written at `moment`, or else of the durable version.
         int only(long moment) {
             return versions.get(at(moment)).since == moment ? at(moment) : 0;
         }
 
-        /// The number of the newest version but that of a moment.
+        /// Returns the index of the newest version, ignoring one written at `moment`.
         int allBut(long moment) {
             int last = versions.size() - 1;
             return last > 0 && versions.get(last).since == moment ? last - 1 : last;
@@ -94,21 +95,19 @@ public final class CrashStates {
 
     private final List<byte[]> initial = new ArrayList<>();
 
-    /// In the order in which they took effect.
+    /// All changes, in the order in which they took effect.
     private final List<Of<Change>> changes = new ArrayList<>();
 
-    /// In the order in which they returned.
+    /// All syncs, in order of completion.
     private final List<Of<Sync>> syncs = new ArrayList<>();
 
-    /// What is durable: the value of each place, and since when. A place that is absent is as it
-    /// was in the beginning.
+    /// The durable version of each sector and length. An absent entry still has its initial value.
     private final Map<Spot, Version> durable = new TreeMap<>();
 
-    /// What happened and is not durable yet.
+    /// Changes that have taken effect but are not durable yet.
     private final List<Of<Change>> open = new ArrayList<>();
 
-    /// What a crash of these devices, which share a clock, may have left at any moment up to now. A
-    /// sync of one says nothing about the others.
+    /// Takes the recordings so far of devices that share a clock. A sync covers only its own device.
     public CrashStates(RecordingDevice... devices) {
         for (RecordingDevice device : devices) {
             int number = initial.size();
@@ -121,10 +120,10 @@ public final class CrashStates {
         syncs.sort(Comparator.comparingLong(sync -> sync.event.ended()));
     }
 
-    /// Shows the judge the states: all of them between two syncs if they are at most `most`,
-    /// otherwise that many, the treacherous ones first.
+    /// Passes crash states to `judge`. Between two syncs it passes all states if there are at most `most`,
+    /// and otherwise that many, starting with those most likely to expose a bug.
     ///
-    /// @return how many there were
+    /// @return the number of states checked
     public long judgeEach(Random random, int most, Judge judge) throws Exception {
         long judged = 0;
         int next = 0;
@@ -137,19 +136,19 @@ public final class CrashStates {
         return judged + judgeWindow(random, most, Long.MAX_VALUE, judge);
     }
 
-    /// One of the disks that a crash at this moment may leave of the first device.
+    /// Returns a random state of the first device after a crash at the current time.
     public byte[] now(Random random) {
         return at(Long.MAX_VALUE, random, random.nextDouble());
     }
 
-    /// One of the disks that a crash at some moment may leave of the first device.
+    /// Returns a random state of the first device after a crash at `instant`.
     ///
-    /// @param chance of each sector to have one of the values that are not durable
+    /// @param chance the probability that a sector holds one of its non-durable values
     public byte[] at(long instant, Random random, double chance) {
         return allAt(instant, random, chance).getFirst();
     }
 
-    /// The same of each device.
+    /// Returns a random state of every device after a crash at `instant`.
     public List<byte[]> allAt(long instant, Random random, double chance) {
         int next = 0;
         for (Of<Sync> sync : syncs) {
@@ -164,9 +163,9 @@ public final class CrashStates {
         return state(places, toss(places, random, chance), instant).files();
     }
 
-    /// Opens the changes, from number `first` on, that began before a moment.
+    /// Adds to `open` the changes, from index `first` on, that started before `moment`.
     ///
-    /// @return the number of the next
+    /// @return the index of the next change
     private int advance(int first, long moment) {
         int next = first;
         while (next < changes.size() && changes.get(next).event.began() < moment) {
@@ -175,7 +174,7 @@ public final class CrashStates {
         return next;
     }
 
-    /// Makes durable what a sync covers.
+    /// Marks the changes that a sync covers as durable.
     private void settle(Of<Sync> sync) {
         open.removeIf(change ->
                 change.device == sync.device && change.event.ended() < sync.event.began() && becomesDurable(change));
@@ -272,8 +271,8 @@ public final class CrashStates {
         return choices;
     }
 
-    /// Nothing, everything, then in turn: one change alone, all but one, one sector alone, all but
-    /// one, all up to one, and coins with different chances.
+    /// Samples the surviving subsets: none, all, and then in rotation a single change, all but one change, a
+    /// single sector, all but one sector, a prefix, and random subsets with varying probabilities.
     private List<int[]> some(List<Place> places, Random random, int most) {
         List<int[]> choices = new ArrayList<>();
         choices.add(new int[places.size()]);

@@ -60,7 +60,7 @@ class CrashStatesTest {
     }
 
     @Test
-    void a_new_length_may_survive_or_not_and_what_lies_beyond_it_does_not() throws Exception {
+    void a_resize_may_be_lost_together_with_the_data_beyond_the_old_end() throws Exception {
         RecordingDevice device = new RecordingDevice(new byte[SECTOR]);
         Gate gate = new Gate(device);
         gate.resize(2 * SECTOR);
@@ -72,7 +72,7 @@ class CrashStatesTest {
     }
 
     @Test
-    void of_many_sectors_the_treacherous_subsets_are_tried() throws Exception {
+    void edge_case_subsets_are_sampled_when_there_are_many_sectors() throws Exception {
         RecordingDevice device = new RecordingDevice(new byte[64 * SECTOR]);
         Gate gate = new Gate(device);
         for (int sector = 0; sector < 64; sector++) {
@@ -88,8 +88,8 @@ class CrashStatesTest {
     }
 
     @Test
-    void a_raw_disk_keeps_what_was_flushed() throws Exception {
-        // How many states one history has depends on how its writers meet.
+    void a_raw_disk_keeps_flushed_data() throws Exception {
+        // The number of states in a history depends on how its writers interleave.
         long judged = 0;
         for (int history = 0; history < 10 && judged <= 200; history++) {
             judged += judgeRandomHistory(false);
@@ -98,11 +98,11 @@ class CrashStatesTest {
     }
 
     @Test
-    void a_disk_that_forgets_to_flush_is_found_out() {
+    void a_disk_that_ignores_flushes_is_detected() {
         assertThrows(AssertionError.class, () -> judgeRandomHistory(true));
     }
 
-    /// Writers of their own stripes and flushes, each state judged.
+    /// Runs writers on separate stripes, with flushes, and checks each crash state.
     private long judgeRandomHistory(boolean forgetful) throws Exception {
         int writers = 4;
         int sectors = 96;
@@ -147,7 +147,7 @@ class CrashStatesTest {
         gate.write((long) sector * SECTOR, ByteBuffer.wrap(bytes), WriteFlag.NONE);
     }
 
-    /// Each state as a digit a sector.
+    /// Returns each crash state as a string with one digit per sector.
     private Set<String> states(RecordingDevice device, int most) throws Exception {
         Set<String> states = new HashSet<>();
         new CrashStates(device).judgeEach(random, most, state -> {

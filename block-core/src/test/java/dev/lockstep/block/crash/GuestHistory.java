@@ -9,12 +9,12 @@ import java.util.HexFormat;
 import java.util.List;
 import java.util.concurrent.locks.ReentrantLock;
 
-/// What a guest did to a device, and with that what it may find there after a crash: in every
-/// sector the value that was flushed last, or one that was written since.
+/// Records a guest's requests to determine which contents are valid after a crash.
 ///
-/// No two threads change the same sector at once, so the values of each have an order.
+/// Each sector must hold its last flushed value or one written since. Two threads must not change the same
+/// sector concurrently, so that each sector's values are ordered.
 public final class GuestHistory {
-    /// A value of a sector, and whether it was durable on its own (FUA) once its write returned.
+    /// A sector's value, and whether it was written with FUA and so was durable on completion.
     @SuppressWarnings("ArrayRecordComponent") // Versions are not compared.
     private record Version(long began, long ended, byte[] bytes, boolean durable) {}
 
@@ -27,7 +27,7 @@ public final class GuestHistory {
     private final List<List<Version>> sectors = new ArrayList<>();
     private final List<Flush> flushes = new ArrayList<>();
 
-    /// A device that held `contents`, all of it durable.
+    /// Creates a history whose initial `contents` are durable.
     public GuestHistory(byte[] contents) {
         now = contents.clone();
         for (int at = 0; at < now.length; at += SECTOR_BYTES) {
@@ -37,7 +37,7 @@ public final class GuestHistory {
         }
     }
 
-    /// The bytes that are there now.
+    /// Returns the current contents of a range.
     public byte[] bytes(int offset, int length) {
         lock.lock();
         try {
@@ -47,9 +47,9 @@ public final class GuestHistory {
         }
     }
 
-    /// Records a write or a zero, in progress between two moments.
+    /// Records a write or write-zeroes request that ran from `began` to `ended`.
     ///
-    /// @param fua whether it was durable when it returned
+    /// @param fua whether the request was durable on completion
     public void changed(long began, long ended, int offset, byte[] bytes, boolean fua) {
         lock.lock();
         try {
@@ -63,8 +63,8 @@ public final class GuestHistory {
         }
     }
 
-    /// Records a discard of whole sectors, in which `found` was read afterwards. While it was in
-    /// progress its sectors may have become zeroes, or what `below` holds.
+    /// Records a discard of whole sectors, after which they read as `found`. While the discard was in flight,
+    /// they may have held zeroes or the contents of `below`.
     public void discarded(long began, long ended, int offset, byte[] found, byte[] below) {
         byte[] before = bytes(offset, found.length);
         for (int at = 0; at < found.length; at += SECTOR_BYTES) {
@@ -80,7 +80,7 @@ public final class GuestHistory {
         changed(began, ended, offset, found, false);
     }
 
-    /// Records a flush that returned.
+    /// Records a completed flush.
     public void flushed(long began, long ended) {
         lock.lock();
         try {
@@ -90,7 +90,7 @@ public final class GuestHistory {
         }
     }
 
-    /// Fails unless every sector of `found` is what it is now.
+    /// Asserts that `found` matches the current contents.
     public void check(int offset, byte[] found) {
         byte[] expected = bytes(offset, found.length);
         int at = Arrays.mismatch(found, expected);
@@ -99,7 +99,7 @@ public final class GuestHistory {
         }
     }
 
-    /// Fails unless every sector of `found` is what a crash at this moment may leave.
+    /// Asserts that every sector of `found` is valid after a crash at `instant`.
     public void checkCrashed(long instant, byte[] found) {
         long covered = 0;
         for (Flush flush : flushes) {

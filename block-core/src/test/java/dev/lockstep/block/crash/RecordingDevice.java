@@ -18,32 +18,33 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.ReentrantLock;
 
-/// A file in memory that remembers every change and every sync, with the moments between which each
-/// was in progress. Moments are ticks of one clock, which the guest's history shares.
+/// An in-memory file that records every change and sync with its start and end time.
+///
+/// Times are ticks of a logical clock that is shared with the guest's history.
 public final class RecordingDevice implements BlockDevice, Resizable {
-    /// A state is a copy of all of it, so it is kept small.
+    /// The maximum file length in bytes. It is small because each crash state copies the whole file.
     private static final long LENGTH_MAX = 12 << 20;
 
-    /// What a disk writes at once or not at all.
+    /// The unit that a disk writes atomically.
     public static final int SECTOR_BYTES = 512;
 
-    /// Something that a power cut may undo: whole sectors as they were afterwards, or a new length.
+    /// A change that a power failure may undo: new contents of whole sectors, or a new length.
     ///
-    /// @param began when it took effect
-    /// @param ended when it returned; a sync that began later covers it
-    /// @param sector the first one
-    /// @param values the sectors' contents; empty if this is a new length
+    /// @param began when the change took effect
+    /// @param ended when the change completed; a sync that started later covers it
+    /// @param sector the first sector
+    /// @param values the sectors' contents; empty for a resize
     /// @param size the new length, or -1
     @SuppressWarnings("ArrayRecordComponent") // Changes are not compared.
     record Change(long began, long ended, int sector, byte[] values, long size) {}
 
-    /// A sync that returned.
+    /// A completed sync.
     record Sync(long began, long ended) {}
 
-    /// All that happened to a file that held `initial`, in the order of its beginning.
+    /// The history of a file that started with the contents `initial`.
     ///
     /// @param changes in the order in which they took effect
-    /// @param syncs in the order in which they returned
+    /// @param syncs in order of completion
     @SuppressWarnings("ArrayRecordComponent") // Recordings are not compared.
     record Recording(byte[] initial, List<Change> changes, List<Sync> syncs) {}
 
@@ -57,12 +58,12 @@ public final class RecordingDevice implements BlockDevice, Resizable {
     private final List<Change> changes = new ArrayList<>();
     private final List<Sync> syncs = new ArrayList<>();
 
-    /// At least `size` bytes, whole sectors, zeroes after the end.
+    /// The contents: at least `size` bytes, padded with zeroes to whole sectors.
     private byte[] bytes;
 
     private long size;
 
-    /// A file that holds `contents`, all of it durable.
+    /// Creates a file whose initial `contents` are durable.
     public RecordingDevice(byte[] contents) {
         this(contents, new AtomicLong());
     }
@@ -74,17 +75,17 @@ public final class RecordingDevice implements BlockDevice, Resizable {
         size = contents.length;
     }
 
-    /// Another file that holds `contents`, with the same clock.
+    /// Creates another file that shares this file's clock.
     public RecordingDevice beside(byte[] contents) {
         return new RecordingDevice(contents, clock);
     }
 
-    /// The next moment.
+    /// Advances the logical clock and returns the time.
     public long tick() {
         return clock.incrementAndGet();
     }
 
-    /// What happened so far.
+    /// Returns the history recorded so far.
     Recording recording() {
         lock.lock();
         try {
@@ -98,7 +99,7 @@ public final class RecordingDevice implements BlockDevice, Resizable {
         }
     }
 
-    /// What the file holds now.
+    /// Returns the current contents.
     public byte[] contents() {
         lock.lock();
         try {
@@ -155,7 +156,7 @@ public final class RecordingDevice implements BlockDevice, Resizable {
         change(offset, new byte[(int) length]);
     }
 
-    /// Takes a while, so that others get in between.
+    /// Pause so that other requests can interleave.
     @Override
     public void flush() {
         long began = tick();
@@ -174,7 +175,7 @@ public final class RecordingDevice implements BlockDevice, Resizable {
         return List.of(Extent.of(offset, length, Extent.Kind.DATA));
     }
 
-    /// Refuses every third time, as a file does whose page is not cached.
+    /// Declines every third call, like a file on a page cache miss.
     @Override
     public boolean readNow(long offset, ByteBuffer target) {
         if (hurried.incrementAndGet() % 3 == 0) {
@@ -184,7 +185,7 @@ public final class RecordingDevice implements BlockDevice, Resizable {
         return true;
     }
 
-    /// Refuses every third time too.
+    /// Declines every third call to exercise the slow path.
     @Override
     public boolean writeNow(long offset, ByteBuffer source) {
         if (hurried.incrementAndGet() % 3 == 0) {
@@ -250,7 +251,7 @@ public final class RecordingDevice implements BlockDevice, Resizable {
         remember(change);
     }
 
-    /// Lets others in between the effect of a change and its return.
+    /// Records a change, letting other threads run between its effect and its completion.
     private void remember(Change change) {
         letOthersIn();
         lock.lock();

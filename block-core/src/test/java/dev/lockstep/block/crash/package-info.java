@@ -1,11 +1,10 @@
-/// Proving that a format survives a power cut, by looking at every disk that one could leave
-/// behind.
+/// Crash-consistency testing: checks a format against every disk state that a power failure could leave.
 ///
-/// A [dev.lockstep.block.crash.RecordingDevice] lies below the format and remembers each change and
-/// each sync. [dev.lockstep.block.crash.CrashStates] makes of that recording the disks that a crash
-/// may leave: between two syncs any subset of the sectors that were written, in any order. Several
-/// devices may share a clock and lose power together; a sync of one says nothing about another. A
-/// [dev.lockstep.block.crash.GuestHistory] knows for each of these moments what the guest may find.
+/// A [dev.lockstep.block.crash.RecordingDevice] below the format records each change and sync.
+/// [dev.lockstep.block.crash.CrashStates] derives the possible states from that recording: any subset of the
+/// sectors written between two syncs may survive, in any order. Several devices may share a clock and lose
+/// power together; a sync covers only its own device. A [dev.lockstep.block.crash.GuestHistory] determines
+/// which contents are valid for the guest at each crash time.
 @NullMarked
 package dev.lockstep.block.crash;
 

@@ -14,9 +14,9 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Nested;
 import org.junit.jupiter.api.extension.ExtendWith;
 
-/// The contract in every cache mode, on a file system with a disk and on tmpfs.
+/// Runs the block device contract on files in every cache mode, on a disk-backed file system and on tmpfs.
 class FileContractTest {
-    /// A file in a folder, opened in one mode.
+    /// Runs the contract on a file in one directory and one cache mode.
     abstract static class InFolder extends BlockDeviceContract {
         private final Path parent;
         private final CacheMode mode;
@@ -134,7 +134,7 @@ class FileContractTest {
         }
     }
 
-    /// A file that has no name.
+    /// Runs the contract on an anonymous file.
     @Nested
     class InMemory extends BlockDeviceContract {
         @Override

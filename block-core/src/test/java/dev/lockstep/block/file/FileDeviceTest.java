@@ -28,7 +28,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.api.io.TempDir;
 
-/// What is particular to files, on a file system with disks (the build folder's) and on tmpfs.
+/// Tests file-specific behaviour on a disk-backed file system (the build directory) and on tmpfs.
 class FileDeviceTest {
     private static final int MIB = 1 << 20;
 
@@ -79,7 +79,7 @@ class FileDeviceTest {
     }
 
     @Test
-    void a_file_made_shorter_meanwhile_is_an_error_and_not_zeroes() throws IOException {
+    void reading_an_externally_truncated_file_fails_instead_of_returning_zeroes() throws IOException {
         Path path = sparse("disk.raw", MIB);
         try (FileDevice device = FileDevice.open(FileOptions.of(path))) {
             Host.run("truncate", "-s", "4096", path.toString());
@@ -93,7 +93,7 @@ class FileDeviceTest {
     }
 
     @Test
-    void what_was_not_cached_at_first_is_read_now_once_it_is() throws Exception {
+    void a_non_blocking_read_succeeds_once_the_data_is_cached() throws Exception {
         Path path = folder.resolve("disk.raw");
         Files.write(path, bytes(MIB));
         Host.run("dd", "of=" + path, "oflag=nocache", "conv=notrunc,fdatasync", "count=0");
@@ -104,13 +104,13 @@ class FileDeviceTest {
     }
 
     @Test
-    void what_is_cached_is_read_now_and_what_is_not_waits_for_the_slow_path() throws Exception {
+    void cached_data_is_read_without_blocking_and_uncached_data_takes_the_slow_path() throws Exception {
         Path path = folder.resolve("disk.raw");
         Files.write(path, bytes(MIB));
         Host.run("sync", path.toString());
         try (FileDevice device = FileDevice.open(FileOptions.of(path))) {
             ByteBuffer target = ByteBuffer.allocateDirect(4096);
-            // The kernel does not promise to evict all at the first time.
+            // The kernel may not evict every page on the first attempt.
             await().untilAsserted(() -> {
                 Host.run("dd", "if=" + path, "iflag=nocache", "count=0");
                 assertFalse(device.readNow(65536, target.clear()), "evicted");
@@ -123,7 +123,7 @@ class FileDeviceTest {
     }
 
     @Test
-    void whole_pages_are_written_now_and_nothing_else_is() throws IOException {
+    void only_whole_pages_are_written_without_blocking() throws IOException {
         try (FileDevice device = FileDevice.open(FileOptions.of(sparse("disk.raw", MIB)))) {
             assertTrue(device.writeNow(8192, pattern(4096)));
             assertArrayEquals(bytes(4096), read(device, 8192, 4096));
@@ -134,7 +134,7 @@ class FileDeviceTest {
     }
 
     @Test
-    void modes_that_wait_for_the_disk_never_write_now() throws IOException {
+    void modes_that_wait_for_the_disk_decline_non_blocking_writes() throws IOException {
         Path path = sparse("disk.raw", MIB);
         for (CacheMode mode : List.of(CacheMode.NONE, CacheMode.WRITETHROUGH, CacheMode.DIRECTSYNC)) {
             try (FileDevice device = FileDevice.open(FileOptions.of(path).with(mode))) {
@@ -144,7 +144,7 @@ class FileDeviceTest {
     }
 
     @Test
-    void files_in_memory_are_read_and_written_now_at_any_alignment() throws IOException {
+    void in_memory_files_allow_non_blocking_io_at_any_alignment() throws IOException {
         try (FileDevice device = FileDevice.inMemory("test", MIB)) {
             ByteBuffer source = pattern(1234);
             assertTrue(device.writeNow(77, source));
@@ -156,7 +156,7 @@ class FileDeviceTest {
     }
 
     @Test
-    void direct_io_says_how_it_must_be_aligned_and_works_when_it_is() throws IOException {
+    void direct_io_reports_its_alignment_and_accepts_aligned_requests() throws IOException {
         Path path = sparse("disk.raw", MIB);
         FileOptions options = FileOptions.of(path).with(CacheMode.NONE);
         try (FileDevice device = FileDevice.open(options)) {
@@ -188,7 +188,7 @@ class FileDeviceTest {
     }
 
     @Test
-    void requests_of_virtual_threads_that_must_wait_go_through_the_pool() throws Exception {
+    void blocking_requests_from_virtual_threads_use_the_pool() throws Exception {
         try (FileDevice device = FileDevice.open(FileOptions.of(sparse("disk.raw", MIB)));
                 ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
             List<Future<byte[]>> results = new ArrayList<>();
@@ -266,7 +266,7 @@ class FileDeviceTest {
     }
 
     @Test
-    void a_character_device_is_an_empty_disk_that_many_may_use() throws IOException {
+    void a_character_device_is_an_empty_shareable_disk() throws IOException {
         FileOptions options = FileOptions.of(Path.of("/dev/null"));
         try (FileDevice device = FileDevice.open(options);
                 FileDevice another = FileDevice.open(options)) {
@@ -303,7 +303,7 @@ class FileDeviceTest {
     }
 
     @Test
-    void a_closed_device_touches_no_file_any_more() throws IOException {
+    void a_closed_device_no_longer_accesses_any_file() throws IOException {
         FileDevice device = FileDevice.open(FileOptions.of(sparse("disk.raw", MIB)));
         device.close();
         device.close();

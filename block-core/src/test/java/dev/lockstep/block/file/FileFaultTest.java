@@ -22,7 +22,7 @@ import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Full and failing disks.
+/// Tests file devices on full and failing disks.
 @NeedsRoot
 class FileFaultTest {
     private static final int MIB = 1 << 20;
@@ -31,7 +31,7 @@ class FileFaultTest {
     Path folder;
 
     @Test
-    void a_full_disk_is_no_space_and_works_again_when_there_is_some() throws Exception {
+    void a_full_disk_reports_no_space_and_recovers_when_space_is_freed() throws Exception {
         Host.run("mount", "-t", "tmpfs", "-o", "size=1m", "lockstep-test", folder.toString());
         try {
             Path filler = Files.write(folder.resolve("filler"), new byte[MIB / 2]);
@@ -50,10 +50,10 @@ class FileFaultTest {
         }
     }
 
-    /// The library stands in for libc's `fdatasync`, fails once and then claims success, as the
-    /// kernel does after a failed write-back.
+    /// The library replaces libc's `fdatasync`. It fails once and then reports success, as the kernel does
+    /// after a failed write-back.
     @Test
-    void after_a_failed_sync_no_flush_succeeds_even_if_the_kernel_says_so() throws Exception {
+    void after_a_failed_sync_every_flush_fails_even_if_the_kernel_reports_success() throws Exception {
         Path shim = compile("""
             #include <errno.h>
             int fdatasync(int fd) {
@@ -77,7 +77,7 @@ class FileFaultTest {
     }
 
     @Test
-    void zeroes_are_written_where_the_kernel_refuses_and_a_discard_is_left_out() throws Exception {
+    void without_kernel_support_zeroes_are_written_and_discards_are_skipped() throws Exception {
         Path shim = compile("""
             #include <errno.h>
             int fallocate(int fd, int mode, long offset, long length) {
@@ -91,16 +91,16 @@ class FileFaultTest {
     }
 
     @Test
-    void a_write_that_the_kernel_takes_nothing_of_fails() throws Exception {
+    void a_write_that_makes_no_progress_fails() throws Exception {
         Path shim = compile("long pwrite64(int fd, void *bytes, long count, long at) { return 0; }");
         Path disk = Files.write(folder.resolve("disk.raw"), new byte[MIB]);
         String output = runWith(shim, ZeroAndDiscard.class, disk);
         assertTrue(output.contains("the kernel wrote no bytes"), output);
     }
 
-    /// A drive with blocks of 4 KiB, of which a file system may give a file a part.
+    /// Simulates a drive with 4 KiB blocks, on which a file can end inside a block.
     @Test
-    void past_the_page_cache_a_disk_is_as_long_as_its_file() throws Exception {
+    void with_direct_io_the_disk_size_equals_the_file_length() throws Exception {
         Path shim = compile("""
             #define _GNU_SOURCE
             #include <dlfcn.h>
@@ -116,9 +116,9 @@ class FileFaultTest {
         assertEquals(4096 + 512, Files.size(disk));
     }
 
-    /// The library says of each wait for one request that it took too long.
+    /// The library makes every wait for a single request time out.
     @Test
-    void a_read_that_the_drive_is_late_with_is_handed_over() throws Exception {
+    void a_slow_read_falls_back_to_the_slow_path() throws Exception {
         Path shim = compile("""
             #define _GNU_SOURCE
             #include <dlfcn.h>
@@ -135,7 +135,7 @@ class FileFaultTest {
     }
 
     @Test
-    void after_a_write_that_waited_none_is_tried_on_a_thread_that_must_not() throws Exception {
+    void non_blocking_writes_are_declined_after_one_has_blocked() throws Exception {
         Path shim = compile("""
             #define _GNU_SOURCE
             #include <unistd.h>
@@ -152,9 +152,9 @@ class FileFaultTest {
         assertEquals(List.of("true", "false", "false", "false", "false"), answers);
     }
 
-    /// As in a sandbox that forbids `io_setup`.
+    /// Simulates a sandbox that forbids `io_setup`.
     @Test
-    void past_the_page_cache_threads_do_what_the_kernel_does_not() throws Exception {
+    void direct_io_falls_back_to_threads_without_native_aio() throws Exception {
         Path shim = compile("""
             #define _GNU_SOURCE
             #include <dlfcn.h>
@@ -237,7 +237,7 @@ class FileFaultTest {
         }
     }
 
-    /// Runs in a process of its own and prints what each write answers.
+    /// Runs in a separate process and prints the result of each write.
     static final class WriteNowFiveTimes {
         private WriteNowFiveTimes() {}
 
@@ -250,8 +250,8 @@ class FileFaultTest {
         }
     }
 
-    /// Runs in a process of its own and prints the byte that it wrote and read, and whether it was
-    /// read again on a thread that may not wait for long.
+    /// Runs in a separate process. Prints the byte that it wrote and read back, and whether a non-blocking
+    /// read of it succeeded.
     static final class WriteAndReadDirectly {
         private WriteAndReadDirectly() {}
 
@@ -270,7 +270,7 @@ class FileFaultTest {
         }
     }
 
-    /// Runs in a process of its own and prints what each of three flushes answers.
+    /// Runs in a separate process and prints the results of three flushes.
     static final class FlushThrice {
         private FlushThrice() {}
 

@@ -20,7 +20,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// QEMU's tools and we keep out of each other's way.
+/// Tests that image locking interoperates with QEMU's tools.
 class FileLockTest {
     @TempDir
     Path folder;
@@ -50,7 +50,7 @@ class FileLockTest {
         Host.run("qemu-io", "-f", "raw", "-c", "write 0 512", disk.toString());
     }
 
-    /// A process that is being started has copies of all descriptors for a moment.
+    /// A child process briefly holds copies of all file descriptors while it starts.
     @Test
     void a_closed_disk_can_be_opened_again_while_processes_are_started() throws Exception {
         AtomicBoolean done = new AtomicBoolean();
@@ -74,7 +74,7 @@ class FileLockTest {
 
     @Test
     @NeedsPeers
-    void qemu_may_read_beside_our_reader_and_may_not_write() throws Exception {
+    void qemu_can_read_but_not_write_a_disk_that_we_hold_for_reading() throws Exception {
         try (FileDevice device = FileDevice.open(options.asReadOnly())) {
             assertEquals(1 << 20, device.size());
             Host.run("qemu-img", "info", disk.toString());
@@ -127,7 +127,7 @@ class FileLockTest {
     }
 
     @Test
-    void readers_share_a_disk_and_a_writer_among_them_does_not() throws IOException {
+    void readers_share_a_disk_but_exclude_a_writer() throws IOException {
         try (FileDevice first = FileDevice.open(options.asReadOnly());
                 FileDevice second = FileDevice.open(options.asReadOnly())) {
             assertEquals(first.size(), second.size());

@@ -13,10 +13,10 @@ import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
 
-/// Who shares which sync.
+/// Tests how concurrent flushes share a sync.
 class FlusherTest {
     @Test
-    void flushes_that_come_during_a_sync_share_the_next_one() throws Exception {
+    void flushes_that_arrive_during_a_sync_share_the_next_one() throws Exception {
         AtomicInteger begun = new AtomicInteger();
         Semaphore mayEnd = new Semaphore(0);
         Flusher flusher = new Flusher(() -> {
@@ -43,7 +43,7 @@ class FlusherTest {
     }
 
     @Test
-    void a_failed_sync_is_never_forgotten() {
+    void a_sync_failure_is_permanent() {
         AtomicInteger begun = new AtomicInteger();
         Flusher flusher = new Flusher(() -> {
             if (begun.getAndIncrement() == 0) {
@@ -60,7 +60,7 @@ class FlusherTest {
     }
 
     @Test
-    void a_sync_that_makes_good_what_failed_is_begun_again() throws BlockException {
+    void a_retrying_flusher_syncs_again_after_a_failure() throws BlockException {
         AtomicInteger begun = new AtomicInteger();
         Flusher flusher = Flusher.retrying(() -> {
             if (begun.getAndIncrement() == 0) {
@@ -74,7 +74,7 @@ class FlusherTest {
     }
 
     @Test
-    void a_sync_that_breaks_leaves_nobody_waiting() {
+    void a_sync_that_throws_releases_all_waiters() {
         Flusher flusher = new Flusher(() -> {
             throw new IllegalStateException("a bug");
         });

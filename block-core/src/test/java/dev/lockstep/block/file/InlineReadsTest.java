@@ -16,7 +16,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Whether a read past the page cache is awaited where it is asked for.
+/// Tests when a direct I/O read is awaited inline on the calling thread.
 class InlineReadsTest {
     private static final int BLOCK = 4096;
 
@@ -40,7 +40,7 @@ class InlineReadsTest {
     }
 
     @Test
-    void it_is_while_reads_come_one_at_a_time() throws Exception {
+    void sequentially_issued_reads_are_awaited_inline() throws Exception {
         assertFalse(device.readNow(0, ByteBuffer.allocateDirect(BLOCK)), "nobody knows yet");
         byte[] found = new byte[2 * BLOCK];
         ByteBuffer unaligned = ByteBuffer.allocateDirect(found.length + 1).position(1);
@@ -53,14 +53,14 @@ class InlineReadsTest {
     }
 
     @Test
-    void it_is_not_after_reads_that_came_together() throws Exception {
+    void reads_are_not_awaited_inline_after_concurrent_reads() throws Exception {
         assertFalse(device.readNow(0, ByteBuffer.allocateDirect(BLOCK)));
         assertFalse(device.readNow(BLOCK, ByteBuffer.allocateDirect(BLOCK)));
         handOver(2);
         assertFalse(device.readNow(0, ByteBuffer.allocateDirect(BLOCK)));
     }
 
-    /// Does what was declined, as a server does.
+    /// Retries declined reads on the slow path, as a server does.
     private void handOver(int reads) throws Exception {
         BlockDeviceContract.runAll(
                 reads,

@@ -27,12 +27,12 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Block devices: the contract, and what is particular to them.
+/// Tests host block devices, using loop devices: the contract and device-specific behaviour.
 @NeedsRoot
 class LoopDeviceTest {
     private static final int MIB = 1 << 20;
 
-    /// Makes loop devices and takes them away again.
+    /// Attaches and detaches loop devices.
     abstract static class WithLoops extends BlockDeviceContract {
         private final List<String> loops = new ArrayList<>();
         private final CacheMode mode;
@@ -95,7 +95,7 @@ class LoopDeviceTest {
         }
     }
 
-    /// Through the page cache.
+    /// Tests with buffered I/O.
     @Nested
     class Writeback extends WithLoops {
         Writeback() {
@@ -103,7 +103,7 @@ class LoopDeviceTest {
         }
 
         @Test
-        void its_size_is_the_drives_and_it_is_data_throughout() throws Exception {
+        void the_size_matches_the_drive_and_all_extents_are_data() throws Exception {
             try (BlockDevice device = create(new byte[MIB + 512])) {
                 assertEquals(MIB + 512, device.size());
                 assertEquals(List.of(Extent.of(512, MIB, Extent.Kind.DATA)), device.extents(512, MIB));
@@ -111,7 +111,7 @@ class LoopDeviceTest {
         }
 
         @Test
-        void zeroing_an_odd_range_zeroes_exactly_that() throws Exception {
+        void zeroing_an_unaligned_range_zeroes_exactly_that_range() throws Exception {
             byte[] contents = new byte[MIB];
             Arrays.fill(contents, (byte) 7);
             try (BlockDevice device = create(contents)) {
@@ -128,7 +128,7 @@ class LoopDeviceTest {
         }
 
         @Test
-        void a_discard_releases_space_below() throws Exception {
+        void a_discard_releases_space_in_the_backing_file() throws Exception {
             byte[] contents = new byte[MIB];
             Arrays.fill(contents, (byte) 7);
             try (BlockDevice device = create(contents)) {
@@ -141,7 +141,7 @@ class LoopDeviceTest {
         }
 
         @Test
-        void a_zero_that_must_be_fast_and_keep_its_space_is_refused() throws Exception {
+        void a_fast_zero_without_unmap_is_rejected() throws Exception {
             try (BlockDevice device = create(new byte[MIB])) {
                 BlockException thrown =
                         assertThrows(BlockException.class, () -> device.zero(0, MIB, EnumSet.of(WriteFlag.FAST)));
@@ -161,7 +161,7 @@ class LoopDeviceTest {
         }
     }
 
-    /// Past the page cache.
+    /// Tests with direct I/O.
     @Nested
     @ExtendWith(OnVirtualThread.class)
     class Direct extends WithLoops {
@@ -170,7 +170,7 @@ class LoopDeviceTest {
         }
     }
 
-    /// Past the page cache, on a drive that has no smaller sectors.
+    /// Tests with direct I/O on a drive with large logical sectors.
     @Nested
     @ExtendWith(OnVirtualThread.class)
     class DirectWithLargeSectors extends WithLoops {
@@ -179,7 +179,7 @@ class LoopDeviceTest {
         }
 
         @Test
-        void its_alignment_is_the_drives() throws Exception {
+        void the_alignment_matches_the_drive() throws Exception {
             try (BlockDevice device = create(new byte[MIB])) {
                 assertEquals(4096, device.capabilities().alignment());
             }

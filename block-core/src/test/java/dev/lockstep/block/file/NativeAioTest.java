@@ -16,11 +16,11 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// What the kernel answers to requests that it carries out by itself.
+/// Tests requests submitted through Linux native AIO.
 class NativeAioTest {
     private static final int BLOCK = 4096;
 
-    /// More than can be in flight at once.
+    /// Exceeds the number of requests that can be in flight.
     private static final int CALLERS = 1000;
 
     private final NativeAio aio = Objects.requireNonNull(NativeAio.shared(), "io_setup failed");
@@ -61,7 +61,7 @@ class NativeAioTest {
     }
 
     @Test
-    void an_interrupted_caller_has_its_bytes_and_its_interrupt() throws Exception {
+    void an_interrupted_caller_gets_its_data_and_stays_interrupted() throws Exception {
         BlockDeviceContract.runAll(1, _ -> {
             ByteBuffer bytes = block().putInt(0, 7);
             assertEquals(BLOCK, Posix.pwrite(fd, address(bytes), BLOCK, 0));
@@ -74,7 +74,7 @@ class NativeAioTest {
     }
 
     @Test
-    void what_cannot_be_done_is_said_and_the_end_of_the_file_is_short() throws Exception {
+    void errors_are_reported_and_a_read_at_end_of_file_is_short() throws Exception {
         BlockDeviceContract.runAll(1, _ -> {
             long address = address(block());
             assertTrue(aio.transfer(Operation.READ, -1, address, BLOCK, 0) < 0);
@@ -84,7 +84,7 @@ class NativeAioTest {
         });
     }
 
-    /// What is declined, for want of a slot or of room in the drive's queue, is done by waiting.
+    /// Transfers data, falling back to blocking I/O if no slot is free or the drive's queue is full.
     private void transfer(Operation operation, ByteBuffer bytes, long offset) {
         long result = aio.transfer(operation, fd, address(bytes), BLOCK, offset);
         if (result >= 0) {

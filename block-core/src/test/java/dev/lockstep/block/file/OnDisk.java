@@ -7,9 +7,9 @@ import org.junit.jupiter.api.extension.AnnotatedElementContext;
 import org.junit.jupiter.api.extension.ExtensionContext;
 import org.junit.jupiter.api.io.TempDirFactory;
 
-/// Temporary folders beside the build's output, which is on a disk; `/tmp` may be in memory.
+/// Creates temporary directories in the build directory, which is on a disk; `/tmp` may be in memory.
 final class OnDisk implements TempDirFactory {
-    /// Where the build writes.
+    /// The build output directory.
     static final Path PARENT = Path.of("target").toAbsolutePath();
 
     @Override

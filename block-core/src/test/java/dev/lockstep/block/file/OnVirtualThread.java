@@ -7,8 +7,8 @@ import org.junit.jupiter.api.extension.ExtensionContext;
 import org.junit.jupiter.api.extension.InvocationInterceptor;
 import org.junit.jupiter.api.extension.ReflectiveInvocationContext;
 
-/// Runs each test on a virtual thread, as a server does its requests; on a platform thread a file
-/// makes every call right there.
+/// Runs each test on a virtual thread, as the server runs requests. On a platform thread, a file device makes
+/// every system call inline.
 final class OnVirtualThread implements InvocationInterceptor {
     @Override
     public void interceptTestMethod(

@@ -1,4 +1,4 @@
-/// Tests of files against real files, loop devices, full disks and the locks of real QEMU tools.
+/// Tests of the file device with real files, loop devices, full disks and QEMU's image locks.
 @NullMarked
 package dev.lockstep.block.file;
 

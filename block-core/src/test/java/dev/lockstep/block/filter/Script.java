@@ -16,38 +16,38 @@ import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 
-/// Operations that are done here and with qemu-io, and how each ended.
+/// A sequence of I/O operations that runs on both Lockstep and qemu-io, so that results can be compared.
 ///
-/// @param operations in their order
+/// @param operations the operations in execution order
 public record Script(List<Operation> operations) {
     private static final Pattern DUMP = Pattern.compile("[0-9a-f]{8}:  ((?:[0-9a-f]{2} )+)");
 
-    /// How a flush ends: qemu-io does not say.
+    /// The result of a flush, for which qemu-io prints nothing.
     private static final String SILENT = "";
 
-    /// What is done.
+    /// The type of an operation.
     public enum Kind {
-        /// Reading, which ends with what was read.
+        /// A read, whose result is the data read.
         READ,
-        /// Writing one value throughout.
+        /// A write of one repeated byte value.
         WRITE,
-        /// The same, durably.
+        /// A FUA write of one repeated byte value.
         WRITE_FUA,
-        /// Zeroing.
+        /// A write-zeroes request.
         ZERO,
-        /// Zeroing that may give up space.
+        /// A write-zeroes request that may unmap.
         ZERO_UNMAP,
-        /// Giving up space.
+        /// A discard.
         DISCARD,
-        /// Making all durable.
+        /// A flush.
         FLUSH
     }
 
-    /// One operation.
+    /// One I/O operation.
     ///
-    /// @param value what is written
+    /// @param value the byte value to write
     public record Operation(Kind kind, int offset, int length, int value) {
-        /// The words of qemu-io.
+        /// Returns the equivalent qemu-io command.
         String command() {
             return switch (kind) {
                 case READ -> "read -v %d %d".formatted(offset, length);
@@ -90,7 +90,7 @@ public record Script(List<Operation> operations) {
         }
     }
 
-    /// Random operations in units of `unit` bytes on a disk, none longer than eight of them.
+    /// Generates random operations that are aligned to `unit` bytes and at most eight units long.
     public static Script random(Random random, List<Kind> kinds, int count, int bytes, int unit) {
         List<Operation> made = new ArrayList<>();
         while (made.size() < count) {
@@ -102,17 +102,17 @@ public record Script(List<Operation> operations) {
         return new Script(made);
     }
 
-    /// Does them through a gate.
+    /// Runs the operations through a gate.
     ///
-    /// @return how each ended: what was read, `done`, or `failed: ` and why; nothing of a flush
+    /// @return each result: the data read, `done`, or `failed: ` and the cause; empty for a flush
     public List<String> run(Gate gate) {
         return operations.stream().map(operation -> operation.run(gate)).toList();
     }
 
-    /// Does them in one process of qemu-io.
+    /// Runs the operations in a single qemu-io process.
     ///
-    /// @param image what it opens: options as after `--image-opts`
-    /// @return how each ended, in the same words
+    /// @param image the image to open, in `--image-opts` syntax
+    /// @return each result, in the format that `run` uses
     public List<String> runByQemu(String image) throws IOException, InterruptedException {
         List<String> command = new ArrayList<>(List.of("qemu-io", "-t", "writeback", "--image-opts"));
         for (Operation operation : operations) {
@@ -162,7 +162,7 @@ public record Script(List<Operation> operations) {
         return HexFormat.of().formatHex(bytes);
     }
 
-    /// The words of qemu-io for all of it, to be tried by hand.
+    /// Returns the script as qemu-io commands, for reproducing a failure manually.
     @Override
     public String toString() {
         return operations.stream()

@@ -19,7 +19,7 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.Objects;
 
-/// Devices that were opened by their options, as a user would, with a way to the one on top.
+/// A device tree opened from user-style options, with a gate to its top device.
 public final class Tree implements AutoCloseable {
     private static final Registry DRIVERS = Registry.ofCore()
             .with("blkdebug", BlkdebugOpener::read)
@@ -49,23 +49,23 @@ public final class Tree implements AutoCloseable {
         return new Tree(Arrays.asList(pairs), false);
     }
 
-    /// Opens options as they stand after `--image-opts`.
+    /// Opens a tree from options in `--image-opts` syntax.
     public static Tree of(String text) throws BlockException {
         return new Tree(Arrays.asList(text.split(",", -1)), false);
     }
 
-    /// The way to the device on top.
+    /// Returns the gate to the top device.
     public Gate gate() {
         return gate;
     }
 
-    /// Another way to a device.
+    /// Connects an additional gate to the named node.
     public Gate connect(String nodeName) {
         Node node = Objects.requireNonNull(graph.node(nodeName), nodeName);
         return graph.connect(node, false);
     }
 
-    /// Ends such a way.
+    /// Disconnects a gate that `connect` returned.
     public void disconnect(Gate root) {
         graph.disconnect(root);
     }

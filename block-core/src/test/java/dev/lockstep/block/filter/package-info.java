@@ -1,5 +1,5 @@
-/// What the tests of filters share: [dev.lockstep.block.filter.Tree] opens a filter by its options,
-/// [dev.lockstep.block.filter.Script] does the same operations here and with qemu-io.
+/// Shared fixtures for filter tests. [dev.lockstep.block.filter.Tree] opens a filter from options, and
+/// [dev.lockstep.block.filter.Script] runs the same operations on Lockstep and qemu-io.
 @NullMarked
 package dev.lockstep.block.filter;
 

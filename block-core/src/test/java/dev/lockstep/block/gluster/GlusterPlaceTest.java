@@ -40,13 +40,13 @@ final class GlusterPlaceTest {
         "gluster://h/v/a#b, as %23",
         "gluster://h/v/a b, write gluster"
     })
-    void what_is_wrong_is_said(String uri, String part) {
+    void an_invalid_uri_is_rejected_with_a_reason(String uri, String part) {
         BlockException e = assertThrows(BlockException.class, () -> GlusterPlace.parse(uri));
         assertTrue(e.getMessage().contains(part), e.getMessage());
     }
 
     @Test
-    void its_text_is_read_as_the_same() throws BlockException {
+    void a_location_round_trips_through_its_text_form() throws BlockException {
         for (String uri : List.of("gluster://[::1]:5/v/a", "gluster://h/v/d/a", "gluster+unix:///v/a?socket=/s")) {
             assertEquals(uri, GlusterPlace.parse(uri).text());
         }

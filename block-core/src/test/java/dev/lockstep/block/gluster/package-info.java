@@ -1,4 +1,4 @@
-/// Tests of this package.
+/// Tests of Gluster URI parsing.
 @NullMarked
 package dev.lockstep.block.gluster;
 

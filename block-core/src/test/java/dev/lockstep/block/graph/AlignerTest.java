@@ -24,7 +24,7 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import org.junit.jupiter.api.Test;
 
-/// The contract over a device that takes nothing but whole blocks from aligned memory.
+/// Runs the block device contract on an aligner over a device that requires whole blocks and aligned buffers.
 class AlignerTest extends BlockDeviceContract {
     private static final int BLOCK = 4096;
 
@@ -41,7 +41,7 @@ class AlignerTest extends BlockDeviceContract {
     }
 
     @Test
-    void writers_of_one_block_through_two_gates_undo_nothing_of_each_other() throws Exception {
+    void writes_to_one_block_through_two_gates_do_not_overwrite_each_other() throws Exception {
         long seed = Seeds.next("AlignerTest");
         Picky device = new Picky(new MemoryDevice(16 * BLOCK));
         List<Gate> gates = List.of(new Gate(device), new Gate(device));
@@ -67,7 +67,7 @@ class AlignerTest extends BlockDeviceContract {
         assertEquals(-1, Arrays.mismatch(expected, found));
     }
 
-    /// Writes random bytes to one 512-byte stripe of random blocks, and returns what must be there.
+    /// Writes random bytes to one 512-byte stripe of random blocks, and returns the expected contents.
     private static byte[] writeStripes(Gate gate, int first, Random random) throws BlockException {
         byte[] mine = new byte[16 * BLOCK];
         for (int step = 0; step < 300; step++) {
@@ -80,7 +80,7 @@ class AlignerTest extends BlockDeviceContract {
         return mine;
     }
 
-    /// Fails where a request does not fit.
+    /// A device that fails on any misaligned request.
     private record Picky(MemoryDevice memory, RangeLock blockLock) implements BlockDevice, SharedAlignment {
         Picky(MemoryDevice memory) {
             this(memory, new RangeLock(BLOCK));

@@ -80,7 +80,7 @@ class ChangeTest {
     }
 
     @Test
-    void a_change_of_a_node_that_has_left_the_graph_may_be_tried_again() throws Exception {
+    void a_change_to_a_removed_node_is_retryable() throws Exception {
         Node disk = open("driver=memory", "node-name=disk", "size=1M");
         graph.remove(disk);
         BlockException e = assertThrows(BlockException.class, () -> graph.change(Duration.ofSeconds(1), disk));
@@ -88,7 +88,7 @@ class ChangeTest {
     }
 
     @Test
-    void a_writer_that_another_user_does_not_allow_is_refused_with_both_names() throws Exception {
+    void a_write_permission_conflict_is_rejected_naming_both_users() throws Exception {
         Node disk = open("driver=memory", "node-name=disk", "size=1M");
         Access alone = new Access(false, Access.Sharing.NOBODY);
         Gate first = graph.connect(disk, "export 'a'", Access.shared(false));
@@ -103,7 +103,7 @@ class ChangeTest {
     }
 
     @Test
-    void a_filter_writes_and_shares_as_its_own_users_do() throws Exception {
+    void a_filter_inherits_the_permissions_of_its_users() throws Exception {
         Node disk = open("driver=memory", "node-name=disk", "size=1M");
         Node one = open("driver=raw", "node-name=one", "file=disk");
         Node _ = open("driver=copy-on-read", "node-name=two", "file=disk");
@@ -162,7 +162,7 @@ class ChangeTest {
     }
 
     @Test
-    void a_throttle_holds_no_change_up() throws Exception {
+    void a_throttle_does_not_delay_a_change() throws Exception {
         ThrottleGroup group = new ThrottleGroup(limits(1));
         Registry throttling = registry.with("throttle", new ThrottleOpener(_ -> group));
         Node disk = open("driver=memory", "node-name=disk", "size=1M");
@@ -210,7 +210,7 @@ class ChangeTest {
     }
 
     @Test
-    void what_was_not_committed_is_undone() throws Exception {
+    void an_uncommitted_change_is_rolled_back() throws Exception {
         Node disk = open("driver=memory", "node-name=disk", "size=1M");
         Gate root = graph.connect(disk, false);
         Node filter = open("driver=raw", "node-name=filter", "file=disk");
@@ -251,7 +251,7 @@ class ChangeTest {
     }
 
     @Test
-    void a_node_is_reopened_and_if_that_fails_it_is_as_before() throws Exception {
+    void a_failed_reopen_leaves_the_node_unchanged() throws Exception {
         String path = file("disk");
         Node disk = open("driver=file", "node-name=disk", "filename=" + path, "read-only=on");
         Gate root = graph.connect(disk, false);
@@ -278,7 +278,7 @@ class ChangeTest {
     }
 
     @Test
-    void a_user_may_allow_filters_alone_or_no_change_at_all() throws Exception {
+    void a_user_can_allow_only_filter_changes_or_no_changes() throws Exception {
         Node disk = open("driver=memory", "node-name=disk", "size=1M");
         Node pair = open("driver=raw", "node-name=pair", "file=disk");
         Node filter = open("driver=raw", "node-name=filter", "file=pair");
@@ -311,7 +311,7 @@ class ChangeTest {
     }
 
     @Test
-    void a_failed_node_is_renewed_below_a_request_that_waits_for_that() throws Exception {
+    void a_failed_node_is_reopened_below_a_waiting_request() throws Exception {
         String path = file("disk");
         Node disk = open("driver=file", "node-name=disk", "filename=" + path);
         Gate edge = graph.connect(disk, "up", new Access(false, Sharing.NOBODY, Changes.NONE));
@@ -371,7 +371,7 @@ class ChangeTest {
         assertNull(raw.children().get("log"));
     }
 
-    /// Every byte that four writers wrote is there, whatever happens to the graph below them.
+    /// No data from four concurrent writers is lost while the graph changes below them.
     @Test
     void no_request_is_lost_while_the_graph_changes_at_random() throws Exception {
         Random random = new Random(Seeds.next("ChangeTest"));
@@ -453,7 +453,7 @@ class ChangeTest {
         }
     }
 
-    /// A second copy, which is only written to: reads come from the first that agrees.
+    /// Adds or removes a second copy. It only receives writes, because reads use the first child that agrees.
     private void mirrorOrNot(Node quorum, Node mirror) throws BlockException {
         QuorumDevice device = (QuorumDevice) quorum.bare();
         try (Change change = graph.change(TIMEOUT, quorum)) {

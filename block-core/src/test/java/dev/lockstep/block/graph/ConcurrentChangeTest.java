@@ -14,7 +14,7 @@ import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import org.junit.jupiter.api.Test;
 
-/// Two changes of one chain exclude each other, also while one of them reopens a node.
+/// Tests that two changes to one chain are mutually exclusive, even while one of them reopens a node.
 class ConcurrentChangeTest {
     private static final Duration TIMEOUT = Duration.ofMinutes(1);
 

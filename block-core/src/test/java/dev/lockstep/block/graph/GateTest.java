@@ -35,7 +35,7 @@ class GateTest {
     private final Gate gate = new Gate(device);
 
     @Test
-    void a_shut_gate_makes_requests_wait_and_answers_no_at_once() throws Exception {
+    void a_shut_gate_blocks_requests_and_declines_non_blocking_ones() throws Exception {
         gate.shut();
         assertFalse(gate.readNow(0, ByteBuffer.allocate(1)));
         assertFalse(gate.writeNow(0, ByteBuffer.allocate(1)));
@@ -71,7 +71,7 @@ class GateTest {
     }
 
     @Test
-    void failing_it_ends_the_requests_that_wait_and_those_in_flight() throws Exception {
+    void failing_a_gate_aborts_waiting_and_in_flight_requests() throws Exception {
         var held = device.add(Fault.hold().on(Operation.FLUSH));
         AtomicReference<@Nullable Kind> inside = new AtomicReference<>();
         AtomicReference<@Nullable Kind> outside = new AtomicReference<>();
@@ -92,7 +92,7 @@ class GateTest {
     }
 
     @Test
-    void replacing_the_device_heals_a_failed_gate() throws Exception {
+    void replacing_the_device_recovers_a_failed_gate() throws Exception {
         gate.fail(new BlockException(Kind.IO, "broken"));
         gate.drain();
         gate.replace(new MemoryDevice(SIZE));
@@ -102,14 +102,14 @@ class GateTest {
     }
 
     @Test
-    void only_a_drained_gate_takes_another_device_and_only_one_of_its_size() {
+    void replacing_the_device_requires_a_drained_gate_and_the_same_size() {
         assertThrows(IllegalStateException.class, () -> gate.replace(new MemoryDevice(SIZE)));
         gate.drain();
         assertThrows(IllegalArgumentException.class, () -> gate.replace(new MemoryDevice(1)));
     }
 
     @Test
-    void what_waited_while_the_device_became_shorter_does_not_go_past_its_end() throws Exception {
+    void a_waiting_request_cannot_go_past_the_end_of_a_shrunk_device() throws Exception {
         ByteBuffer bytes = ByteBuffer.allocate(1);
         int last = SIZE - 1;
         try (FileDevice file = FileDevice.inMemory("disk", SIZE)) {
@@ -146,7 +146,7 @@ class GateTest {
         }
     }
 
-    /// A device that knows when it may be used, and how often it was.
+    /// Tracks whether a device may be used, and counts its requests.
     private static final class Shift implements Requests {
         private final MemoryDevice memory = new MemoryDevice(SIZE);
         private final AtomicLong served = new AtomicLong();
@@ -187,7 +187,7 @@ class GateTest {
                 while (changing.get()) {
                     request(busy, worker % 3);
                     made.incrementAndGet();
-                    // A virtual thread that never waits keeps its carrier.
+                    // A virtual thread that never blocks does not release its carrier thread.
                     LockSupport.parkNanos(1);
                 }
             }
@@ -223,7 +223,7 @@ class GateTest {
         }
     }
 
-    /// Runs a request on a virtual thread; what it failed with goes to `failure`.
+    /// Runs a request on a virtual thread and stores any exception in `failure`.
     private static Thread inBackground(
             BlockDeviceContract.Request request, @Nullable AtomicReference<@Nullable Kind> failure) {
         return Thread.startVirtualThread(() -> {

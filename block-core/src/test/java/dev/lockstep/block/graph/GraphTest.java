@@ -74,7 +74,7 @@ class GraphTest {
     }
 
     @Test
-    void another_thread_changes_the_graph_when_the_drain_is_over_and_looks_at_any_time() throws Exception {
+    void a_drain_blocks_changes_from_other_threads_but_not_queries() throws Exception {
         AtomicBoolean drained = new AtomicBoolean();
         Thread other;
         try (var _ = graph.drain(disk)) {
@@ -91,7 +91,7 @@ class GraphTest {
     }
 
     @Test
-    void a_filter_is_put_in_and_taken_out_below_running_requests() throws Exception {
+    void a_filter_is_inserted_and_removed_under_running_requests() throws Exception {
         Gate below = graph.connect(disk, false);
         FaultDevice faults = new FaultDevice(below);
         Node filter = add("filter", "fault", faults, below);
@@ -99,7 +99,8 @@ class GraphTest {
         BlockDeviceContract.runAll(5, worker -> {
             while (worker > 0 && running.get()) {
                 root.write(worker, ByteBuffer.allocate(8), WriteFlag.NONE);
-                // A virtual thread that never waits keeps its carrier, and there are few.
+                // A virtual thread that never blocks does not release its carrier, and there are few
+                // carriers.
                 LockSupport.parkNanos(1);
             }
             for (int round = 0; worker == 0 && round < 300; round++) {
@@ -127,7 +128,7 @@ class GraphTest {
     }
 
     @Test
-    void disconnecting_waits_for_the_root_alone() throws Exception {
+    void disconnecting_drains_only_that_root() throws Exception {
         Gate below = graph.connect(disk, false);
         FaultDevice faults = new FaultDevice(below);
         Gate busy = graph.connect(add("slow", "fault", faults, below), false);
@@ -140,7 +141,7 @@ class GraphTest {
     }
 
     @Test
-    void a_request_that_would_wait_for_itself_is_caught() {
+    void a_request_that_would_deadlock_on_itself_is_detected() {
         Requests selfish = new Requests() {
             private final MemoryDevice memory = new MemoryDevice(SIZE);
 

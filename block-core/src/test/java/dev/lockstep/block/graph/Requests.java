@@ -10,11 +10,11 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Set;
 
-/// A disk in memory that is told of each request before it is carried out.
+/// Test hook for an in-memory disk, called before each request is executed.
 interface Requests extends BlockDevice {
     MemoryDevice memory();
 
-    /// Called once a request.
+    /// Called once per request.
     void serve() throws BlockException;
 
     @Override

@@ -28,7 +28,7 @@ class BackupWorkTest {
     private final Graph graph = new Graph();
     private final AtomicLong requests = new AtomicLong();
 
-    /// Adds a node that reads as zeroes from no layer, and counts the requests for its extents.
+    /// Adds an unallocated node that reads as zeroes and counts extent queries.
     private Node add(String name) throws BlockException {
         BlockDevice empty = new FilterDevice(new NullDevice(HUGE, Duration.ZERO, true)) {
             @Override

@@ -25,14 +25,14 @@ import org.junit.jupiter.api.RepeatedTest;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// What a job has copied of a disk that guests go on writing to, as a server lets them: at once
-/// where that does not wait.
+/// Tests block jobs on a disk under concurrent guest writes. Like the server, the guests use the non-blocking
+/// path where possible.
 class BusyDiskTest {
     private static final int PAGE = 4096;
     private static final int SIZE = 16 << 20;
     private static final int GUESTS = 2;
 
-    /// Of each guest: as many as go on until a job has ended.
+    /// Writes per guest, enough to last until a job has ended.
     private static final int WRITES = 5_000;
 
     private static final Duration SOON = Duration.ofMinutes(1);
@@ -64,7 +64,7 @@ class BusyDiskTest {
         return new LiveOptions(graph, "j", LiveOptions.ALL, requests, "", SOON);
     }
 
-    /// Each guest has pages of its own, between those of the others.
+    /// Each guest writes to its own pages, interleaved with those of the other guests.
     private List<Thread> guests() {
         List<Thread> guests = new ArrayList<>();
         for (int number = 0; number < GUESTS; number++) {
@@ -121,7 +121,7 @@ class BusyDiskTest {
 
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
-    void a_mirror_has_every_write(boolean atOnce) throws Exception {
+    void a_mirror_contains_every_write(boolean atOnce) throws Exception {
         List<Thread> guests = guests();
         LiveJob job = start(new MirrorWork(
                 options(), disk, copy, atOnce ? MirrorOptions.WRITE_BLOCKING : MirrorOptions.BACKGROUND));
@@ -135,7 +135,7 @@ class BusyDiskTest {
     }
 
     @RepeatedTest(2)
-    void a_backup_has_none_that_came_after_its_beginning() throws Exception {
+    void a_backup_contains_no_write_made_after_its_start() throws Exception {
         byte[] before = expected.clone();
         BackupWork work = new BackupWork(options(), disk, copy, false, false, 0);
         try (Change change = graph.change(SOON, work.touched().toArray(Node[]::new))) {

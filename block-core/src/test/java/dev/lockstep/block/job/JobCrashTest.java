@@ -30,17 +30,17 @@ import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// A power cut in the middle of a commit or a rebase changes nothing that a guest sees at the top.
+/// Tests that a power failure during a commit or rebase does not change the guest-visible contents.
 ///
-/// The image at the top and two that may lie below it are parts of one recorded disk, so that any
-/// of their sectors may be lost together.
+/// The top image and two possible backing images are regions of one recorded disk, so any combination of
+/// their sectors can be lost.
 class JobCrashTest {
     private static final int SIZE = 192 << 10;
     private static final int STATES_MAX = 60;
     private static final String OLD = "old.raw";
     private static final String NEW = "the-new-one-whose-name-is-longer.raw";
 
-    /// The top is the last part: what is behind it is its own to grow into.
+    /// The recorded disk. The top image is its last region, so that the image can grow.
     private record Disk(RecordingDevice device, boolean qed) {
         Gate below(String name) throws BlockException {
             int start = name.equals(OLD) ? 0 : SIZE;
@@ -69,7 +69,7 @@ class JobCrashTest {
         }
     }
 
-    /// Two noisy raw disks, and an image above the first with a few writes of its own, durable.
+    /// Creates two raw disks with random data, and an overlay on the first with a few durable writes.
     private static Disk disk(boolean qed, Random random) throws BlockException {
         byte[] bytes = new byte[2 * SIZE];
         random.nextBytes(bytes);
@@ -136,7 +136,7 @@ class JobCrashTest {
 
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
-    void a_commit_that_was_cut_short_leaves_the_top_as_it_was(boolean qed) throws Exception {
+    void an_interrupted_commit_leaves_the_top_contents_unchanged(boolean qed) throws Exception {
         Random random = new Random(Seeds.next("JobCrashTest"));
         for (int round = 0; round < 3; round++) {
             Disk disk = disk(qed, random);
@@ -152,7 +152,7 @@ class JobCrashTest {
 
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
-    void a_rebase_that_was_cut_short_leaves_the_guests_bytes(boolean qed) throws Exception {
+    void an_interrupted_rebase_preserves_the_guest_data(boolean qed) throws Exception {
         Random random = new Random(Seeds.next("JobCrashTest"));
         for (int round = 0; round < 3; round++) {
             Disk disk = disk(qed, random);

@@ -37,10 +37,10 @@ class JobGroupTest {
         return new LiveJob(id, "backup", terms, work, new Silent());
     }
 
-    /// One of them waits to be told to go on, and is told that or given up.
+    /// One job waits for manual finalisation, and is then either finalised or cancelled.
     @ParameterizedTest
     @ValueSource(booleans = {true, false})
-    void all_change_the_graph_or_none(boolean goesOn) throws Exception {
+    void either_all_jobs_commit_or_all_abort(boolean goesOn) throws Exception {
         LiveJob one = job("one", true);
         LiveJob other = job("other", false);
         one.start();

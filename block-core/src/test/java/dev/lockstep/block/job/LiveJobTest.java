@@ -49,7 +49,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// What a job does about requests that fail, and about orders at every snapshot of its life.
+/// Tests how a block job handles failed requests, and commands in each of its states.
 class LiveJobTest {
     private static final int UNIT = 64 << 10;
     private static final int SIZE = 6 * UNIT;
@@ -60,7 +60,7 @@ class LiveJobTest {
     private final Silent heard = new Silent();
     private FaultDevice source;
     private FaultDevice target;
-    private Duration patience = SOON;
+    private Duration timeout = SOON;
 
     @SuppressWarnings("NullAway.Init") // job() makes it
     private Node disk;
@@ -71,7 +71,7 @@ class LiveJobTest {
     @SuppressWarnings("NullAway.Init") // job() makes it
     private Gate guest;
 
-    /// Jobs, and where the data is that they make.
+    /// The job types under test.
     enum Kinds {
         MIRROR,
         BACKUP,
@@ -133,14 +133,14 @@ class LiveJobTest {
     }
 
     private LiveOptions options() {
-        return new LiveOptions(graph, "j", LiveOptions.ALL, LiveOptions.Requests.near(1, 2), "", patience);
+        return new LiveOptions(graph, "j", LiveOptions.ALL, LiveOptions.Requests.near(1, 2), "", timeout);
     }
 
     private static BufferOverlay overlay(Gate below, BlockDevice store) {
         return new BufferOverlay("overlay", below, store, UNIT, ByteBudget.unlimited());
     }
 
-    /// A disk that cannot write its tables in the end.
+    /// A disk that fails to write its metadata on close.
     private static final class ClosesBadly extends FilterDevice {
         ClosesBadly(BlockDevice disk) {
             super(new Gate(disk));
@@ -171,7 +171,7 @@ class LiveJobTest {
         return bytes.array();
     }
 
-    /// Has the k-th request of one side fail, for every k until a job ends before that.
+    /// Fails the k-th request to the source or target, for every k until the job ends before reaching it.
     @ParameterizedTest
     @EnumSource
     @Slow
@@ -224,10 +224,10 @@ class LiveJobTest {
         return hit;
     }
 
-    /// However busy the machine is: who stops a job finds it where others do.
+    /// A job that is cancelled immediately reports the same progress regardless of machine load.
     @ParameterizedTest
     @EnumSource
-    void a_job_that_is_stopped_at_once_has_copied_its_first_piece(Kinds kind) throws Exception {
+    void a_job_cancelled_immediately_has_copied_its_first_chunk(Kinds kind) throws Exception {
         LiveJob job = job(kind, new JobTerms(true, false, 1, OnError.REPORT, OnError.REPORT, null));
         job.start();
         job.cancel(true);
@@ -281,7 +281,7 @@ class LiveJobTest {
         assertFalse(heard.ready);
     }
 
-    /// Tells a job everything at one snapshot of its life; only what fits is taken.
+    /// Sends every command to a job in one state. Only the commands valid in that state are accepted.
     @ParameterizedTest
     @EnumSource(names = {"RUNNING", "PAUSED", "READY", "STANDBY", "PENDING", "CONCLUDED"})
     void orders_are_taken_when_they_fit(Status snapshot) throws Exception {
@@ -338,9 +338,9 @@ class LiveJobTest {
         assertArrayEquals(expected, bytes(guest));
     }
 
-    /// The guest writes beside what is being copied, in the same cluster of the target.
+    /// The guest writes next to the range being copied, within the same target cluster.
     @Test
-    void a_mirror_in_large_clusters_has_what_was_written_meanwhile() throws Exception {
+    void a_mirror_with_large_clusters_contains_concurrent_writes() throws Exception {
         disk = node("disk", source, Map.of());
         Gate nothing = new Gate(new MemoryDevice(SIZE));
         BufferOverlay large = new BufferOverlay("large", nothing, target, 4 * UNIT, ByteBudget.unlimited());
@@ -364,7 +364,7 @@ class LiveJobTest {
     }
 
     @Test
-    void what_a_mirror_copies_last_is_marked_in_its_targets_bitmaps() throws Exception {
+    void the_final_copy_of_a_mirror_is_marked_in_the_target_bitmaps() throws Exception {
         LiveJob job = job(Kinds.MIRROR, waiting());
         bring(job, Status.PENDING, source.add(Fault.hold().on(Operation.READ)));
         copy.bitmaps().add("b", UNIT, false);
@@ -411,7 +411,7 @@ class LiveJobTest {
     @ParameterizedTest
     @EnumSource
     void a_job_that_ends_while_a_request_hangs_leaves_nothing_behind(Kinds kind) throws Exception {
-        patience = Duration.ofMillis(10);
+        timeout = Duration.ofMillis(10);
         LiveJob job = job(kind, waiting());
         job.start();
         awaitStatus(job, Status.READY, Status.PENDING);
@@ -430,7 +430,7 @@ class LiveJobTest {
 
     @ParameterizedTest
     @EnumSource
-    void changes_of_the_graph_wait_for_what_a_job_writes(Kinds kind) throws Exception {
+    void graph_changes_wait_for_the_writes_of_a_job(Kinds kind) throws Exception {
         LiveJob job = job(kind, onError(OnError.REPORT));
         FaultDevice.Rule held = target.add(Fault.hold().on(Operation.WRITE, Operation.ZERO));
         job.start();

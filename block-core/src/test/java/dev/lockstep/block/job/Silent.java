@@ -2,9 +2,9 @@ package dev.lockstep.block.job;
 
 import dev.lockstep.block.job.LiveJob.Status;
 
-/// For jobs that a test looks at itself.
+/// A job listener that records only readiness, for tests that inspect the job directly.
 final class Silent implements LiveListener {
-    /// Whether one was called ready.
+    /// Whether a job has reported that it is ready.
     volatile boolean ready;
 
     @Override

@@ -10,7 +10,7 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Set;
 
-/// What of a recorded disk lies behind a place: a file that can grow.
+/// Exposes the part of a recorded disk after an offset as a growable file.
 final class Tail extends FilterDevice implements Resizable {
     private final RecordingDevice disk;
     private final long start;

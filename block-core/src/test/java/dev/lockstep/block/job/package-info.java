@@ -1,4 +1,4 @@
-/// Tests of jobs on chains of images.
+/// Tests of block jobs on backing chains.
 @NullMarked
 package dev.lockstep.block.job;
 

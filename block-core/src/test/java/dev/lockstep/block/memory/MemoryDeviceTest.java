@@ -24,14 +24,14 @@ class MemoryDeviceTest extends BlockDeviceContract {
     }
 
     @Test
-    void everything_can_be_done_without_blocking() throws Exception {
+    void all_requests_complete_without_blocking() throws Exception {
         Gate gate = new Gate(new MemoryDevice(1 << 20));
         assertTrue(gate.writeNow(5, ByteBuffer.allocate(1000)));
         assertTrue(gate.readNow(5, ByteBuffer.allocate(1000)));
     }
 
     @Test
-    void the_largest_disk_costs_nothing_until_it_is_written() throws Exception {
+    void the_largest_disk_uses_no_memory_until_it_is_written() throws Exception {
         MemoryDevice device = new MemoryDevice(MemoryDevice.SIZE_MAX);
         assertEquals(0, device.allocatedBytes());
         long middle = MemoryDevice.SIZE_MAX / 2;
@@ -47,7 +47,7 @@ class MemoryDeviceTest extends BlockDeviceContract {
     }
 
     @Test
-    void unmapping_returns_memory_and_zeroing_alone_keeps_it() throws Exception {
+    void unmapping_frees_memory_and_plain_zeroing_does_not() throws Exception {
         MemoryDevice device = new MemoryDevice(4 * CHUNK);
         device.write(0, ByteBuffer.allocate((int) (4 * CHUNK)), WriteFlag.NONE);
         device.zero(0, 4 * CHUNK, WriteFlag.NONE);

@@ -18,7 +18,7 @@ class NullDeviceTest {
     private static final int SIZE = 1 << 20;
 
     @Test
-    void what_is_read_is_zero_whatever_was_in_the_buffer() throws Exception {
+    void a_read_overwrites_the_buffer_with_zeroes() throws Exception {
         Gate disk = new Gate(new NullDevice(SIZE, Duration.ZERO, true));
         byte[] bytes = new byte[SIZE];
         Arrays.fill(bytes, (byte) 1);
@@ -29,7 +29,7 @@ class NullDeviceTest {
     }
 
     @Test
-    void a_latency_is_kept_and_not_on_a_thread_that_must_not_wait() throws Exception {
+    void latency_is_applied_and_non_blocking_requests_are_declined() throws Exception {
         Duration latency = Duration.ofMillis(5);
         Gate disk = new Gate(new NullDevice(SIZE, latency, false));
         assertFalse(disk.readNow(0, ByteBuffer.allocate(1)));

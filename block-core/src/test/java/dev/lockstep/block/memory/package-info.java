@@ -1,4 +1,4 @@
-/// Tests of the disk in memory.
+/// Tests of the in-memory and null devices.
 @NullMarked
 package dev.lockstep.block.memory;
 

@@ -34,7 +34,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Images that name other images become one graph, or one sentence.
+/// Tests that a backing chain opens as one graph or fails with a one-sentence error.
 @NeedsPeers
 class ChainTest {
     private static final long MIB = 1 << 20;
@@ -45,8 +45,8 @@ class ChainTest {
     private final Graph graph = new Graph();
     private final Registry registry = Registry.ofCore();
 
-    /// `base` has ones; `sub/mid` is longer, has twos in the second 64 KiB and says that its
-    /// backing file is `../base`.
+    /// Creates `base`, filled with ones, and the larger `sub/mid`, which has twos in its second 64 KiB and
+    /// the backing file `../base`.
     @BeforeEach
     void makeImages() throws Exception {
         Files.createDirectory(folder.resolve("sub"));
@@ -76,12 +76,12 @@ class ChainTest {
             assertEquals(List.of(7, 2), bytes(opened, 0, 64 << 10));
         }
         assertEquals(List.of(), graph.nodes());
-        // Locks that stayed would refuse this.
+        // This would fail if a lock had leaked.
         registry.open(graph, image("base"), Inherited.NOTHING).close();
     }
 
     @Test
-    void options_name_another_backing_file_or_none_or_how_the_recorded_one_is_opened() throws Exception {
+    void options_can_replace_disable_or_configure_the_backing_file() throws Exception {
         Options mid = image("sub/mid");
         try (Opened none = open(mid.with("backing", new Nothing()))) {
             assertEquals(List.of(0, 2), bytes(none, 0, 64 << 10));
@@ -108,7 +108,7 @@ class ChainTest {
     }
 
     @Test
-    void a_backing_file_without_a_recorded_format_is_looked_at() throws Exception {
+    void a_backing_file_without_a_recorded_format_is_probed() throws Exception {
         qemuImg("create", "-f", "qcow2", "top", "1M");
         record("top", "base", null);
         try (Opened opened = open(image("top"))) {
@@ -131,7 +131,7 @@ class ChainTest {
     }
 
     @Test
-    void a_recorded_format_counts_whatever_the_file_looks_like() throws Exception {
+    void a_recorded_format_overrides_probing() throws Exception {
         qemuImg("create", "-f", "qcow2", "top", "1M");
         record("top", "base", "raw");
         try (Opened opened = open(image("top"))) {
@@ -142,7 +142,7 @@ class ChainTest {
     }
 
     @Test
-    void a_chain_that_leads_back_into_itself_is_refused_by_whatever_name() throws Exception {
+    void a_cyclic_chain_is_rejected_under_any_file_name() throws Exception {
         qemuImg("create", "-f", "qcow2", "top", "1M");
         Files.createLink(folder.resolve("hard"), folder.resolve("top"));
         Files.createSymbolicLink(folder.resolve("soft"), folder.resolve("top"));
@@ -175,7 +175,7 @@ class ChainTest {
     }
 
     @Test
-    void a_missing_backing_file_is_told_by_the_overlay_that_names_it() throws Exception {
+    void the_error_for_a_missing_backing_file_names_the_overlay() throws Exception {
         qemuImg("create", "-f", "qcow2", "-u", "-b", "gone", "-F", "qcow2", "low", "1M");
         qemuImg("create", "-f", "qcow2", "-u", "-b", "low", "-F", "qcow2", "top", "1M");
         assertRefused(
@@ -187,7 +187,7 @@ class ChainTest {
     }
 
     @Test
-    void a_relative_name_in_an_image_that_is_no_file_is_refused() throws Exception {
+    void a_relative_name_in_an_image_that_is_not_a_file_is_rejected() throws Exception {
         MemoryDevice memory = new MemoryDevice(MIB);
         new Gate(memory).write(0, ByteBuffer.wrap(head("sub/mid")), WriteFlag.NONE);
         graph.add(new Node("m", "memory", "", memory, Map.of()));
@@ -214,7 +214,7 @@ class ChainTest {
     }
 
     @Test
-    void a_snapshot_inside_is_read_by_its_id_or_its_name() throws Exception {
+    void an_internal_snapshot_is_opened_by_id_or_name() throws Exception {
         qemuImg("snapshot", "-c", "before", "base");
         qemuIo("write -P 3 0 64k", "base");
         for (String wanted : List.of("before", "1")) {
@@ -230,7 +230,7 @@ class ChainTest {
     }
 
     @Test
-    void a_guessed_format_is_one_whatever_the_options_besides() throws Exception {
+    void a_probed_format_accepts_only_its_own_options() throws Exception {
         Options any = Options.EMPTY.with("file", file("base"));
         try (Opened opened = open(any.with("lazy-refcounts", "on").with("node-name", "n"))) {
             assertEquals("qcow2", opened.root().driver());
@@ -296,7 +296,7 @@ class ChainTest {
         return bytes;
     }
 
-    /// Records a backing file that may not be there.
+    /// Records a backing file name without requiring the file to exist.
     private void record(String name, String backing, @Nullable String format) throws Exception {
         try (FileDevice file = FileDevice.open(FileOptions.of(folder.resolve(name)))) {
             Gate gate = new Gate(file);

@@ -32,7 +32,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Parent IDs, checksums and recorded names in the formats of other hypervisors.
+/// Tests parent IDs, checksums and recorded file names in the image formats of other hypervisors.
 class ForeignImagesTest {
     private static final int MIB = 1 << 20;
 

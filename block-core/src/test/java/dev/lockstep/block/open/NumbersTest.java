@@ -34,7 +34,7 @@ class NumbersTest {
                 " \t1M,1048576",
                 "9223372036854775807,9223372036854775807"
             })
-    void bytes_have_a_unit_a_fraction_or_hexadecimal_digits(String text, long bytes) {
+    void sizes_accept_a_unit_a_fraction_or_hexadecimal_digits(String text, long bytes) {
         assertEquals(bytes, Numbers.bytes(text));
     }
 
@@ -64,7 +64,7 @@ class NumbersTest {
                 "9223372036854775808",
                 "7.9999999999999999999E"
             })
-    void what_is_no_number_of_bytes_is_named(String text) {
+    void an_invalid_size_is_named_in_the_error(String text) {
         var refused = assertThrows(IllegalArgumentException.class, () -> Numbers.bytes(text));
         assertTrue(refused.toString().contains("'" + text + "'"), refused::toString);
     }

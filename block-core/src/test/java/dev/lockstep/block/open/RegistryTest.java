@@ -23,7 +23,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Trees of options become devices, or one sentence that names the key that is wrong.
+/// Tests that an option tree opens as devices or fails with an error that names the invalid key.
 class RegistryTest {
     @TempDir
     Path folder;
@@ -58,7 +58,7 @@ class RegistryTest {
     }
 
     @Test
-    void a_child_may_be_a_node_that_is_open_already() throws BlockException {
+    void a_child_can_reference_an_open_node() throws BlockException {
         try (Opened base = registry.open(graph, tree("driver=memory", "size=1M", "node-name=m"), Inherited.NOTHING)) {
             try (Opened above = registry.open(graph, tree("driver=raw", "file=m"), Inherited.NOTHING)) {
                 assertEquals(1 << 20, above.root().device().size());
@@ -70,7 +70,7 @@ class RegistryTest {
     }
 
     @Test
-    void what_is_wrong_is_named_by_its_dotted_key_before_anything_is_opened() {
+    void an_invalid_option_is_reported_by_its_dotted_key_before_anything_is_opened() {
         assertRefused("'driver' is missing", "size=1");
         assertRefused("'file.driver' is missing", "driver=raw", "file.filename=x");
         assertRefused("unknown driver 'bogus'; the available drivers are compress, copy-on-read,", "driver=bogus");
@@ -98,7 +98,7 @@ class RegistryTest {
                 assertThrows(BlockException.class, () -> registry.open(graph, tree, Inherited.NOTHING));
         assertTrue(refused.getMessage().contains("is beyond the end"), refused.getMessage());
         assertEquals(List.of(), graph.nodes());
-        // A lock that stayed would refuse this.
+        // This would fail if a lock had leaked.
         registry.open(graph, tree.with("offset", "0"), Inherited.NOTHING).close();
     }
 
@@ -109,7 +109,7 @@ class RegistryTest {
         Opened opened = failing.open(graph, tree, Inherited.NOTHING);
         assertThrows(BlockException.class, opened::close);
         assertEquals(List.of(), graph.nodes());
-        // A lock that stayed would refuse this.
+        // This would fail if a lock had leaked.
         registry.open(graph, tree.with("driver", "raw"), Inherited.NOTHING).close();
     }
 
@@ -124,7 +124,7 @@ class RegistryTest {
     }
 
     @Test
-    void children_inherit_what_they_are_not_told() throws BlockException {
+    void children_inherit_unspecified_options() throws BlockException {
         Options tree = tree("driver=raw", "read-only=on", "file.driver=file").with("file.filename", disk.toString());
         try (Opened opened = registry.open(graph, tree, Inherited.NOTHING)) {
             assertTrue(graph.nodes().getFirst().device().capabilities().readOnly());
@@ -133,7 +133,7 @@ class RegistryTest {
     }
 
     @Test
-    void discards_are_ignored_unless_they_are_asked_for() throws BlockException {
+    void discards_are_ignored_unless_enabled() throws BlockException {
         assertEquals(Support.NONE, discardOf(tree("driver=memory", "size=1M")));
         assertEquals(Support.NATIVE, discardOf(tree("driver=memory", "size=1M", "discard=unmap")));
         assertEquals(Support.NONE, discardOf(tree("driver=raw", "file.driver=memory", "file.size=1M")));
@@ -149,7 +149,7 @@ class RegistryTest {
     }
 
     @Test
-    void a_quorum_has_children_by_number() throws BlockException {
+    void quorum_children_are_specified_by_index() throws BlockException {
         Options tree = tree(
                 "driver=quorum",
                 "vote-threshold=1",

@@ -1,4 +1,4 @@
-/// Tests of this package.
+/// Tests of opening devices and backing chains from options.
 @NullMarked
 package dev.lockstep.block.open;
 

@@ -120,7 +120,7 @@ class BeforeImageLogTest {
     }
 
     @Test
-    void damage_anywhere_gives_an_error_or_the_right_data() throws Exception {
+    void corruption_anywhere_yields_an_error_or_correct_data() throws Exception {
         int size = 6 * BLOCK;
         byte[] checkpoint = BlockDeviceContract.randomBytes(random, size);
         Gate disk = new Gate(new RecordingDevice(checkpoint));

@@ -73,7 +73,7 @@ class BufferOverlayTest extends BlockDeviceContract {
         return new BufferOverlay("buffer", below, fresh, CLUSTER, ByteBudget.unlimited());
     }
 
-    /// Whatever was done to the overlay, its backing device was not changed.
+    /// Checks that the backing device is unchanged.
     @Override
     protected void checkHealth(BlockDevice device) throws Exception {
         byte[] found = DiskModel.read(Objects.requireNonNull(backing), 0, size());
@@ -91,7 +91,7 @@ class BufferOverlayTest extends BlockDeviceContract {
     }
 
     @Test
-    void a_part_of_a_cluster_brings_the_rest_of_it_from_the_backing_device() throws Exception {
+    void a_partial_cluster_write_copies_the_rest_from_the_backing_device() throws Exception {
         write(2 * CLUSTER - 10, 20);
         assertEquals(2 * CLUSTER, overlay.heldBytes());
         disk.zero(0, SIZE, WriteFlag.NONE);
@@ -102,7 +102,7 @@ class BufferOverlayTest extends BlockDeviceContract {
     }
 
     @Test
-    void what_was_preserved_no_longer_follows_the_backing_device() throws Exception {
+    void preserved_data_is_unaffected_by_backing_device_writes() throws Exception {
         overlay.preserve(CLUSTER + 1, CLUSTER);
         overlay.preserve(SIZE - 1, 1);
         assertTrue(overlay.holds(CLUSTER, 2 * CLUSTER));
@@ -130,7 +130,7 @@ class BufferOverlayTest extends BlockDeviceContract {
     }
 
     @Test
-    void held_runs_can_be_walked() throws Exception {
+    void allocated_runs_can_be_iterated() throws Exception {
         assertNull(overlay.nextHeld(0));
         write(CLUSTER, 2 * CLUSTER);
         write(SIZE - 1, 1);
@@ -182,7 +182,7 @@ class BufferOverlayTest extends BlockDeviceContract {
     }
 
     @Test
-    void extents_tell_which_layer_provides_them() throws Exception {
+    void extents_report_their_layer() throws Exception {
         gate.zero(CLUSTER, CLUSTER, WriteFlag.UNMAP);
         List<Extent> extents = gate.extents(0, 3 * CLUSTER);
         assertEquals(

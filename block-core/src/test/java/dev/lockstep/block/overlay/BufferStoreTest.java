@@ -22,7 +22,7 @@ class BufferStoreTest {
     private Path folder = Path.of("");
 
     @Test
-    void a_folder_is_created_if_missing_and_nothing_is_left_in_it() throws Exception {
+    void a_missing_directory_is_created_and_left_empty() throws Exception {
         Path deep = folder.resolve("a/b");
         BlockDevice store = BufferStore.inFolder(deep).create("hidden", 1 << 20);
         try (var files = Files.list(deep)) {
@@ -39,7 +39,7 @@ class BufferStoreTest {
         BlockDeviceContract.assertKind(Kind.IO, () -> stores.create("hidden", 1 << 20));
     }
 
-    /// What is common to overlays whose store is a file of some sort.
+    /// Common tests for file-backed overlays.
     abstract static class OverStore extends BlockDeviceContract {
         abstract BufferStore stores();
 
@@ -52,7 +52,7 @@ class BufferStoreTest {
         }
 
         @Test
-        void clusters_of_a_page_are_written_without_blocking() throws Exception {
+        void page_sized_clusters_are_written_without_blocking() throws Exception {
             byte[] ones = new byte[4096];
             Arrays.fill(ones, (byte) 1);
             BlockDevice device = create(new byte[1 << 20]);

@@ -16,14 +16,14 @@ import java.util.Random;
 import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.Nested;
 
-/// The contract for an overlay in files, whose disk may lose power at any moment.
+/// Runs the block device contract, including power failures, on a file-backed overlay.
 class DurableOverlayTest {
     abstract static class InFiles extends BlockDeviceContract {
         private final int missing;
         private @Nullable OverlayFiles files;
         private byte @Nullable [] below;
 
-        /// @param missing how much shorter the image below is
+        /// @param missing how many bytes shorter the backing image is
         InFiles(int missing) {
             this.missing = missing;
         }
@@ -59,7 +59,7 @@ class DurableOverlayTest {
             return survived.open();
         }
 
-        /// The image below is as it was, and the map as the device has it at a flush.
+        /// Checks that the backing image is unchanged and that the flushed map matches the device.
         @Override
         protected void checkHealth(BlockDevice device) throws Exception {
             OverlayFiles now = Objects.requireNonNull(files);

@@ -28,7 +28,7 @@ import org.junit.jupiter.api.Test;
 class DurableStoreTest {
     private static final int CLUSTER = OverlayFiles.CLUSTER;
 
-    /// Two sectors of the map.
+    /// Large enough to need two map sectors.
     private static final int SIZE = (MapSector.CLUSTERS + 5) * CLUSTER - 512;
 
     private final RecordingDevice map = new RecordingDevice(new byte[0]);
@@ -62,7 +62,7 @@ class DurableStoreTest {
     }
 
     @Test
-    void the_map_is_what_its_document_says() throws Exception {
+    void the_map_matches_its_documented_format() throws Exception {
         write(3 * CLUSTER + 1, 1);
         write(SIZE - 1, 1);
         gate.flush();
@@ -91,7 +91,7 @@ class DurableStoreTest {
     }
 
     @Test
-    void emptying_shows_the_image_below_again_and_what_comes_after_is_kept() throws Exception {
+    void emptying_exposes_the_backing_image_and_later_writes_persist() throws Exception {
         write(0, 3 * CLUSTER);
         gate.flush();
         overlay.makeEmpty();
@@ -122,7 +122,7 @@ class DurableStoreTest {
     }
 
     @Test
-    void trimming_gives_back_what_is_not_held() throws Exception {
+    void trimming_frees_unallocated_space() throws Exception {
         write(0, 3 * CLUSTER);
         overlay.drop(CLUSTER, CLUSTER);
         overlay.trim();
@@ -150,7 +150,7 @@ class DurableStoreTest {
     }
 
     @Test
-    void a_map_whose_newest_header_is_damaged_does_not_pass_for_an_older_one() throws Exception {
+    void a_corrupt_newest_header_does_not_fall_back_to_an_older_one() throws Exception {
         overlay.makeEmpty();
         write(0, CLUSTER);
         gate.flush();
@@ -188,7 +188,7 @@ class DurableStoreTest {
         assertTrue(refused > 200, "hardly any were refused");
     }
 
-    /// Gives both headers the checksums that they should have.
+    /// Recomputes the checksums of both headers.
     private static void seal(byte[] map) {
         for (int slot = 0; slot < 8192; slot += 4096) {
             CRC32C crc = new CRC32C();
@@ -198,7 +198,7 @@ class DurableStoreTest {
     }
 
     @Test
-    void after_a_header_that_may_not_be_stored_nothing_is_durable_any_more() throws Exception {
+    void nothing_is_durable_after_a_failed_header_write() throws Exception {
         FaultDevice faulty = new FaultDevice(new Gate(map));
         DurableStore store = DurableStore.open(new Gate(faulty), data);
         Gate changed = new Gate(BufferOverlay.open("overlay", below, store, ByteBudget.unlimited()));
@@ -213,7 +213,7 @@ class DurableStoreTest {
     }
 
     @Test
-    void a_disk_that_no_memory_could_map_is_refused() {
+    void a_disk_too_large_to_map_in_memory_is_rejected() {
         assertThrows(BlockException.class, () -> MapHeader.create(Long.MAX_VALUE, CLUSTER, "base", "raw", "data"));
         assertThrows(BlockException.class, () -> MapHeader.create(512, CLUSTER + 1, "base", "", "data"));
         assertThrows(BlockException.class, () -> MapHeader.create(512, CLUSTER, "b".repeat(1024), "", "data"));

@@ -16,25 +16,24 @@ import java.util.Random;
 import java.util.function.IntPredicate;
 import org.junit.jupiter.api.Test;
 
-/// Whatever a power cut leaves of map, data and the disk below, the overlay opens and holds what
-/// was flushed, what is preserved, and nothing from before it was made empty.
+/// Tests the overlay's crash consistency across its map, data file and backing disk. After any power failure
+/// it must open, contain all flushed and preserved data, and contain nothing from before it was emptied.
 class OverlayCrashTest {
     private static final int SECTOR = RecordingDevice.SECTOR_BYTES;
     private static final int CLUSTER_SECTORS = OverlayFiles.CLUSTER / SECTOR;
 
-    /// So long are the histories of which all are tried.
+    /// The length of the histories that are tested exhaustively.
     private static final int LENGTH = 3;
 
-    /// Two sectors that are used: in two clusters of two, the second one short.
+    /// The two sectors in use. They are in different clusters, and the second cluster is partial.
     private static final int[] USED = {1, CLUSTER_SECTORS + 2};
 
     private long states;
 
-    /// Few sectors are not zero, so that the subsets of them that a crash may leave are few, and
-    /// all are tried.
+    /// Few sectors are non-zero, which keeps the crash states few enough to test exhaustively.
     @Test
     @Slow
-    void every_crash_of_every_short_history_leaves_what_was_promised() throws Exception {
+    void every_crash_in_every_short_history_keeps_durable_data() throws Exception {
         int kinds = OverlayHistory.MOVES.size() * USED.length;
         int histories = (int) Math.pow(kinds, LENGTH);
         for (int number = 0; number < histories; number++) {
@@ -44,7 +43,7 @@ class OverlayCrashTest {
                 moves[step] = OverlayHistory.MOVES.get(rest % kinds / USED.length);
                 sectors[step] = USED[rest % USED.length];
             }
-            // Another sync may write what is not to be durable yet, and so reveal a mistake.
+            // An extra sync may persist data too early and so expose a bug.
             moves[LENGTH] = Move.WRITE_DURABLY;
             sectors[LENGTH] = USED[0];
             prove(moves, sectors);
@@ -85,7 +84,7 @@ class OverlayCrashTest {
     }
 
     @Test
-    void no_crash_of_a_long_history_with_many_writers_loses_what_was_promised() throws Exception {
+    void no_crash_in_a_long_concurrent_history_loses_durable_data() throws Exception {
         Random seeds = new Random(Seeds.next("OverlayCrashTest"));
         IntPredicate more = Rounds.atLeast(12);
         int histories = 0;
@@ -101,7 +100,7 @@ class OverlayCrashTest {
         assertTrue(states > 10L * histories, "hardly any states");
     }
 
-    /// Writers share clusters, and no sectors. What concerns whole clusters is done by one alone.
+    /// Writers share clusters but not sectors. Whole-cluster operations run only if there is one writer.
     private void proveLong(Random random, int writers) throws Exception {
         int sectors = 5 * CLUSTER_SECTORS + 3;
         byte[] below = BlockDeviceContract.randomBytes(random, sectors * SECTOR);

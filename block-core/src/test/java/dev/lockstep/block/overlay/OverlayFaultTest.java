@@ -20,8 +20,8 @@ import java.util.Random;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// A durable overlay whose map or data fails at some request, which `blkdebug` sees to: what was
-/// flushed is there when it is opened again.
+/// Tests that a durable overlay keeps flushed data across a reopen when `blkdebug` fails a request to its map
+/// or data file.
 class OverlayFaultTest {
     private static final int DISK_BYTES = 6 * OverlayFiles.CLUSTER;
     private static final int OPERATIONS = 40;
@@ -35,7 +35,7 @@ class OverlayFaultTest {
     private long now;
 
     @Test
-    void what_was_flushed_is_there_whichever_request_to_its_files_failed() throws Exception {
+    void flushed_data_survives_the_failure_of_any_file_request() throws Exception {
         for (String file : List.of("file", "data-file")) {
             for (String event : List.of("pwritev", "flush_to_disk")) {
                 int failures = 0;
@@ -89,7 +89,7 @@ class OverlayFaultTest {
         return options.toArray(String[]::new);
     }
 
-    /// Does something.
+    /// Issues one operation.
     ///
     /// @return whether it succeeded
     private boolean operate(Gate gate, GuestHistory guest) throws BlockException {

@@ -5,11 +5,11 @@ import dev.lockstep.block.crash.RecordingDevice;
 import dev.lockstep.block.graph.Gate;
 import java.util.List;
 
-/// What an overlay stands on, on one clock: losing power together, syncing apart.
+/// The files under an overlay. They share a clock and lose power together, but are synced separately.
 record OverlayFiles(RecordingDevice map, RecordingDevice data, RecordingDevice backing) {
     static final int CLUSTER = MapHeader.CLUSTER_BYTES_MIN;
 
-    /// A new overlay over `below`, of some length.
+    /// Creates the files of a new overlay of `size` bytes over `below`.
     static OverlayFiles create(byte[] below, long size) throws BlockException {
         RecordingDevice map = new RecordingDevice(new byte[0]);
         RecordingDevice data = map.beside(new byte[0]);
@@ -17,7 +17,7 @@ record OverlayFiles(RecordingDevice map, RecordingDevice data, RecordingDevice b
         return of(List.of(map.contents(), data.contents(), below));
     }
 
-    /// What a crash left, or a process, all of it durable.
+    /// Creates files with the durable contents left by a crash or an earlier process.
     static OverlayFiles of(List<byte[]> contents) {
         RecordingDevice map = new RecordingDevice(contents.getFirst());
         return new OverlayFiles(map, map.beside(contents.get(1)), map.beside(contents.get(2)));

@@ -11,28 +11,28 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicInteger;
 
-/// What users do to an overlay and to the disk below it, told to the guest's history: what may be
-/// found in the overlay after a crash.
+/// Applies operations to an overlay and its backing disk, and records them in the guest's history to
+/// determine the valid post-crash contents.
 final class OverlayHistory {
     static final List<Move> MOVES = List.of(Move.values());
 
     private static final int SECTOR = RecordingDevice.SECTOR_BYTES;
 
-    /// One thing that is done, to the sector that somebody chose.
+    /// An operation on a sector that the caller chooses.
     enum Move {
-        /// Somebody writes to the overlay.
+        /// Writes to the overlay.
         WRITE,
-        /// Somebody writes to the overlay and wants that to be durable at once.
+        /// Writes to the overlay with FUA.
         WRITE_DURABLY,
-        /// Somebody zeroes the sector's whole cluster.
+        /// Zeroes the whole cluster that contains the sector.
         ZERO,
-        /// What is there is made durable.
+        /// Flushes the overlay.
         FLUSH,
-        /// The disk below is written to by who preserves what it overwrites.
+        /// Writes to the backing disk after preserving the before-image.
         OVERWRITE_BELOW,
-        /// A write goes to the disk below instead, and the overlay gives the cluster up for it.
+        /// Writes to the backing disk instead, and drops the cluster from the overlay.
         COMMIT,
-        /// The overlay is made empty.
+        /// Empties the overlay.
         EMPTY
     }
 
@@ -100,7 +100,7 @@ final class OverlayHistory {
         }
     }
 
-    /// Bytes that were never there before.
+    /// Returns data that differs from all earlier writes.
     private byte[] fresh() {
         byte[] bytes = new byte[SECTOR];
         Arrays.fill(bytes, (byte) serial.incrementAndGet());
@@ -112,7 +112,7 @@ final class OverlayHistory {
         guest.changed(began, files.map().tick(), offset, bytes, durable);
     }
 
-    /// Fails unless what is read is what was written.
+    /// Asserts that the overlay reads back the data written.
     void check() throws BlockException {
         guest.check(0, DiskModel.read(gate, 0, size));
     }

@@ -21,8 +21,8 @@ import java.util.Random;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// A durable overlay on one disk, map and data behind each other, whose history blklogwrites
-/// recorded: cut off after any entry, it has what was flushed.
+/// Replays a durable overlay's `blklogwrites` log up to each entry, and checks that flushed data survives.
+/// The map and the data are consecutive regions of one disk.
 class OverlayReplayTest {
     private static final int DISK_BYTES = 10 * MapHeader.CLUSTER_BYTES_MIN;
     private static final int MAP_BYTES = 1 << 20;
@@ -54,7 +54,7 @@ class OverlayReplayTest {
     }
 
     @Test
-    void an_overlay_that_is_cut_off_after_any_entry_of_its_log_has_what_was_flushed() throws Exception {
+    void an_overlay_replayed_to_any_log_entry_contains_the_flushed_data() throws Exception {
         OverlayFiles made = OverlayFiles.create(below, DISK_BYTES);
         byte[] empty = Arrays.copyOf(made.map().contents(), MAP_BYTES + DISK_BYTES);
         Path disk = Files.write(folder.resolve("disk"), empty);

@@ -1,4 +1,4 @@
-/// Tests of the buffer overlay.
+/// Tests of buffer overlays, durable overlays and the before-image log.
 @NullMarked
 package dev.lockstep.block.overlay;
 

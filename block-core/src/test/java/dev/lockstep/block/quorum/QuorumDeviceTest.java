@@ -47,7 +47,7 @@ class QuorumDeviceTest extends BlockDeviceContract {
         return device;
     }
 
-    /// Whatever was done, the copies are equal and nobody complained.
+    /// Checks that the copies are equal and that no error was reported.
     @Override
     protected void checkHealth(BlockDevice device) throws Exception {
         byte[] first = DiskModel.read(disks.getFirst(), 0, size());
@@ -76,7 +76,7 @@ class QuorumDeviceTest extends BlockDeviceContract {
     }
 
     @Test
-    void the_majority_is_right_and_the_outvoted_child_is_reported() throws Exception {
+    void the_majority_wins_and_the_outvoted_child_is_reported() throws Exception {
         Gate gate = gate(QuorumOptions.voting(2), 3);
         corrupt(0, 600);
         byte[] found = DiskModel.read(gate, 512, 512);
@@ -86,7 +86,7 @@ class QuorumDeviceTest extends BlockDeviceContract {
     }
 
     @Test
-    void an_outvoted_child_is_rewritten_if_that_is_wanted() throws Exception {
+    void an_outvoted_child_is_rewritten_if_configured() throws Exception {
         Gate gate = gate(new QuorumOptions(2, QuorumOptions.ReadPattern.QUORUM, true), 3);
         corrupt(2, 600);
         DiskModel.read(gate, 512, 512);
@@ -160,7 +160,7 @@ class QuorumDeviceTest extends BlockDeviceContract {
     }
 
     @Test
-    void a_slow_child_does_not_keep_the_others_from_starting() throws Exception {
+    void a_slow_child_does_not_delay_requests_to_the_others() throws Exception {
         Gate gate = gate(QuorumOptions.voting(2), 3);
         var slow = faults.get(0).add(Fault.hold().on(Operation.WRITE));
         Thread writer = Thread.startVirtualThread(() -> {
@@ -178,7 +178,7 @@ class QuorumDeviceTest extends BlockDeviceContract {
     }
 
     @Test
-    void overlapping_writes_leave_the_copies_equal_and_votes_never_see_half_of_one() throws Exception {
+    void overlapping_writes_keep_the_copies_equal_and_votes_see_no_partial_write() throws Exception {
         long seed = Seeds.next("QuorumDeviceTest");
         Gate gate = gate(new QuorumOptions(2, QuorumOptions.ReadPattern.QUORUM, true), 3);
         faults.get(1).add(Fault.delay(Duration.ofNanos(30_000)).in(0, SIZE / 2));
@@ -202,7 +202,7 @@ class QuorumDeviceTest extends BlockDeviceContract {
         assertEquals(List.of(), events);
     }
 
-    /// One that can zero fast and one that cannot would differ.
+    /// The copies would diverge if only some children supported fast zeroing.
     @Test
     void a_fast_zero_reaches_every_child() throws Exception {
         MemoryDevice disk = new MemoryDevice(SIZE);
@@ -224,7 +224,7 @@ class QuorumDeviceTest extends BlockDeviceContract {
     }
 
     @Test
-    void children_come_and_go_but_never_fewer_than_the_threshold() throws Exception {
+    void children_can_be_added_and_removed_but_not_below_the_threshold() throws Exception {
         QuorumDevice device = quorum(QuorumOptions.voting(2), 2, SIZE);
         Gate gate = new Gate(device);
         gate.write(0, ByteBuffer.wrap(new byte[] {1}), WriteFlag.NONE);
@@ -248,7 +248,7 @@ class QuorumDeviceTest extends BlockDeviceContract {
     }
 
     @Test
-    void a_hole_is_one_only_if_all_copies_say_so() throws Exception {
+    void a_hole_is_reported_only_if_all_children_report_it() throws Exception {
         Gate gate = gate(QuorumOptions.voting(1), 2);
         gate.discard(0, SIZE);
         assertEquals(List.of(Extent.of(0, SIZE, Extent.Kind.HOLE)), gate.extents(0, SIZE));
@@ -257,7 +257,7 @@ class QuorumDeviceTest extends BlockDeviceContract {
     }
 
     @Test
-    void a_lone_child_is_used_without_blocking() throws Exception {
+    void a_single_child_is_used_without_blocking() throws Exception {
         Gate gate = gate(QuorumOptions.voting(1), 1);
         assertTrue(gate.writeNow(0, ByteBuffer.allocate(512)));
         assertTrue(gate.readNow(0, ByteBuffer.allocate(512)));

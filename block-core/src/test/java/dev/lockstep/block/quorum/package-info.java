@@ -1,4 +1,4 @@
-/// Tests of the quorum.
+/// Tests of the `quorum` driver.
 @NullMarked
 package dev.lockstep.block.quorum;
 

@@ -29,7 +29,7 @@ class RawDeviceTest extends BlockDeviceContract {
         return device;
     }
 
-    /// Nothing outside of the window is ever touched.
+    /// Checks that the bytes outside the window are unchanged.
     @Override
     protected void checkHealth(BlockDevice device) throws Exception {
         Gate whole = Objects.requireNonNull(file);
@@ -38,7 +38,7 @@ class RawDeviceTest extends BlockDeviceContract {
     }
 
     @Test
-    void a_window_may_be_the_whole_or_the_rest_but_not_more() throws Exception {
+    void a_window_may_extend_to_the_end_of_the_file_but_not_beyond() throws Exception {
         Gate disk = new Gate(new MemoryDevice(10_000));
         assertEquals(10_000, RawDevice.whole(disk).size());
         assertEquals(9_000, RawDevice.from(disk, 1_000).size());
@@ -49,7 +49,7 @@ class RawDeviceTest extends BlockDeviceContract {
     }
 
     @Test
-    void what_the_file_does_without_blocking_the_window_does_too() throws Exception {
+    void non_blocking_requests_pass_through_the_window() throws Exception {
         Gate gate = new Gate(RawDevice.from(new Gate(new MemoryDevice(10_000)), 1_000));
         assertTrue(gate.writeNow(8_000, ByteBuffer.allocate(1_000)));
         assertTrue(gate.readNow(8_000, ByteBuffer.allocate(1_000)));

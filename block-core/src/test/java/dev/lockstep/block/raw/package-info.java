@@ -1,4 +1,4 @@
-/// Tests of the raw window.
+/// Tests of the `raw` driver's offset and size window.
 @NullMarked
 package dev.lockstep.block.raw;
 

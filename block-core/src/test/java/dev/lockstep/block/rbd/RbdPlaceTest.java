@@ -12,7 +12,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 
 final class RbdPlaceTest {
     @Test
-    void a_name_says_where_the_image_is_and_how_to_get_there() throws BlockException {
+    void a_name_specifies_the_image_and_connection_options() throws BlockException {
         assertEquals(new RbdPlace("p", "", "i", "", null, null, Map.of()), RbdPlace.parse("rbd:p/i"));
         assertEquals(
                 new RbdPlace("p", "n", "i", "s", "u", "/etc/c.conf", Map.of("mon_host", "1.2.3.4:6789")),
@@ -20,7 +20,7 @@ final class RbdPlaceTest {
     }
 
     @Test
-    void a_backslash_takes_the_meaning_from_what_follows() throws BlockException {
+    void a_backslash_escapes_the_next_character() throws BlockException {
         RbdPlace place = RbdPlace.parse("rbd:p\\/q/a\\@b\\:c:key=AQ==:keyring=/a\\\\b");
         assertEquals("p/q", place.pool());
         assertEquals("a@b:c", place.image());
@@ -29,7 +29,7 @@ final class RbdPlaceTest {
 
     @ParameterizedTest
     @ValueSource(strings = {"rbd:", "rbd:p", "rbd:p/", "rbd:/i", "rbd:a/b/c/d", "rbd:p/i@a@b"})
-    void what_names_no_image_is_refused(String text) {
+    void a_name_without_an_image_is_rejected(String text) {
         BlockException e = assertThrows(BlockException.class, () -> RbdPlace.parse(text));
         assertTrue(e.getMessage().contains("write rbd:POOL/"), e.getMessage());
     }

@@ -1,4 +1,4 @@
-/// Tests of this package.
+/// Tests of RBD image name parsing.
 @NullMarked
 package dev.lockstep.block.rbd;
 

@@ -43,10 +43,11 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// A secondary's guest sees the checkpoint and its own writes, whatever the primary does, and goes
-/// on through a failover.
+/// Tests that the secondary's guest sees the checkpoint plus its own writes regardless of the primary's
+/// writes, and keeps running through a failover.
 class ReplicationTest {
-    /// What guests use: some requests of a copy. What is behind is another one.
+    /// The bytes that guests use, spanning several copy requests. The rest of the disk needs one more
+    /// request.
     private static final int USED = 2 << 20;
 
     private static final int SIZE = USED + 512;
@@ -62,7 +63,7 @@ class ReplicationTest {
     private final FaultDevice disk = new FaultDevice(new Gate(memory));
     private Gate primary = Gate.readOnly(memory);
 
-    /// Somebody who uses a disk, and knows what has to be there.
+    /// Issues I/O to a disk and tracks the expected contents.
     private final class User {
         private final Random choice = new Random(random.nextLong());
         private final Gate gate;
@@ -108,7 +109,7 @@ class ReplicationTest {
             }
         }
 
-        /// Waits until it has done a few things more.
+        /// Waits for a few more operations to complete.
         void goOn() {
             int before = steps.get();
             await().until(() -> steps.get() > before + 20 || failure.get() != null);
@@ -189,7 +190,7 @@ class ReplicationTest {
         return Objects.requireNonNull(graph.node(name), name);
     }
 
-    /// What the secondary's node leads to.
+    /// Returns the child of the secondary's node.
     private Node below() {
         Gate file = Objects.requireNonNull(node("secondary").children().get("file"));
         return Objects.requireNonNull(graph.target(file));
@@ -252,7 +253,7 @@ class ReplicationTest {
     }
 
     @Test
-    void images_that_are_closed_in_the_middle_of_a_commit_have_everything() throws Exception {
+    void closing_the_images_during_a_commit_loses_no_data() throws Exception {
         Gate guest = start();
         guest.write(USED, ByteBuffer.wrap(new byte[] {1}), WriteFlag.NONE);
         User here = new User(guest);
@@ -276,7 +277,7 @@ class ReplicationTest {
     }
 
     @Test
-    void a_stop_without_a_failover_leaves_the_disk_as_the_primary_has_it() throws Exception {
+    void a_stop_without_a_failover_leaves_the_primarys_data_on_the_disk() throws Exception {
         Gate guest = start();
         guest.write(0, ByteBuffer.wrap(new byte[] {1}), WriteFlag.NONE);
         primary.write(1, ByteBuffer.wrap(new byte[] {2}), WriteFlag.NONE);
@@ -321,7 +322,7 @@ class ReplicationTest {
     }
 
     @Test
-    void what_cannot_be_replicated_is_refused_before_anything_changes() throws Exception {
+    void an_invalid_configuration_is_rejected_before_anything_changes() throws Exception {
         assertThrows(BlockException.class, () -> add("driver=replication", "file=disk"));
         assertThrows(BlockException.class, () -> add("driver=replication", "mode=primary", "top-id=x", "file=disk"));
         assertThrows(BlockException.class, () -> add("driver=replication", "mode=secondary", "file=disk"));

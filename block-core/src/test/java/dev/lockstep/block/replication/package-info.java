@@ -1,4 +1,4 @@
-/// Tests of replication by hand.
+/// Tests of manually controlled replication.
 @NullMarked
 package dev.lockstep.block.replication;
 

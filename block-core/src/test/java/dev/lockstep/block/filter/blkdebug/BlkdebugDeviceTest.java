@@ -6,7 +6,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import java.util.List;
 
-/// Without rules, and with limits that are no powers of two, it is a disk like any other.
+/// Runs the block device contract on `blkdebug` with no rules and with limits that are not powers of two.
 class BlkdebugDeviceTest extends BlockDeviceContract {
     @Override
     protected int size() {

@@ -38,7 +38,7 @@ class BlkdebugTest {
     private static final int DISK_BYTES = 1 << 20;
     private static final List<Script.Kind> ALL = List.of(Script.Kind.values());
 
-    /// What an image that is written, emptied and grown does with its file.
+    /// The events that an image raises when it is written, emptied and grown.
     private static final Set<Step> STEPS = EnumSet.of(
             Step.L1_UPDATE,
             Step.L1_GROW_WRITE_TABLE,
@@ -80,7 +80,7 @@ class BlkdebugTest {
     }
 
     @Test
-    void the_nth_request_fails_as_the_rules_say_and_the_next_one_succeeds() throws Exception {
+    void the_nth_request_fails_as_configured_and_the_next_succeeds() throws Exception {
         Path rules = folder.resolve("rules");
         Files.writeString(rules, """
             # the third write finds no room
@@ -100,7 +100,7 @@ class BlkdebugTest {
             errno = "28"
             once = "on"
             """);
-        // Filters of the same node do not stand in the way of the steps.
+        // Other filters on the same node do not block the events.
         try (Tree tree = Tree.of(debugged("file.config=" + rules, "file.detect-zeroes=on"))) {
             tree.gate().write(0, sector(), WriteFlag.NONE);
             tree.gate().write(512, sector(), WriteFlag.NONE);
@@ -115,7 +115,7 @@ class BlkdebugTest {
     }
 
     @Test
-    void an_error_may_be_for_one_kind_of_request_and_one_sector_alone() throws Exception {
+    void an_error_can_be_limited_to_one_request_type_and_one_sector() throws Exception {
         String options = debugged(
                 "file.inject-error.0.event=none",
                 "file.inject-error.0.iotype=write-zeroes",
@@ -134,7 +134,7 @@ class BlkdebugTest {
     }
 
     @Test
-    void what_is_wrong_with_the_rules_is_said_in_a_sentence_that_names_it() throws Exception {
+    void an_invalid_rule_is_named_in_the_error() throws Exception {
         Path rules = folder.resolve("rules");
         Files.writeString(rules, "[inject-error]\nevent = l2_load\n");
         assertTrue(refusal("file.config=" + rules).contains("line 2: 'event = l2_load'"));
@@ -165,7 +165,7 @@ class BlkdebugTest {
         }
     }
 
-    /// Where the metadata stays what it is, so that requests are about data alone.
+    /// The metadata does not change here, so requests involve only data.
     @Test
     @NeedsPeers
     void requests_to_an_image_fail_and_succeed_as_they_do_with_qemu() throws Exception {
@@ -192,8 +192,8 @@ class BlkdebugTest {
         assertEquals(-1, Files.mismatch(disk, peers), () -> options + " " + script);
     }
 
-    /// Rules about what a raw image does; qemu passes on no flush when nothing was written, so
-    /// flushes trigger nothing.
+    /// Returns random rules for a raw image's events. Flushes trigger no rule, because QEMU skips a flush if
+    /// nothing was written.
     private static String[] randomRules(Random random) {
         List<Step> steps = List.of(Step.READ_AIO, Step.WRITE_AIO, Step.PWRITEV, Step.PWRITEV_DONE);
         List<String> types = List.of("read", "write", "write-zeroes", "discard");
@@ -223,11 +223,10 @@ class BlkdebugTest {
         return options.toArray(String[]::new);
     }
 
-    /// Whichever step goes wrong, once at each of its times: the image holds together, and what was
-    /// flushed is there.
+    /// Fails each occurrence of each event in turn. The image must stay consistent and keep flushed data.
     @Test
     @NeedsPeers
-    void an_image_holds_together_whatever_step_of_its_engine_fails() throws Exception {
+    void an_image_stays_consistent_whichever_engine_step_fails() throws Exception {
         String options = "cluster_size=512,refcount_bits=64";
         Path empty = folder.resolve("empty");
         Host.run("qemu-img", "create", "-q", "-f", "qcow2", "-o", options, empty.toString(), "200k");
@@ -281,7 +280,7 @@ class BlkdebugTest {
         return failures;
     }
 
-    /// Works on an image, and knows what it holds when the work is done.
+    /// Runs a workload on an image and tracks the expected contents.
     private static final class Guest {
         private static final int BYTES = 400 << 10;
 
@@ -323,7 +322,7 @@ class BlkdebugTest {
             attempt(() -> gate.write(BYTES - 512, sector(), WriteFlag.NONE));
         }
 
-        /// What the disk holds once a flush has succeeded.
+        /// Returns the expected contents after a successful flush.
         byte[] settle() throws BlockException {
             byte[] bytes = new byte[(int) gate.size()];
             attempt(gate::flush);

@@ -31,7 +31,7 @@ import org.junit.jupiter.api.io.TempDir;
 class BlklogwritesTest extends BlockDeviceContract {
     private static final int DISK_BYTES = 64 << 10;
 
-    /// Not FUA, which qemu 7.2 makes a flush of.
+    /// Excludes FUA, which QEMU 7.2 turns into a flush.
     private static final List<Kind> KINDS = List.of(Kind.WRITE, Kind.WRITE, Kind.ZERO, Kind.DISCARD, Kind.READ);
 
     @TempDir
@@ -57,7 +57,7 @@ class BlklogwritesTest extends BlockDeviceContract {
 
     @Test
     @NeedsPeers
-    void the_log_is_byte_for_byte_that_of_qemu_also_when_it_is_gone_on_with() throws Exception {
+    void the_log_is_identical_to_qemus_even_after_appending() throws Exception {
         Random random = new Random(Seeds.next("BlklogwritesTest"));
         for (int sector : List.of(512, 4096)) {
             Path ours = file("ours", DISK_BYTES);
@@ -68,7 +68,7 @@ class BlklogwritesTest extends BlockDeviceContract {
                 String[] options = {option, "log-super-update-interval=7"};
                 List<Script.Operation> operations = new ArrayList<>(
                         Script.random(random, KINDS, 30, DISK_BYTES, sector).operations());
-                // qemu flushes what is not when it ends, and logs that.
+                // QEMU flushes unflushed data on exit and logs that flush.
                 operations.add(new Script.Operation(Kind.WRITE, 0, sector, 1));
                 operations.add(new Script.Operation(Kind.FLUSH, 0, 0, 0));
                 Script script = new Script(operations);
@@ -92,7 +92,7 @@ class BlklogwritesTest extends BlockDeviceContract {
     }
 
     @Test
-    void a_log_tells_what_was_durable_by_itself_and_what_was_given_up() throws Exception {
+    void the_log_records_fua_writes_and_discards() throws Exception {
         Path log = file("log", 0);
         try (Tree tree = Tree.of(logged(file("disk", DISK_BYTES), log))) {
             Gate gate = tree.gate();
@@ -114,7 +114,7 @@ class BlklogwritesTest extends BlockDeviceContract {
     }
 
     @Test
-    void what_is_written_at_once_is_logged_in_the_order_that_the_disk_has() throws Exception {
+    void concurrent_writes_are_logged_in_the_order_they_reach_the_disk() throws Exception {
         Random random = new Random(Seeds.next("BlklogwritesTest"));
         Path disk = file("disk", DISK_BYTES);
         Path log = file("log", 0);
@@ -134,7 +134,7 @@ class BlklogwritesTest extends BlockDeviceContract {
     }
 
     @Test
-    void what_cannot_be_gone_on_with_is_refused_with_a_reason() throws Exception {
+    void a_log_that_cannot_be_appended_to_is_rejected_with_a_reason() throws Exception {
         Path disk = file("disk", DISK_BYTES);
         Path log = file("log", 0);
         assertTrue(refusal(disk, log, "log-append=on").contains("it is empty"));

@@ -13,8 +13,8 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Random;
 
-/// What a guest does to an image whose file is logged, and what may be found in the image if the
-/// power is cut after any entry of the log. Moments are told by how long the log is.
+/// Runs a guest workload on an image whose file is logged, and checks the image after a power failure at each
+/// log entry. The log's length serves as the clock.
 public final class LoggedHistory {
     private static final int SECTOR_BYTES = 512;
 
@@ -24,14 +24,14 @@ public final class LoggedHistory {
     private final GuestHistory guest;
     private final List<Long> moments = new ArrayList<>();
 
-    /// Whoever opens what a power cut leaves.
+    /// Opens and checks a post-crash image.
     @FunctionalInterface
     public interface Judge {
-        /// Opens the file, fails if it is damaged, and returns what the guest finds.
+        /// Opens the file, fails if it is corrupt, and returns the guest-visible contents.
         byte[] open(byte[] file) throws Exception;
     }
 
-    /// A history that begins with a disk that holds `contents`.
+    /// Creates a history for a disk with the initial `contents`.
     public LoggedHistory(Random random, Path log, byte[] contents) {
         this.random = random;
         this.log = log;
@@ -48,7 +48,7 @@ public final class LoggedHistory {
         return moments.size();
     }
 
-    /// Does something: a write, a zero, or now and then a flush.
+    /// Issues a random write, write-zeroes request or, occasionally, flush.
     public void operate(Gate gate) throws BlockException {
         long began = tick();
         if (random.nextInt(6) == 0) {
@@ -68,11 +68,11 @@ public final class LoggedHistory {
         guest.changed(began, tick(), offset, bytes, false);
     }
 
-    /// Shows the judge what is left after each entry: once with all that was written, and once with
-    /// each write since the last flush kept or lost by a toss.
+    /// Passes `judge` two states for each log entry: one with all writes applied, and one with each write
+    /// since the last flush randomly kept or lost.
     ///
-    /// @param initial what the file held before the first entry
-    /// @return how many there were
+    /// @param initial the file's contents before the first entry
+    /// @return the number of states checked
     public int judgeEach(byte[] initial, Judge judge) throws Exception {
         Replay replay = Replay.of(log);
         int judged = 0;
@@ -91,7 +91,7 @@ public final class LoggedHistory {
         return judged;
     }
 
-    /// The last moment at which the log was no longer than this.
+    /// Returns the last time at which the log had at most `count` entries.
     private long instant(Replay replay, int count) {
         long end = count == 0 ? SECTOR_BYTES : replay.records().get(count - 1).end();
         return moments.stream().filter(length -> length <= end).count();

@@ -11,28 +11,28 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 
-/// Makes disks again from a log of writes.
+/// Reconstructs disk contents from a write log.
 ///
 /// @param records the log's entries
 public record Replay(List<Logged> records) {
-    /// An entry, in bytes.
+    /// A log entry, with offsets and lengths in bytes.
     ///
-    /// @param flags as they stand in the log
-    /// @param data what was written; empty for a discard
-    /// @param end where the next one begins in the log
+    /// @param flags the flags as stored in the log
+    /// @param data the data written; empty for a discard
+    /// @param end the log offset of the next entry
     @SuppressWarnings("ArrayRecordComponent") // Entries are not compared.
     public record Logged(long offset, long length, long flags, byte[] data, String mark, long end) {
-        /// Whether everything before it is durable with it.
+        /// Returns whether this entry makes all earlier entries durable.
         public boolean isFlush() {
             return (flags & LogEntry.FLUSH) != 0;
         }
 
-        /// Whether it is durable by itself.
+        /// Returns whether this entry is durable without a flush.
         public boolean isDurable() {
             return (flags & LogEntry.FUA) != 0;
         }
 
-        /// Does it to a disk, which becomes longer as it must.
+        /// Applies this entry to a disk, growing the disk if necessary.
         public byte[] applyTo(byte[] disk) {
             int needed = (int) (offset + length);
             byte[] changed = needed > disk.length ? Arrays.copyOf(disk, needed) : disk;
@@ -42,7 +42,7 @@ public record Replay(List<Logged> records) {
         }
     }
 
-    /// Reads a log, as far as it tells that it goes.
+    /// Reads as many entries as the log declares.
     public static Replay of(Path path) throws BlockException {
         try (FileDevice file = FileDevice.open(FileOptions.of(path).asReadOnly())) {
             Gate log = Gate.readOnly(file);
@@ -72,8 +72,8 @@ public record Replay(List<Logged> records) {
                 (at + 1 + entry.dataSectors()) * unit);
     }
 
-    /// How many entries come first up to and with the last flush among `count`: those that a power
-    /// cut leaves for certain.
+    /// Returns how many of the first `count` entries are certain to survive a power failure: those up to and
+    /// including the last flush.
     public int settled(int count) {
         int last = count;
         while (last > 0 && !records.get(last - 1).isFlush()) {

@@ -21,8 +21,8 @@ import java.util.Random;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// A history of an image that blklogwrites recorded, cut off after each of its entries: what the
-/// guest flushed is there, and the image is sound.
+/// Replays an image's `blklogwrites` log up to each entry, and checks that the image is consistent and
+/// contains all flushed data.
 @NeedsPeers
 class ReplayedCrashTest {
     private static final int DISK_BYTES = 256 << 10;
@@ -32,7 +32,7 @@ class ReplayedCrashTest {
     Path folder;
 
     @Test
-    void an_image_that_is_cut_off_after_any_entry_of_its_log_has_what_was_flushed() throws Exception {
+    void an_image_replayed_to_any_log_entry_contains_the_flushed_data() throws Exception {
         Random random = new Random(Seeds.next("ReplayedCrashTest"));
         Path image = folder.resolve("image");
         Path log = Files.createFile(folder.resolve("log"));

@@ -1,4 +1,4 @@
-/// Tests of the filter of this name.
+/// Tests of the `blklogwrites` write logging filter.
 @NullMarked
 package dev.lockstep.block.filter.blklogwrites;
 

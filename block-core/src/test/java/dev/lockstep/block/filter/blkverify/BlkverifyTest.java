@@ -62,9 +62,9 @@ class BlkverifyTest extends BlockDeviceContract {
     }
 
     @Test
-    void it_finds_the_same_byte_that_differs_as_qemu_does() throws Exception {
+    void it_reports_the_same_mismatching_byte_as_qemu() throws Exception {
         Random random = new Random(Seeds.next("BlkverifyTest"));
-        // No zeroes: qemu 7.2 fails an assertion of its own there.
+        // No write-zeroes requests: they trigger an assertion failure in QEMU 7.2.
         List<Kind> kinds = List.of(Kind.WRITE, Kind.READ, Kind.FLUSH);
         Script script = Script.random(random, kinds, 60, DISK_BYTES, 512);
         String ours = verified("ours");

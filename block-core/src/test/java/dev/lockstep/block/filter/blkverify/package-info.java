@@ -1,4 +1,4 @@
-/// Tests of the filter of this name.
+/// Tests of the `blkverify` filter.
 @NullMarked
 package dev.lockstep.block.filter.blkverify;
 

@@ -55,7 +55,7 @@ class CompressDeviceTest extends BlockDeviceContract {
         device.write(4096 - 512, ByteBuffer.wrap(bytes), WriteFlag.NONE);
         checkHealth(device);
         String found = Host.run("qemu-img", "check", path());
-        // Eight whole units lie in it but for a part of the first, which is the end of unit 0.
+        // The write covers the end of unit 0, seven whole units and part of unit 8.
         assertTrue(found.contains("9/16 = 56.25% allocated"), found);
         assertTrue(found.contains("77.78% compressed"), found);
     }

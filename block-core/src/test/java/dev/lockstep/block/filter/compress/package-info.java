@@ -1,4 +1,4 @@
-/// Tests of the filter that compresses.
+/// Tests of the `compress` filter.
 @NullMarked
 package dev.lockstep.block.filter.compress;
 

@@ -39,7 +39,7 @@ class CopyBeforeWriteTest extends BlockDeviceContract {
         return new CopyBeforeWrite(disk, before);
     }
 
-    /// Whatever was done to the disk, the overlay shows it as it was.
+    /// Checks that the overlay still shows the disk's original contents.
     @Override
     protected void checkHealth(BlockDevice device) throws Exception {
         byte[] found = DiskModel.read(Objects.requireNonNull(before), 0, size());
@@ -59,7 +59,7 @@ class CopyBeforeWriteTest extends BlockDeviceContract {
     }
 
     @Test
-    void a_change_whose_old_bytes_cannot_be_saved_is_refused_and_not_made() throws Exception {
+    void a_write_is_rejected_if_its_before_image_cannot_be_saved() throws Exception {
         byte[] contents = randomBytes(new Random(2), 4 * CLUSTER);
         Gate disk = new Gate(new MemoryDevice(contents.length));
         fill(disk, contents);

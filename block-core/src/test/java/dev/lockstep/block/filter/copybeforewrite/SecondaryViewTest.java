@@ -20,8 +20,8 @@ import java.util.Arrays;
 import java.util.Random;
 import org.junit.jupiter.api.Test;
 
-/// Active over hidden over the disk, with the primary writing to the disk meanwhile: what the
-/// secondary's guest reads is the checkpoint plus its own writes at every moment.
+/// Tests that the secondary's guest always reads the checkpoint plus its own writes. The chain is active disk
+/// over hidden disk over the disk that the primary is writing to.
 class SecondaryViewTest {
     private static final int SIZE = 40 * 16_384 + 1000;
     private static final int HIDDEN_CLUSTER = 16_384;
@@ -29,7 +29,7 @@ class SecondaryViewTest {
     private static final int PRIMARIES = 3;
     private static final int GUESTS = 4;
 
-    /// Each guest and each primary writes only to stripes of its own, which share clusters.
+    /// Each guest and primary writes only to its own stripes. Adjacent stripes share clusters.
     private static final int STRIPE = 3000;
 
     private final byte[] primary = BlockDeviceContract.randomBytes(new Random(1), SIZE);
@@ -43,7 +43,7 @@ class SecondaryViewTest {
     void the_guest_sees_the_checkpoint_and_its_own_writes_and_nothing_else() throws Exception {
         long seed = Seeds.next("SecondaryViewTest");
         disk.write(0, ByteBuffer.wrap(primary), WriteFlag.NONE);
-        // Without these the reads are over before anybody could come between.
+        // Without these delays, reads finish before a write can race with them.
         slow.add(Fault.delay(Duration.ofNanos(20_000)).on(Operation.READ).in(0, SIZE / 2));
         slow.add(Fault.delay(Duration.ofNanos(20_000)).on(Operation.WRITE).in(SIZE / 4, SIZE / 2));
         for (int epoch = 0; epoch < 8; epoch++) {

@@ -1,4 +1,4 @@
-/// Tests of copy-before-write, and of what a reader of the overlay sees meanwhile.
+/// Tests of copy-before-write, including concurrent reads of the overlay.
 @NullMarked
 package dev.lockstep.block.filter.copybeforewrite;
 

@@ -22,7 +22,7 @@ import java.util.regex.Pattern;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// What ends up in the image on top is the same as with qemu, cluster for cluster.
+/// Tests that copy-on-read populates the same clusters of the top image as QEMU does.
 @NeedsPeers
 class CopyOnReadPeerTest {
     private static final int DISK_BYTES = 512 << 10;
@@ -57,7 +57,7 @@ class CopyOnReadPeerTest {
         return image;
     }
 
-    /// A chain of three, whose lower two have data in some places.
+    /// Creates a chain of three images, of which the lower two are partly allocated.
     private Path chain() throws Exception {
         List<Kind> kinds = List.of(Kind.WRITE, Kind.WRITE, Kind.ZERO);
         Path base = image("base", "4096");
@@ -70,7 +70,7 @@ class CopyOnReadPeerTest {
     }
 
     @Test
-    void what_was_read_is_in_the_image_on_top_and_nothing_else() throws Exception {
+    void only_the_ranges_read_are_copied_to_the_top_image() throws Exception {
         Path top = chain();
         Path other = folder.resolve("other");
         for (String bottom : List.of("", "bottom=middle,")) {
@@ -95,7 +95,7 @@ class CopyOnReadPeerTest {
                 .formatted(bottom, image);
     }
 
-    /// The clusters that the image on top has itself, also where they are zeroes that nobody had.
+    /// Returns the clusters allocated in the top image, including zero clusters that no layer had allocated.
     private static Set<Integer> own(Path image) throws Exception {
         Set<Integer> found = new TreeSet<>();
         Matcher own = OWN.matcher(Host.run("qemu-img", "map", "--output=json", image + ""));
@@ -109,9 +109,9 @@ class CopyOnReadPeerTest {
         return found;
     }
 
-    /// The clusters that the image on top has as data of its own, but for those that hold zeroes:
-    /// of several that are copied at once, one copies them as data where one of them is no zero,
-    /// and the other judges each by itself.
+    /// Returns the top image's data clusters, excluding those that contain only zeroes. The implementations
+    /// differ there: one copies a whole run as data if any cluster is non-zero, and the other decides per
+    /// cluster.
     private List<Integer> data(Path image) throws Exception {
         Path raw = folder.resolve("raw");
         Host.run("qemu-img", "convert", "-O", "raw", image.toString(), raw.toString());

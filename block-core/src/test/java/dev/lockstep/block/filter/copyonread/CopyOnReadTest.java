@@ -29,7 +29,7 @@ class CopyOnReadTest extends BlockDeviceContract {
     }
 
     @Test
-    void what_was_read_is_there_afterwards_and_nothing_else() throws Exception {
+    void only_the_ranges_read_are_copied() throws Exception {
         byte[] contents = new byte[1 << 20];
         new Random(Seeds.next("copy on read")).nextBytes(contents);
         Gate below = new Gate(overlay(contents));

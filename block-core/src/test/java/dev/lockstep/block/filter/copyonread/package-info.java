@@ -1,4 +1,4 @@
-/// Tests of the filter of this name.
+/// Tests of the `copy-on-read` filter.
 @NullMarked
 package dev.lockstep.block.filter.copyonread;
 

@@ -33,7 +33,7 @@ class DelayTest {
     }
 
     @Test
-    void each_kind_of_request_takes_at_least_what_was_asked_for() throws Exception {
+    void each_request_type_takes_at_least_its_configured_delay() throws Exception {
         String options =
                 "driver=delay,discard=unmap,read-latency=%d,write-latency=%d,discard-latency=%d,file.driver=memory,file.size=1M"
                         .formatted(READ_MILLIS, WRITE_MILLIS, DISCARD_MILLIS);
@@ -49,7 +49,7 @@ class DelayTest {
     }
 
     @Test
-    void what_is_no_time_is_refused() {
+    void an_invalid_duration_is_rejected() {
         String refusal = assertThrows(
                         BlockException.class, () -> Tree.of("driver=delay,flush-latency=1s,file.driver=memory"))
                 .getMessage();

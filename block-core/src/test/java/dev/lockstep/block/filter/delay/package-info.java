@@ -1,4 +1,4 @@
-/// Tests of the filter of this name.
+/// Tests of the filter that delays requests.
 @NullMarked
 package dev.lockstep.block.filter.delay;
 

@@ -23,7 +23,7 @@ class DetectZeroesDeviceTest extends BlockDeviceContract {
     }
 
     @Test
-    void only_a_write_of_nothing_but_zeroes_is_a_zero() throws Exception {
+    void only_an_all_zero_write_becomes_write_zeroes() throws Exception {
         MemoryDevice memory = new MemoryDevice(CHUNK);
         Gate disk = new Gate(new DetectZeroesDevice(new Gate(memory), true));
         for (int length : new int[] {1, 7, 8, 9, 4096, CHUNK}) {

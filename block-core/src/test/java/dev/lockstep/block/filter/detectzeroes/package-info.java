@@ -1,4 +1,4 @@
-/// Tests of this package.
+/// Tests of zero detection on writes.
 @NullMarked
 package dev.lockstep.block.filter.detectzeroes;
 

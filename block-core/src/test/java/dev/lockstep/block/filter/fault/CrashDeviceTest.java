@@ -37,7 +37,7 @@ class CrashDeviceTest extends BlockDeviceContract {
     }
 
     @Test
-    void each_sector_survives_a_crash_or_does_not_by_itself() throws Exception {
+    void each_sector_survives_a_crash_independently() throws Exception {
         Random random = new Random(Seeds.next("CrashDeviceTest"));
         Gate disk = new Gate(new MemoryDevice(1 << 16));
         Gate gate = new Gate(new CrashDevice(disk));

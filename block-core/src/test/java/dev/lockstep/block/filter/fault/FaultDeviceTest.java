@@ -33,7 +33,7 @@ class FaultDeviceTest extends BlockDeviceContract {
     }
 
     @Test
-    void the_third_write_that_touches_a_range_fails_and_says_that_it_was_made_to() throws Exception {
+    void the_third_write_to_a_range_fails_with_an_injected_error() throws Exception {
         var rule = device.add(Fault.error(Kind.NO_SPACE)
                 .on(Operation.WRITE)
                 .in(4096, 512)
@@ -53,7 +53,7 @@ class FaultDeviceTest extends BlockDeviceContract {
     }
 
     @Test
-    void a_fault_by_chance_picks_the_same_requests_for_the_same_seed() throws Exception {
+    void a_random_fault_picks_the_same_requests_for_the_same_seed() throws Exception {
         String first = failedReads(0.3, 7);
         assertEquals(first, failedReads(0.3, 7));
         assertFalse(first.equals(failedReads(0.3, 8)), "another seed picks others");
@@ -97,7 +97,7 @@ class FaultDeviceTest extends BlockDeviceContract {
     }
 
     @Test
-    void failing_the_edge_aborts_what_is_held() throws Exception {
+    void failing_the_edge_aborts_held_requests() throws Exception {
         var rule = device.add(Fault.hold().on(Operation.READ));
         AtomicReference<Kind> kind = new AtomicReference<>();
         Thread reader = Thread.startVirtualThread(() -> {
@@ -123,7 +123,7 @@ class FaultDeviceTest extends BlockDeviceContract {
     }
 
     @Test
-    void a_request_that_a_rule_might_pick_is_not_done_at_once() throws Exception {
+    void a_request_that_a_rule_might_match_is_declined_on_the_fast_path() throws Exception {
         assertTrue(gate.writeNow(0, ByteBuffer.allocate(512)));
         var rule = device.add(Fault.error(Kind.IO).on(Operation.WRITE));
         assertFalse(gate.writeNow(0, ByteBuffer.allocate(512)));

@@ -1,4 +1,4 @@
-/// Tests of the fault tools.
+/// Tests of the fault injection and crash simulation devices.
 @NullMarked
 package dev.lockstep.block.filter.fault;
 

@@ -51,7 +51,7 @@ class PreallocateTest extends BlockDeviceContract {
 
     @Test
     @NeedsPeers
-    void an_image_has_more_room_while_it_is_open_and_no_more_than_qemu_leaves_afterwards() throws Exception {
+    void an_image_is_preallocated_while_open_and_no_larger_than_qemus_after_close() throws Exception {
         Random random = new Random(Seeds.next("PreallocateTest"));
         List<Kind> kinds = List.of(Kind.WRITE, Kind.READ, Kind.FLUSH);
         Script script = Script.random(random, kinds, 40, 64 << 20, 32 << 10);
@@ -75,7 +75,7 @@ class PreallocateTest extends BlockDeviceContract {
 
     @Test
     @NeedsPeers
-    void an_image_takes_no_more_room_than_the_options_say() throws Exception {
+    void preallocation_does_not_exceed_the_configured_size() throws Exception {
         Path image = image("little");
         long before = Files.size(image);
         try (Tree tree = Tree.of(preallocated(image))) {
@@ -85,7 +85,7 @@ class PreallocateTest extends BlockDeviceContract {
     }
 
     @Test
-    void what_was_taken_too_much_is_never_part_of_the_size_and_reads_as_zeroes_when_it_becomes_so() throws Exception {
+    void preallocated_space_is_excluded_from_the_size_and_reads_as_zeroes_after_growth() throws Exception {
         Path file = Files.write(folder.resolve("file"), new byte[512]);
         try (Tree tree = Tree.of(
                 "driver=preallocate,prealloc-size=1M,prealloc-align=512,file.driver=file,file.filename=" + file)) {
@@ -105,7 +105,7 @@ class PreallocateTest extends BlockDeviceContract {
     }
 
     @Test
-    void an_alignment_that_is_no_multiple_of_a_sector_is_refused() {
+    void an_alignment_that_is_not_a_sector_multiple_is_rejected() {
         String refusal = assertThrows(
                         BlockException.class,
                         () -> Tree.of("driver=preallocate,prealloc-align=1000,file.driver=memory"))

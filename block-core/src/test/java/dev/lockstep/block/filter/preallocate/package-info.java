@@ -1,4 +1,4 @@
-/// Tests of the filter of this name.
+/// Tests of the `preallocate` filter.
 @NullMarked
 package dev.lockstep.block.filter.preallocate;
 

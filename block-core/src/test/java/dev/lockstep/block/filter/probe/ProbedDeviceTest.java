@@ -38,7 +38,7 @@ class ProbedDeviceTest extends BlockDeviceContract {
     }
 
     @Test
-    void a_mark_put_together_from_halves_is_refused() throws Exception {
+    void a_format_signature_written_in_two_halves_is_rejected() throws Exception {
         write(0, "QF");
         assertTrue(refused(2, "I\u00fb"));
         write(0, "QEDx");
@@ -47,7 +47,7 @@ class ProbedDeviceTest extends BlockDeviceContract {
     }
 
     @Test
-    void everything_else_is_written() throws Exception {
+    void other_writes_are_allowed() throws Exception {
         write(0, "\u00fa1\u00c0");
         write(510, "QFI\u00fb");
         write(512, "QFI\u00fb");

@@ -1,4 +1,4 @@
-/// Tests of the format guess and its guard.
+/// Tests of format probing and the write guard for probed raw images.
 @NullMarked
 package dev.lockstep.block.filter.probe;
 

@@ -30,7 +30,7 @@ class SalvageDeviceTest {
     private final List<String> told = new ArrayList<>();
 
     @Test
-    void what_cannot_be_read_is_zeroes_and_everything_around_it_is_there() throws Exception {
+    void unreadable_ranges_read_as_zeroes_and_adjacent_data_is_intact() throws Exception {
         byte[] disk = new byte[SIZE];
         random.nextBytes(disk);
         medium.write(0, ByteBuffer.wrap(disk), WriteFlag.NONE);
@@ -54,7 +54,7 @@ class SalvageDeviceTest {
     }
 
     @Test
-    void a_disk_that_is_gone_is_no_damage() {
+    void a_lost_disk_is_not_treated_as_a_damaged_range() {
         Gate gate = salvaging(Fault.error(Kind.GONE).on(Operation.READ));
         BlockException e = assertThrows(BlockException.class, () -> gate.read(0, ByteBuffer.allocate(SIZE)));
         assertEquals(Kind.GONE, e.kind());

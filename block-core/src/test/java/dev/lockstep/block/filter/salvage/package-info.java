@@ -1,4 +1,4 @@
-/// Tests of the filter of this name.
+/// Tests of the salvage filter, which returns zeroes for unreadable ranges.
 @NullMarked
 package dev.lockstep.block.filter.salvage;
 

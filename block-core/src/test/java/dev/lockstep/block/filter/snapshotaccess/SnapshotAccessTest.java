@@ -50,7 +50,7 @@ class SnapshotAccessTest {
     }
 
     @Test
-    void it_shows_the_disk_as_it_was_whatever_the_guest_does_to_it() throws Exception {
+    void the_snapshot_is_unaffected_by_guest_writes() throws Exception {
         try (Tree tree = Tree.of(options(target(), "file.detect-zeroes=on"))) {
             Gate guest = tree.connect("guest");
             Script script = Script.random(random, List.of(Script.Kind.values()), 100, DISK_BYTES, 512);
@@ -65,14 +65,14 @@ class SnapshotAccessTest {
         }
     }
 
-    /// The target can take nothing.
+    /// Returns options for a target that rejects all writes.
     private String brokenTarget() {
         return "file.target.driver=blkdebug,file.target.inject-error.0.event=none,file.target.inject-error.0.iotype=write,file.target.image.driver=file,file.target.image.filename=%s/target"
                 .formatted(folder);
     }
 
     @Test
-    void a_write_is_refused_whose_old_bytes_cannot_be_kept() throws Exception {
+    void a_write_fails_if_its_before_image_cannot_be_saved() throws Exception {
         try (Tree tree = Tree.of(options(brokenTarget()))) {
             Gate guest = tree.connect("guest");
             assertEquals(
@@ -85,7 +85,7 @@ class SnapshotAccessTest {
     }
 
     @Test
-    void or_the_write_goes_on_and_the_snapshot_says_that_it_is_lost() throws Exception {
+    void a_failed_copy_can_break_the_snapshot_instead_of_the_write() throws Exception {
         String breaks = "file.on-cbw-error=break-snapshot";
         try (Tree tree = Tree.of(options(brokenTarget(), breaks))) {
             Gate guest = tree.connect("guest");
@@ -99,7 +99,7 @@ class SnapshotAccessTest {
     }
 
     @Test
-    void a_copy_that_takes_too_long_counts_as_failed_and_ends_before_the_disks_are_closed() throws Exception {
+    void a_copy_that_times_out_counts_as_failed_and_completes_before_close() throws Exception {
         String slow =
                 "file.cbw-timeout=1,file.target.driver=delay,file.target.write-latency=1300,file.target.file.driver=file,file.target.file.filename=%s/target"
                         .formatted(folder);
@@ -120,7 +120,7 @@ class SnapshotAccessTest {
     }
 
     @Test
-    void what_keeps_no_snapshot_or_cannot_take_one_is_refused_with_a_reason() throws Exception {
+    void an_unsuitable_source_or_target_is_rejected_with_a_reason() throws Exception {
         assertTrue(refusal("driver=snapshot-access,file.driver=memory").contains("'file' keeps no snapshot"));
         Files.write(folder.resolve("target"), new byte[512]);
         assertTrue(refusal(options(target())).contains("the target must be as long"));

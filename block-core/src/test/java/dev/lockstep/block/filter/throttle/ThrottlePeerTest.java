@@ -21,12 +21,11 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 
-/// How long a fixed amount of work takes under limits that are written as QEMU's are, here and with
-/// qemu-io, and by the arithmetic: both may be slower than they are allowed to be, since the
-/// machine has other things to do, but not faster.
+/// Compares the duration of a fixed throttled workload on Lockstep and qemu-io with the calculated duration.
+/// Either may be slower on a busy machine, but neither may be faster.
 @NeedsPeers
 class ThrottlePeerTest {
-    /// What the clocks of both may be off by.
+    /// The allowed timing error of either measurement.
     private static final double TOLERANCE_SECONDS = 0.03;
 
     private final ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor();
@@ -38,9 +37,9 @@ class ThrottlePeerTest {
 
     @ParameterizedTest
     @CsvSource({
-        // limits; reads and writes in turn; bytes of each; seconds that they take by the arithmetic
-        // of throttle.txt: what the bucket holds at once, a tenth of a second's worth or a burst,
-        // then the rate; the last request does not wait for itself
+        // Columns: limits; alternating request types; bytes per request; expected seconds according to
+        // throttle.txt. The bucket's capacity (0.1 s of I/O, or a burst) passes immediately and the rest at
+        // the configured rate. The last request does not wait for its own cost.
         "iops-total=200, read write, 121, 512, 0.5",
         "iops-read=100, read, 61, 512, 0.5",
         "iops-write=100, read write, 122, 512, 0.5",
@@ -51,7 +50,7 @@ class ThrottlePeerTest {
         "iops-total=50;iops-total-max=200;iops-total-max-length=2, write, 121, 512, 0.5",
         "iops-total=100;bps-total=1048576, write, 10, 65536, 0.46"
     })
-    void work_takes_as_long_as_the_limits_say_and_as_it_does_with_qemu(
+    void the_duration_matches_the_limits_and_qemu(
             String limits, String kinds, int count, int length, double expected) throws Exception {
         Script work = new Script(List.of(kinds.split(" ", -1)), count, length);
         Future<Double> peer = threads.submit(() -> work.secondsOfQemu(limits));
@@ -75,7 +74,7 @@ class ThrottlePeerTest {
         return group;
     }
 
-    /// Requests one after the other, their kinds in turn.
+    /// A sequence of requests that cycles through `kinds`.
     private record Script(List<String> kinds, int count, int length) {
         double seconds(BlockDevice device) throws BlockException {
             Gate gate = new Gate(device);

@@ -23,8 +23,8 @@ import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Nested;
 import org.junit.jupiter.api.Test;
 
-/// The rates are measured with room for a machine that is busy with other things: it may be slower
-/// than it is allowed to be, never faster.
+/// Tests I/O throttling. To tolerate a busy machine, measured rates may be below the limit but never above
+/// it.
 class ThrottleTest {
     private static Limits requests(long perSecond) {
         return new Limits(total(perSecond), Split.UNLIMITED, 0);
@@ -34,7 +34,7 @@ class ThrottleTest {
         return new Split(new Rate(perSecond, 0, 1), Rate.UNLIMITED, Rate.UNLIMITED);
     }
 
-    /// A device without limits is what is below it.
+    /// Runs the block device contract on a throttle without limits.
     @Nested
     class Unlimited extends BlockDeviceContract {
         @Override
@@ -47,13 +47,13 @@ class ThrottleTest {
     }
 
     @Test
-    void requests_take_as_long_as_the_limit_says() throws Exception {
+    void the_iops_limit_is_enforced() throws Exception {
         BlockDevice device = new ThrottleDevice(new MemoryDevice(1 << 20), new ThrottleGroup(requests(1000)));
         assertTrue(seconds(() -> read(device, 600, 512)) >= 0.45, "100 at once, 500 in 0.5 s");
     }
 
     @Test
-    void bytes_take_as_long_as_the_limit_says_and_reads_do_not_wait_for_writes() throws Exception {
+    void the_bandwidth_limit_is_enforced_and_reads_do_not_wait_for_writes() throws Exception {
         Split bytes = new Split(Rate.UNLIMITED, Rate.UNLIMITED, new Rate(1 << 20, 0, 1));
         BlockDevice device =
                 new ThrottleDevice(new MemoryDevice(1 << 20), new ThrottleGroup(new Limits(Split.UNLIMITED, bytes, 0)));
@@ -69,7 +69,7 @@ class ThrottleTest {
     }
 
     @Test
-    void a_burst_goes_at_its_own_rate_for_its_length_and_is_then_over() {
+    void a_burst_runs_at_the_burst_rate_for_the_burst_length_only() {
         Bucket bucket = new Bucket(new Rate(100, 1000, 2), 0);
         long now = 0;
         int[] perSecond = new int[5];
@@ -95,7 +95,7 @@ class ThrottleTest {
     }
 
     @Test
-    void the_members_of_a_group_take_turns_whatever_each_has_in_flight() throws Exception {
+    void group_members_alternate_regardless_of_queue_depth() throws Exception {
         ThrottleGroup group = new ThrottleGroup(requests(400));
         BlockDevice busy = new ThrottleDevice(new MemoryDevice(1 << 20), group);
         BlockDevice quiet = new ThrottleDevice(new MemoryDevice(1 << 20), group);
@@ -127,7 +127,7 @@ class ThrottleTest {
     }
 
     @Test
-    void new_limits_hold_for_who_waits_already() throws Exception {
+    void new_limits_apply_to_waiting_requests() throws Exception {
         ThrottleGroup group = new ThrottleGroup(requests(1));
         BlockDevice device = new ThrottleDevice(new MemoryDevice(1 << 20), group);
         try (var threads = Executors.newVirtualThreadPerTaskExecutor()) {
@@ -139,7 +139,7 @@ class ThrottleTest {
     }
 
     @Test
-    void a_member_that_is_drained_waits_for_no_other() throws Exception {
+    void draining_a_member_does_not_wait_for_other_members() throws Exception {
         ThrottleGroup group = new ThrottleGroup(requests(1));
         BlockDevice first = new ThrottleDevice(new MemoryDevice(1 << 20), group);
         ThrottleDevice drained = new ThrottleDevice(new MemoryDevice(1 << 20), group);
@@ -152,7 +152,7 @@ class ThrottleTest {
         ofFirst.join();
     }
 
-    /// Returns once it waits to be let in.
+    /// Starts a reader thread and returns once it is throttled.
     private static Thread reader(BlockDevice device) {
         Thread thread = Thread.ofPlatform().start(() -> assertDoesNotThrow(() -> read(device, 1000, 512)));
         await().until(() -> thread.getState() == Thread.State.TIMED_WAITING);

@@ -24,7 +24,7 @@ class WriteThroughDeviceTest extends BlockDeviceContract {
     }
 
     @Test
-    void every_write_and_zero_is_durable_and_none_is_hurried() throws Exception {
+    void every_write_and_zero_is_durable_and_skips_the_fast_path() throws Exception {
         List<Set<WriteFlag>> seen = new ArrayList<>();
         BlockDevice watched = new FilterDevice(new MemoryDevice(4096)) {
             @Override

@@ -1,4 +1,4 @@
-/// Tests of writing through.
+/// Tests of the write-through filter.
 @NullMarked
 package dev.lockstep.block.filter.writethrough;
 
