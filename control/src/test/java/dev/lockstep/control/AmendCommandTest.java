@@ -28,7 +28,7 @@ class AmendCommandTest {
 
     @Test
     @Slow
-    void a_password_takes_the_place_of_another_while_the_disk_is_in_use() throws Exception {
+    void a_password_is_replaced_while_the_disk_is_in_use() throws Exception {
         Path file = volume("old");
         try (Monitored daemon = new Monitored(folder)) {
             for (String password : new String[] {"old", "new"}) {
@@ -63,7 +63,7 @@ class AmendCommandTest {
         return file;
     }
 
-    /// Returns why the job failed.
+    /// Returns the job's error.
     private static String amend(Monitored daemon, String change) throws Exception {
         run(
                 daemon,

@@ -19,7 +19,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Backups that leave in a dirty bitmap what they have not copied.
+/// Tests backups that leave their uncopied blocks marked in a dirty bitmap.
 class BackupBitmapTest {
     private static final int UNIT = 64 << 10;
     private static final int SIZE = 64 * UNIT;
@@ -105,7 +105,7 @@ class BackupBitmapTest {
     }
 
     @Test
-    void what_the_target_may_have_lost_is_copied_again() throws Exception {
+    void data_that_the_target_may_have_lost_is_copied_again() throws Exception {
         run("blockdev-add", """
             {'driver': 'blkdebug', 'node-name': 'losing', 'image': 'copy',
              'inject-error': [{'event': 'flush_to_disk'}]}\

@@ -28,7 +28,7 @@ class ChainCommandsTest {
     @TempDir
     private Path folder;
 
-    /// @param softly whether the job ends well, and only the disk's images stay
+    /// @param softly whether the job completes successfully, leaving only the disk's images
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
     void a_base_is_read_only_again_when_a_commit_into_it_is_cancelled(boolean softly) throws Exception {
@@ -57,7 +57,7 @@ class ChainCommandsTest {
     }
 
     @Test
-    void images_are_committed_into_a_node_that_is_there_by_itself() throws Exception {
+    void images_are_committed_into_an_explicitly_added_node() throws Exception {
         Path base = Files.write(folder.resolve("base"), new byte[1 << 20]);
         try (Monitored daemon = new Monitored(folder)) {
             chain(daemon, base, "low", "int", "top");
@@ -81,7 +81,7 @@ class ChainCommandsTest {
 
     @Test
     @NeedsPeers
-    void images_are_found_by_the_relative_names_that_their_overlays_have() throws Exception {
+    void images_are_found_by_the_relative_backing_names_in_their_overlays() throws Exception {
         Host.run("qemu-img", "create", "-f", "qcow2", folder.resolve("low").toString(), "1M");
         Path inner = Files.createDirectory(folder.resolve("inner"));
         Host.run("qemu-img", "create", "-f", "qcow2", "-F", "qcow2", "-b", "../low", inner + "/mid");
@@ -109,7 +109,7 @@ class ChainCommandsTest {
     }
 
     @Test
-    void a_filter_above_the_image_that_is_committed_stays() throws Exception {
+    void a_filter_above_the_committed_image_is_kept() throws Exception {
         Path base = Files.write(folder.resolve("base"), new byte[1 << 20]);
         try (Monitored daemon = new Monitored(folder)) {
             chain(daemon, base, "top");
@@ -131,7 +131,7 @@ class ChainCommandsTest {
         }
     }
 
-    /// @param letsGo the image whose backing image goes while the stream waits for its end
+    /// @param letsGo the image that drops its backing image while the stream waits to finish
     @ParameterizedTest
     @CsvSource({"mid, , top", "top, low, mid"})
     @NeedsPeers
@@ -197,7 +197,7 @@ class ChainCommandsTest {
 
     @RepeatedTest(40)
     @Slow
-    void a_fill_and_a_merge_below_it_that_end_together_leave_one_chain() throws Exception {
+    void a_stream_and_a_commit_below_it_that_finish_together_leave_one_chain() throws Exception {
         Path base = Files.write(folder.resolve("base"), new byte[1 << 20]);
         try (Monitored daemon = new Monitored(folder)) {
             chain(daemon, base, "low", "mid", "high", "next", "top");
@@ -244,7 +244,7 @@ class ChainCommandsTest {
         }
     }
 
-    /// Makes images that lie on each other and on a base, and closes them.
+    /// Creates a backing chain of images on top of a base, and closes them.
     private void chain(Monitored daemon, Path base, String... names) throws Exception {
         run(daemon, "blockdev-add", "{'driver': 'file', 'node-name': 'base', 'filename': '%s'}".formatted(base));
         String below = "base";

@@ -19,7 +19,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 
-/// Chains as libvirt opens them: each image and each file a node of its own.
+/// Tests commit on backing chains opened as libvirt does, with a separate node for each image and each file.
 @NeedsPeers
 class CommitTest {
     private static final int MIB = 1 << 20;
@@ -39,10 +39,10 @@ class CommitTest {
         daemon.close();
     }
 
-    /// @param lengths of the images in MiB, from the lowest
+    /// @param lengths the image sizes in MiB, base first
     @ParameterizedTest
     @CsvSource({"'2 4 4'", "'4 2 4'", "'4 4 2'", "'4 2 2'", "'2 4 2'", "'2 2 4'"})
-    void the_guest_sees_the_same_whatever_the_lengths_of_the_images(String lengths) throws Exception {
+    void the_guest_sees_the_same_data_for_any_image_sizes(String lengths) throws Exception {
         for (String job : new String[] {
             "block-commit 'top-node': 'b'", "block-commit 'top-node': 'c'", "block-stream 'on-error': 'report'"
         }) {
@@ -69,7 +69,7 @@ class CommitTest {
     }
 
     @Test
-    void an_image_whose_file_is_read_only_takes_a_commit_and_is_not_reopened_for_writing_alone() throws Exception {
+    void an_image_with_a_read_only_file_accepts_a_commit_but_cannot_be_reopened_writable_alone() throws Exception {
         open("2 2 2", "'read-only': true");
         finish("block-commit", "'top-node': 'b'");
         String refusal = daemon.refusal("blockdev-reopen", "{'options': [%s]}".formatted(image("a", false, "null")));
@@ -95,7 +95,7 @@ class CommitTest {
     }
 
     @Test
-    void a_snapshot_above_a_filter_leaves_the_image_below_that_to_other_readers() throws Exception {
+    void a_snapshot_above_a_filter_lets_other_readers_open_the_image_below_it() throws Exception {
         Host.run("qemu-img", "create", "-f", "qcow2", file("a"), "1M");
         Host.run("qemu-io", "-c", "write -P 7 0 1M", file("a"));
         Host.run("qemu-img", "create", "-f", "qcow2", "-F", "qcow2", "-b", "a", file("b"));
@@ -109,9 +109,9 @@ class CommitTest {
         assertEquals(7, seen().get(0));
     }
 
-    /// Opens `c` above `b` above `a`, of which each has data of its own, and exports it.
+    /// Opens and exports the chain `c` above `b` above `a`, with distinct data in each image.
     ///
-    /// @param lowest options of the file of `a`
+    /// @param lowest the options for the file of `a`
     private void open(String lengths, String lowest) throws Exception {
         int[] mib = Arrays.stream(lengths.split(" ", -1))
                 .mapToInt(Integer::parseInt)

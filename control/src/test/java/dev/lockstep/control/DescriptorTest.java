@@ -22,7 +22,7 @@ import java.time.InstantSource;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Files that come over the monitor's socket.
+/// Tests file descriptor passing over the monitor socket.
 class DescriptorTest {
     private static final int AF_UNIX = 1;
     private static final int SOCK_STREAM = 1;
@@ -32,7 +32,7 @@ class DescriptorTest {
     private Path folder;
 
     @Test
-    void a_file_that_the_daemon_cannot_find_is_served_by_its_set() throws Exception {
+    void a_file_that_the_daemon_cannot_open_by_path_is_served_from_its_fd_set() throws Exception {
         Path file = Files.write(folder.resolve("disk"), new byte[1 << 20]);
         try (Monitored daemon = new Monitored(folder);
                 Arena arena = Arena.ofConfined()) {
@@ -113,7 +113,7 @@ class DescriptorTest {
         }
     }
 
-    /// Sends a line, and a descriptor with it unless that is -1.
+    /// Sends a line, together with a descriptor unless it is -1.
     private static void send(Arena arena, int socket, String line, int descriptor) {
         byte[] bytes = (line + "\n").getBytes(StandardCharsets.UTF_8);
         MemorySegment text = arena.allocate(bytes.length);

@@ -23,7 +23,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Backups and snapshots that give up what was copied, or keep only a part.
+/// Tests backups and snapshots that discard copied data or preserve only part of a disk.
 class DiscardSourceTest {
     private static final int UNIT = 64 << 10;
     private static final int SIZE = 64 * UNIT + 512;
@@ -71,7 +71,7 @@ class DiscardSourceTest {
     }
 
     @Test
-    void whole_clusters_that_a_client_discards_cannot_be_read_and_the_rest_stays() throws Exception {
+    void clusters_that_a_client_discards_become_unreadable_and_the_rest_is_kept() throws Exception {
         snapshot("old", "'sync': 'none'");
         try (RemoteDevice reader = export("then")) {
             write(0, 3 * UNIT);
@@ -87,7 +87,7 @@ class DiscardSourceTest {
     }
 
     @Test
-    void the_snapshot_of_a_full_backup_takes_nothing_from_that() throws Exception {
+    void discarding_from_the_snapshot_of_a_full_backup_does_not_affect_the_backup() throws Exception {
         snapshot("copy", "'sync': 'full', 'speed': 1");
         try (RemoteDevice reader = export("then")) {
             write(0, 32 * UNIT);
@@ -99,7 +99,7 @@ class DiscardSourceTest {
     }
 
     @Test
-    void a_disk_keeps_what_its_guest_wrote_during_the_backup_and_nothing_else() throws Exception {
+    void discard_source_keeps_only_the_guest_writes_made_during_the_backup() throws Exception {
         run("blockdev-backup", """
             {'job-id': 'j', 'device': 'disk', 'target': 'copy', 'sync': 'full', 'speed': 1, 'discard-source': true}\
             """);
@@ -115,7 +115,7 @@ class DiscardSourceTest {
     }
 
     @Test
-    void a_filter_with_a_bitmap_keeps_and_shows_only_what_that_marked() throws Exception {
+    void a_filter_with_a_bitmap_preserves_and_exposes_only_the_marked_ranges() throws Exception {
         run("block-dirty-bitmap-add", "{'node': 'disk', 'name': 'since', 'granularity': 512}");
         write(5 * UNIT, 512);
         System.arraycopy(ones(512), 0, before, 5 * UNIT, 512);

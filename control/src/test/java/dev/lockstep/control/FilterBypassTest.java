@@ -24,7 +24,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// No command lets a write get past a filter that must see every write.
+/// Tests that no command lets a write bypass a filter that must see every write.
 class FilterBypassTest extends DaemonFixture {
     private static final String BYPASS = "would bypass node";
     private static final String CONFLICT = "Permission conflict";

@@ -22,16 +22,15 @@ import java.util.List;
 import java.util.Random;
 import java.util.concurrent.locks.LockSupport;
 
-/// Changes that a daemon's graph goes through while clients use it.
+/// Applies a sequence of changes to a daemon's block graph while clients use it.
 ///
-/// Below the node `disk`, which is exported, lies a pile of nodes: filters, snapshots, and at the
-/// bottom a quorum whose first child is read. What a step does depends on the pile that it finds,
-/// so that a history from which steps were taken out is one too.
+/// Below the exported node `disk` is a stack of nodes: filters, snapshots, and at the bottom a quorum that reads
+/// from its first child. Each step adapts to the current stack, so a sequence stays valid when steps are removed.
 final class GraphHistory implements AutoCloseable {
     private static final int SIZE = 3 << 20;
     private static final long STEP_NANOS = 3_000_000;
 
-    /// What can happen.
+    /// The kinds of graph change.
     enum Step {
         FILTER,
         UNFILTER,
@@ -49,7 +48,7 @@ final class GraphHistory implements AutoCloseable {
     private final Daemon daemon = new Daemon(monitor);
     private final List<String> commands = new ArrayList<>();
 
-    /// From the top down.
+    /// The stack of nodes, from top to bottom.
     private final List<String> pile = new ArrayList<>(List.of("quorum"));
 
     private final List<String> moreChildren = new ArrayList<>();
@@ -59,9 +58,9 @@ final class GraphHistory implements AutoCloseable {
         this.folder = folder;
     }
 
-    /// Goes through a history.
+    /// Runs the steps in order.
     ///
-    /// @return what went wrong and the commands until then; empty if nothing did
+    /// @return the failure and the commands that preceded it, or empty on success
     String run(List<Step> steps, Random random) throws IOException, InterruptedException {
         begin();
         NbdUri uri = NbdUri.parse("nbd+unix:///disk?socket=" + folder.resolve("nbd.sock"));
@@ -234,7 +233,7 @@ final class GraphHistory implements AutoCloseable {
             execute(command, arguments);
             done = true;
         } catch (QmpException | BlockException _) {
-            // That is what is right.
+            // This is the expected outcome.
         } catch (IOException | InterruptedException e) {
             throw new IllegalStateException(e);
         }

@@ -11,7 +11,7 @@ import dev.lockstep.qmp.QmpException;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
-/// Jobs that would do harm or could not end are not begun.
+/// Tests that jobs that would damage data or could never finish are rejected.
 class JobRefusalsTest extends WrittenDisk {
     private static final String COPY = "'device': 'disk', 'sync': 'full', 'target': 'target'";
 
@@ -26,7 +26,7 @@ class JobRefusalsTest extends WrittenDisk {
     }
 
     @Test
-    void arguments_that_make_no_sense() throws Exception {
+    void invalid_arguments_are_rejected() throws Exception {
         refused("block-stream", "'device': 'disk', 'backing-file': 'x'", "will have no backing image");
         refused("block-stream", "'device': 'disk', 'base': '%s'".formatted(file("top")), "not a backing image");
         refused("block-stream", "'device': 'disk', 'bottom': 'mid', 'base-node': 'source'", "at the same time");
@@ -58,7 +58,7 @@ class JobRefusalsTest extends WrittenDisk {
     }
 
     @Test
-    void what_is_not_there_has_the_error_class_that_programs_ask_for() {
+    void a_missing_object_gets_the_error_class_that_clients_expect() {
         assertEquals(ErrorClass.DEVICE_NOT_FOUND, classOf("block-commit", "{'device': 'none'}"));
         assertEquals(ErrorClass.DEVICE_NOT_ACTIVE, classOf("block-job-dismiss", "{'id': 'none'}"));
         assertEquals(ErrorClass.DEVICE_NOT_ACTIVE, classOf("block-job-finalize", "{'id': 'none'}"));

@@ -27,7 +27,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Persistent bitmaps: those of a raw disk lie in a file beside it, those of a qcow2 image inside.
+/// Tests persistent bitmaps, which are stored in a side file for a raw disk and inside the image for qcow2.
 @NeedsPeers
 class KeptBitmapsTest {
     private static final int SIZE = 1 << 20;
@@ -106,7 +106,7 @@ class KeptBitmapsTest {
         return found;
     }
 
-    /// What a crash would leave now, as a disk of its own.
+    /// Opens a copy of the current files as a separate disk, to simulate a crash.
     private void openCrashed(String name) throws Exception {
         for (String suffix : Files.exists(kept) ? List.of("", ".bitmaps") : List.of("")) {
             Path _ = Files.copy(disk("disk" + suffix), disk(name + suffix), StandardCopyOption.COPY_ATTRIBUTES);
@@ -135,7 +135,7 @@ class KeptBitmapsTest {
 
     @ParameterizedTest
     @ValueSource(strings = {"raw", "qcow2"})
-    void a_crash_costs_only_those_that_recorded_and_only_after_a_write(String kind) throws Exception {
+    void a_crash_invalidates_only_recording_bitmaps_and_only_after_a_write(String kind) throws Exception {
         make(kind);
         openCrashed("idle");
         assertEquals(List.of("off 0", "on 0"), bitmaps("idle"));
@@ -157,7 +157,7 @@ class KeptBitmapsTest {
         assertEquals(List.of("off 0", "on ?"), bitmaps("disk"));
     }
 
-    /// Closing it writes to its header.
+    /// Closing the image writes to its header.
     @Test
     void a_bitmap_added_after_earlier_writes_is_consistent() throws Exception {
         format = "qed";
@@ -171,7 +171,7 @@ class KeptBitmapsTest {
     }
 
     @Test
-    void other_programs_cannot_write_what_a_bitmap_would_miss() throws Exception {
+    void other_programs_cannot_make_writes_that_a_bitmap_would_miss() throws Exception {
         make("raw");
         String[] write = {
             "qemu-io", "-f", "raw", "-c", "write 0 1k", disk("disk").toString()
@@ -184,7 +184,7 @@ class KeptBitmapsTest {
     @Test
     void an_edit_that_cannot_be_stored_is_reported_and_leaves_no_stale_bitmap() throws Exception {
         make("raw");
-        // The file cannot be written anew.
+        // Prevents the file from being rewritten.
         Path inTheWay = Files.createDirectory(disk("disk.bitmaps.new"));
         String refusal = daemon.refusal("block-dirty-bitmap-enable", "{'node': 'disk', 'name': 'off'}");
         assertTrue(refusal.contains("disk.bitmaps"), refusal);
@@ -198,7 +198,7 @@ class KeptBitmapsTest {
     }
 
     @Test
-    void a_file_that_is_not_ours_stays_as_it_is() throws Exception {
+    void a_foreign_file_is_left_unchanged() throws Exception {
         byte[] notes = "what I think of this disk, at some length".getBytes(StandardCharsets.UTF_8);
         Files.write(kept, notes);
         Host.run("qemu-img", "create", "-f", "raw", disk("disk").toString(), "" + SIZE);

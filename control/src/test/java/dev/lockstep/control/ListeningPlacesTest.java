@@ -32,7 +32,7 @@ class ListeningPlacesTest {
     }
 
     @Test
-    void where_none_is_free_the_last_reason_is_told() throws IOException {
+    void the_last_error_is_reported_if_no_port_is_free() throws IOException {
         ListeningPlaces two = places(1001L, null);
         IOException failure = assertThrows(
                 IOException.class,
@@ -43,12 +43,12 @@ class ListeningPlacesTest {
     }
 
     @Test
-    void a_family_chooses_the_address() throws IOException {
+    void the_address_family_selects_the_address() throws IOException {
         assertEquals(List.of(new Tcp("127.0.0.1", 1000)), places(null, true).addresses());
     }
 
     @Test
-    void contradictions_are_refused() {
+    void conflicting_options_are_rejected() {
         assertThrows(IllegalArgumentException.class, () -> places(999L, null));
         IllegalArgumentException name = assertThrows(
                 IllegalArgumentException.class, () -> ListeningPlaces.tcp("localhost", 1, null, null, null, true));

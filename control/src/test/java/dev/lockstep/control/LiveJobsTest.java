@@ -19,10 +19,10 @@ import java.util.List;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
 
-/// Jobs copy a disk while a guest writes to it.
+/// Tests block jobs that copy a disk while a guest writes to it.
 class LiveJobsTest extends WrittenDisk {
     @Test
-    void a_backup_is_the_disk_as_it_was_when_the_job_began() throws Exception {
+    void a_backup_captures_the_disk_at_the_start_of_the_job() throws Exception {
         byte[] moment = expected.clone();
         run("blockdev-backup", "{'device': 'disk', 'target': 'target', 'sync': 'full', 'speed': 8388608}");
         Guest guest = new Guest();
@@ -82,7 +82,7 @@ class LiveJobsTest extends WrittenDisk {
         return ByteBuffer.wrap(text.getBytes(StandardCharsets.UTF_8));
     }
 
-    /// The images that the disk consists of.
+    /// Returns the images that make up the disk.
     private String nodes() throws Exception {
         List<String> names = new ArrayList<>();
         for (JsonNode node : daemon.run("query-named-block-nodes", "{'flat': true}")) {
@@ -95,7 +95,7 @@ class LiveJobsTest extends WrittenDisk {
     }
 
     @Test
-    void a_job_ends_when_its_target_is_lost_and_the_guest_notices_nothing() throws Exception {
+    void a_job_ends_without_affecting_the_guest_when_its_target_is_lost() throws Exception {
         Guest guest = new Guest();
         Path elsewhere = Files.createDirectory(folder.resolve("elsewhere"));
         try (Monitored other = new Monitored(elsewhere)) {
@@ -122,7 +122,7 @@ class LiveJobsTest extends WrittenDisk {
     }
 
     @Test
-    void a_backup_ends_when_its_target_is_full_and_the_guest_notices_nothing() throws Exception {
+    void a_backup_ends_without_affecting_the_guest_when_its_target_is_full() throws Exception {
         run("blockdev-add", """
             {'driver': 'blkdebug', 'node-name': 'full', 'image': 'target',
              'inject-error': [{'event': 'none', 'iotype': 'write', 'errno': 28}]}\
@@ -137,7 +137,7 @@ class LiveJobsTest extends WrittenDisk {
     }
 
     @Test
-    void an_incremental_backup_has_what_was_written_since_the_last() throws Exception {
+    void an_incremental_backup_contains_the_writes_since_the_previous_backup() throws Exception {
         run(
                 "blockdev-snapshot-sync",
                 "{'node-name': 'source', 'snapshot-file': '%s', 'snapshot-node-name': 'overlay'}"
@@ -174,7 +174,7 @@ class LiveJobsTest extends WrittenDisk {
                 daemon.refusal("block-dirty-bitmap-clear", "{'node': 'overlay', 'name': 'b'}"));
     }
 
-    /// A guest counts on one disk and then on the other, so that the first is never behind.
+    /// The guest writes a counter to the first disk and then to the second, so the first is never behind.
     @Test
     void several_disks_are_backed_up_at_one_point_in_time() throws Exception {
         for (String name : List.of("second", "copy")) {
@@ -218,7 +218,7 @@ class LiveJobsTest extends WrittenDisk {
     }
 
     @Test
-    void two_jobs_of_one_transaction_cannot_have_one_name() throws Exception {
+    void two_jobs_in_one_transaction_cannot_share_an_id() throws Exception {
         run("blockdev-add", "{'driver': 'null-co', 'node-name': 'copy', 'size': %d}".formatted(SIZE));
         String backup = "{'type': 'blockdev-backup', 'data': {'device': 'disk', 'target': '%s', 'sync': 'full'}}";
         String both = backup.formatted("target") + ", " + backup.formatted("copy");

@@ -19,11 +19,11 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Mirrors take the place of a disk that is in use.
+/// Tests mirror jobs, whose target replaces a disk that is in use.
 class MirrorTest extends WrittenDisk {
     @ParameterizedTest
     @ValueSource(strings = {"background", "write-blocking"})
-    void a_mirror_takes_the_place_of_a_disk_that_is_written_all_the_time(String mode) throws Exception {
+    void a_mirror_replaces_a_disk_under_continuous_writes(String mode) throws Exception {
         Guest guest = new Guest();
         run(
                 "blockdev-mirror",
@@ -43,9 +43,9 @@ class MirrorTest extends WrittenDisk {
                 daemon.run("query-block-exports", "{}").at("/0/node-name").asText());
     }
 
-    /// Once the job rests, only the guest's own writes can have reached the target.
+    /// Once the job is paused, only the guest's own writes can have reached the target.
     @Test
-    void a_mirror_that_falls_behind_is_changed_to_have_the_guest_wait() throws Exception {
+    void a_lagging_mirror_can_be_switched_to_write_blocking_mode() throws Exception {
         Guest guest = new Guest();
         run("blockdev-mirror", "{'device': 'disk', 'target': 'target', 'sync': 'full', 'speed': 1}");
         String change = "{'id': 'disk', 'type': 'mirror', 'copy-mode': '%s'}";
@@ -86,7 +86,7 @@ class MirrorTest extends WrittenDisk {
     @ParameterizedTest
     @ValueSource(strings = {"parallels", "qcow", "vdi", "vhdx", "vmdk", "vpc", "file"})
     @NeedsPeers
-    void a_mirror_makes_its_target_in_any_format(String format) throws Exception {
+    void a_mirror_creates_its_target_in_any_format(String format) throws Exception {
         run(
                 "drive-mirror",
                 "{'device': 'disk', 'target': '%s', 'format': '%s', 'sync': 'full'}".formatted(file("copy"), format));
@@ -97,7 +97,7 @@ class MirrorTest extends WrittenDisk {
     }
 
     @Test
-    void a_mirror_goes_to_a_target_whose_format_is_called_nbd() throws Exception {
+    void a_mirror_accepts_a_target_with_format_nbd() throws Exception {
         run("block-export-add", "{'type': 'nbd', 'id': 'far', 'node-name': 'target', 'writable': true}");
         run("drive-mirror", """
             {'device': 'disk', 'target': 'nbd:unix:%s:exportname=target', 'format': 'nbd', 'mode': 'existing', 'sync': 'full'}\
@@ -114,7 +114,7 @@ class MirrorTest extends WrittenDisk {
                 daemon.refusal("block-job-change", "{'id': 'disk', 'type': 'mirror', 'copy-mode': 'write-blocking'}"));
     }
 
-    /// The copy has clusters of 64 KiB, of which each write fills a part.
+    /// The target has 64 KiB clusters, and each write fills only part of one.
     @ParameterizedTest
     @ValueSource(strings = {"top", "none"})
     void a_shallow_mirror_shows_its_backing_image(String sync) throws Exception {
@@ -131,7 +131,7 @@ class MirrorTest extends WrittenDisk {
         assertArrayEquals(expected, seen());
     }
 
-    /// Neither says of zeroes that they are its own as long as nothing is below it.
+    /// Neither image reports its zeroes as allocated while it has no backing image.
     @ParameterizedTest
     @CsvSource({"qed, cluster_size=65536", "qcow2, compat=0.10"})
     @NeedsPeers
@@ -158,9 +158,9 @@ class MirrorTest extends WrittenDisk {
         Arrays.fill(expected, offset, offset + (1 << 20), (byte) 0);
     }
 
-    /// What is below the copy must not show where the disk has zeroes.
+    /// The target's backing data must not show through where the source has zeroes.
     @Test
-    void a_mirror_to_an_image_that_was_there_brings_zeroes_too() throws Exception {
+    void a_mirror_to_an_existing_image_also_copies_zeroes() throws Exception {
         run("blockdev-snapshot-sync", "{'device': 'disk', 'snapshot-file': '%s'}".formatted(file("top.qcow2")));
         String mirror = "'device': 'disk', 'format': 'qcow2', 'target': '%s'".formatted(file("copy.qcow2"));
         run("drive-mirror", "{%s, 'sync': 'top'}".formatted(mirror));
@@ -175,7 +175,7 @@ class MirrorTest extends WrittenDisk {
         assertArrayEquals(expected, seen());
     }
 
-    /// @param status of the only job; empty for none
+    /// @param status the status of the only job, or empty for no job
     private void awaitJobs(String status) {
         await().atMost(SOON)
                 .until(() ->

@@ -22,7 +22,7 @@ import java.time.InstantSource;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
 
-/// A daemon with an NBD server, and a client of its monitor.
+/// Test fixture: a daemon with an NBD server, and a client connected to its monitor.
 final class Monitored implements AutoCloseable {
     private static final Duration SOON = Duration.ofMinutes(1);
 
@@ -32,7 +32,7 @@ final class Monitored implements AutoCloseable {
     private final Path nbd;
     private final QmpClient client;
 
-    /// @param folder has its sockets; it is what `%s` stands for in a command's arguments
+    /// @param folder the directory for the sockets, which also replaces `%s` in a command's arguments
     Monitored(Path folder) throws IOException, InterruptedException {
         this(folder, DiskAgent.Maker.NONE);
     }
@@ -57,27 +57,27 @@ final class Monitored implements AutoCloseable {
         return client.execute(command, (ObjectNode) Json.parse(arguments.replace('\'', '"')), SOON);
     }
 
-    /// Runs a command that is refused, and returns why.
+    /// Runs a command that is expected to fail, and returns the error.
     String refusal(String command, String arguments) {
         return assertThrows(QmpException.class, () -> run(command, arguments)).description();
     }
 
-    /// What a client of an export reads and writes.
+    /// Connects an NBD client to an export.
     RemoteDevice connect(String export) throws IOException {
         return RemoteDevice.open(RemoteOptions.of(new NbdUri(new Address.Unix(nbd), export)));
     }
 
-    /// Has the monitor speak to one more client.
+    /// Serves the monitor to an additional client.
     void serve(ByteChannel channel) {
         server.serve(channel, "a test");
     }
 
-    /// The events that came so far.
+    /// Returns the events received so far.
     List<Event> events() {
         return events;
     }
 
-    /// Ends it as a program does, once a client has said `quit`.
+    /// Shuts the daemon down once a client has sent `quit`, as the real program does.
     void endWhenTold() {
         Thread _ = Thread.ofVirtual().start(() -> {
             try {
@@ -94,7 +94,7 @@ final class Monitored implements AutoCloseable {
         try (server;
                 daemon;
                 client) {
-            // Closed from the last to the first.
+            // Closed in reverse order.
         }
     }
 }

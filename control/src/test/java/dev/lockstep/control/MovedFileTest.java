@@ -17,7 +17,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 
-/// The files of a disk in use are moved, and others get their names: the disk goes on with its own.
+/// Tests that an open disk keeps using its files after they are moved and other files take their names.
 class MovedFileTest {
     private static final int SIZE = 1 << 20;
 
@@ -26,7 +26,7 @@ class MovedFileTest {
 
     @ParameterizedTest
     @CsvSource({"raw, false", "raw, true", "qcow2, false", "qcow2, true"})
-    void a_disk_keeps_its_files_whatever_becomes_of_their_names(String format, boolean replaced) throws Exception {
+    void a_disk_keeps_its_files_after_they_are_renamed(String format, boolean replaced) throws Exception {
         Path base = Files.write(folder.resolve("base"), new byte[SIZE]);
         if (format.equals("qcow2")) {
             makeOverlay(base);
@@ -82,7 +82,7 @@ class MovedFileTest {
         assertEquals(partly ? 0 : 3, Files.readAllBytes(moved(base))[0]);
     }
 
-    /// An image whose header names `base`.
+    /// Creates an image with `base` as its backing file.
     private void makeOverlay(Path base) throws Exception {
         try (Monitored daemon = new Monitored(folder)) {
             run(daemon, "blockdev-add", "{'driver': 'file', 'node-name': 'b', 'filename': '%s'}".formatted(base));

@@ -16,7 +16,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Dirty bitmaps of nodes that are not qcow2 images, and of several nodes at once.
+/// Tests dirty bitmaps on nodes other than qcow2 images, and across several nodes.
 class NodeBitmapsTest {
     private static final int SIZE = 1 << 20;
     private static final int KIB = 1024;
@@ -57,7 +57,7 @@ class NodeBitmapsTest {
         client.write(offset, ByteBuffer.allocate(length), WriteFlag.NONE);
     }
 
-    /// Name, marked bytes and flags of each, as queries tell of them.
+    /// Returns the name, dirty byte count and flags of each bitmap, as the query commands report them.
     private List<String> bitmaps(String node) throws Exception {
         List<String> found = new ArrayList<>();
         for (JsonNode each : daemon.run("query-named-block-nodes", "{}")) {
@@ -77,7 +77,7 @@ class NodeBitmapsTest {
     }
 
     @Test
-    void any_node_has_bitmaps_that_each_record_since_their_creation() throws Exception {
+    void any_node_supports_bitmaps_that_record_from_their_creation() throws Exception {
         run("block-dirty-bitmap-add", "{'node': 'disk', 'name': 'first', 'granularity': 4096}");
         write(0, 4096);
         run("block-dirty-bitmap-add", "{'node': 'disk', 'name': 'second'}");
@@ -95,7 +95,7 @@ class NodeBitmapsTest {
     }
 
     @Test
-    void marks_are_merged_from_bitmaps_of_other_nodes() throws Exception {
+    void bitmaps_of_other_nodes_can_be_merged() throws Exception {
         run("block-dirty-bitmap-add", "{'node': 'disk', 'name': 'a', 'granularity': 4096}");
         run("block-dirty-bitmap-add", "{'node': 'disk', 'name': 'b', 'granularity': 512}");
         run("block-dirty-bitmap-add", "{'node': 'other', 'name': 'all', 'disabled': true}");
@@ -109,7 +109,7 @@ class NodeBitmapsTest {
     }
 
     @Test
-    void a_transaction_that_fails_leaves_every_bitmap_as_it_was() throws Exception {
+    void a_failed_transaction_leaves_every_bitmap_unchanged() throws Exception {
         run("block-dirty-bitmap-add", "{'node': 'disk', 'name': 'a'}");
         run("block-dirty-bitmap-add", "{'node': 'disk', 'name': 'b', 'disabled': true}");
         write(0, 1);
@@ -130,7 +130,7 @@ class NodeBitmapsTest {
     }
 
     @Test
-    void a_bitmap_that_is_exported_stays_as_it_is() throws Exception {
+    void an_exported_bitmap_cannot_be_changed() throws Exception {
         run("block-dirty-bitmap-add", "{'node': 'disk', 'name': 'a', 'disabled': true}");
         String export = """
             {'type': 'nbd', 'id': '%s', 'node-name': 'other', 'name': '%s',

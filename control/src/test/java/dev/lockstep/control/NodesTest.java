@@ -23,7 +23,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 
-/// Nodes as the monitor adds them, opens them anew and uses them.
+/// Tests adding, reopening and using nodes through the monitor.
 class NodesTest {
     private static final String DEVICE = "{'driver': 'virtio-blk', 'id': 'd', 'drive': 'n'}";
 
@@ -38,7 +38,7 @@ class NodesTest {
     }
 
     @Test
-    void other_programs_are_kept_out_while_a_node_is_used() throws Exception {
+    void other_programs_are_locked_out_while_a_node_is_in_use() throws Exception {
         try (Monitored daemon = new Monitored(folder)) {
             add(daemon, "n");
             FileDevice.open(FileOptions.of(file)).close();
@@ -59,7 +59,7 @@ class NodesTest {
     }
 
     @Test
-    void disks_are_free_for_other_programs_once_quit_is_answered() throws Exception {
+    void disks_are_unlocked_once_quit_is_answered() throws Exception {
         try (Monitored daemon = new Monitored(folder)) {
             daemon.endWhenTold();
             add(daemon, "n");
@@ -84,7 +84,7 @@ class NodesTest {
     }
 
     @Test
-    void a_disk_tells_of_its_limits() throws Exception {
+    void a_disk_reports_its_limits() throws Exception {
         try (Monitored daemon = new Monitored(folder)) {
             add(daemon, "n");
             JsonNode _ = daemon.run("device_add", DEVICE);
@@ -101,7 +101,7 @@ class NodesTest {
     }
 
     @Test
-    void nodes_keep_their_places_and_names_when_they_are_opened_anew() throws Exception {
+    void nodes_keep_their_positions_and_names_when_reopened() throws Exception {
         try (Monitored daemon = new Monitored(folder)) {
             add(daemon, "n");
             JsonNode before = daemon.run("query-named-block-nodes", "{}");
@@ -113,7 +113,7 @@ class NodesTest {
     }
 
     @Test
-    void files_and_images_are_made_by_jobs_that_stay_until_they_are_dismissed() throws Exception {
+    void files_and_images_are_created_by_jobs_that_remain_until_dismissed() throws Exception {
         try (Monitored daemon = new Monitored(folder)) {
             String image = folder.resolve("new.qcow2").toString();
             create(daemon, "{'driver': 'file', 'filename': '%s', 'size': 0}".formatted(image));
@@ -145,7 +145,7 @@ class NodesTest {
         vpc       | 'force-size': true                               | (4194304 bytes)
         """)
     @NeedsPeers
-    void images_of_other_hypervisors_are_made(String format, String options, String told) throws Exception {
+    void images_of_other_hypervisors_can_be_created(String format, String options, String told) throws Exception {
         Host.run("qemu-img", "create", "-f", "vmdk", folder.resolve("below").toString(), "4M");
         String image = "{'driver': '%s', 'size': %d, %s, 'file': {'driver': 'file', 'filename': '%s'}}";
         try (Monitored daemon = new Monitored(folder)) {
@@ -168,7 +168,7 @@ class NodesTest {
 
     @Test
     @Slow
-    void encrypted_images_are_made_and_opened_with_a_secret() throws Exception {
+    void encrypted_images_are_created_and_opened_with_a_secret() throws Exception {
         try (Monitored daemon = new Monitored(folder)) {
             JsonNode _ = daemon.run("object-add", "{'qom-type': 'secret', 'id': 's', 'data': 'password'}");
             String storage = "{'driver': 'file', 'filename': '%s'}".formatted(file);
@@ -206,7 +206,7 @@ class NodesTest {
     }
 
     @Test
-    void disks_leave_drives_and_come_into_them_and_their_exports_end() throws Exception {
+    void media_can_be_ejected_and_inserted_and_their_exports_end() throws Exception {
         try (Monitored daemon = new Monitored(folder)) {
             add(daemon, "n");
             JsonNode _ = daemon.run("device_add", "{'driver': 'scsi-cd', 'id': 'cd', 'drive': 'n'}");
@@ -229,7 +229,7 @@ class NodesTest {
     }
 
     @Test
-    void who_insists_on_an_iothread_shares_a_node_with_nobody_who_insists_on_another() throws Exception {
+    void users_that_require_different_iothreads_cannot_share_a_node() throws Exception {
         try (Monitored daemon = new Monitored(folder)) {
             add(daemon, "n");
             String export =

@@ -9,13 +9,13 @@ import java.nio.file.Path;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Objects as QEMU's object model shows them, and disks by lines of text.
+/// Tests objects as exposed by the QEMU object model (QOM), and disk access through text commands.
 class ObjectsTest {
     @TempDir
     private Path folder;
 
     @Test
-    void limits_are_read_and_changed_while_they_count() throws Exception {
+    void limits_can_be_read_and_changed_while_in_effect() throws Exception {
         try (Monitored daemon = new Monitored(folder)) {
             JsonNode _ = daemon.run(
                     "object-add", "{'qom-type': 'throttle-group', 'id': 't', 'limits': {'iops-total': 100}}");
@@ -45,7 +45,7 @@ class ObjectsTest {
 
     @Test
     @NeedsPeers
-    void a_node_is_read_and_written_by_hand() throws Exception {
+    void a_node_can_be_read_and_written_with_text_commands() throws Exception {
         try (Monitored daemon = new Monitored(folder)) {
             JsonNode _ = daemon.run("blockdev-add", """
                 {'driver': 'blkdebug', 'node-name': 'n',

@@ -45,8 +45,8 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// An option either takes effect or is rejected. The options come from the schema and the driver
-/// registry, so a new one is covered without a change here.
+/// Tests that every option either takes effect or is rejected. The options come from the schema and the driver
+/// registry, so new options are covered automatically.
 class OptionEffectTest extends DaemonFixture {
     /// Arguments whose record component no code reads.
     private static final Set<String> UNREAD = Set.of(

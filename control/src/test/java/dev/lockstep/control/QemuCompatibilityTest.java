@@ -39,7 +39,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Options, references and events that programs written for qemu-storage-daemon rely on.
+/// Tests the options, references and events that programs written for qemu-storage-daemon rely on.
 final class QemuCompatibilityTest {
     private static final int MIB = 1 << 20;
 

@@ -23,17 +23,16 @@ import java.util.function.IntPredicate;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Random changes of a graph, while clients use it, lose no byte and no request, and come to an
-/// end.
+/// Tests that random graph changes under client load terminate and lose no data or requests.
 ///
-/// `-Dlockstep.proof.seconds=3600` does it for an hour. What fails is made short: steps that the
-/// failure can do without are left out, as far as a few attempts tell.
+/// `-Dlockstep.proof.seconds=3600` runs the test for an hour. A failing sequence is shrunk by removing each step
+/// without which the failure still reproduces within a few attempts.
 @Slow
 class RandomGraphTest {
 
     private static final int STEPS = 25;
 
-    /// How often a shorter history may go well before the left-out steps count as needed.
+    /// How many times a shortened sequence must pass before the removed steps count as necessary.
     private static final int ATTEMPTS = 3;
 
     private static final Duration STUCK = Duration.ofMinutes(1);
@@ -45,7 +44,7 @@ class RandomGraphTest {
     private int runs;
 
     @Test
-    void a_graph_that_changes_loses_nothing() throws Exception {
+    void random_graph_changes_lose_no_data() throws Exception {
         long seed = Seeds.next("random graph");
         Random random = new Random(seed);
         IntPredicate more = Rounds.atLeast(6);

@@ -26,9 +26,9 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
 
-/// Snapshots, resizes and jobs follow each other at random on images of mixed kinds. The guest
-/// always sees what it wrote, and so does qemu-img in the files. `-Dlockstep.seed=N` begins with that
-/// history; `-Dlockstep.rounds=N` runs so many.
+/// Tests random sequences of snapshots, resizes and jobs on images of mixed formats. The guest must always read
+/// what it wrote, and qemu-img must find the same data in the files. `-Dlockstep.seed=N` sets the first seed;
+/// `-Dlockstep.rounds=N` sets the number of rounds.
 @SuppressWarnings("NullAway.Init")
 @NeedsPeers
 class RandomJobsTest {
@@ -49,7 +49,7 @@ class RandomJobsTest {
 
     private record Image(String file, String format, String kind) {}
 
-    /// From the lowest.
+    /// The backing chain, base first.
     private final List<Image> chain = new ArrayList<>();
 
     private final List<String> story = new ArrayList<>();
@@ -65,7 +65,7 @@ class RandomJobsTest {
 
     @ParameterizedTest(name = "-Dlockstep.seed={0}")
     @MethodSource("seeds")
-    void the_disk_stays_the_same(long seed) throws Exception {
+    void random_jobs_preserve_the_disk_content(long seed) throws Exception {
         random = Seeds.scrambled(seed);
         chain.add(make(null, true));
         open();
@@ -131,7 +131,7 @@ class RandomJobsTest {
                 true);
         chain.subList(shallow ? chain.size() - 1 : 0, chain.size()).clear();
         chain.add(target);
-        // The target has opened the images below it for itself.
+        // The target has opened its own instances of its backing images.
         close();
     }
 
@@ -143,7 +143,7 @@ class RandomJobsTest {
         assertArrayEquals(moment, stored(target));
     }
 
-    /// A full backup, and increments with the daemon's end or a job between them.
+    /// Takes a full backup and then incremental backups, with a daemon shutdown or a job between them.
     private void increments() throws Exception {
         String bitmap = "since" + made;
         boolean persistent = !chain.getLast().kind().contains("0.10");
@@ -186,7 +186,7 @@ class RandomJobsTest {
     private void commit(int base, int top) throws Exception {
         boolean active = top == chain.size() - 1;
         if (!chain.contains(opened)) {
-            // It may lie on the base.
+            // It may be backed by the base.
             close();
         }
         job(
@@ -202,7 +202,7 @@ class RandomJobsTest {
         }
     }
 
-    /// The guest writes while the job has hardly begun, while it copies, and when it is ready.
+    /// Runs a job. The guest writes just after the job starts, while it copies, and when it is ready.
     private void job(String command, String arguments, boolean completed) throws Exception {
         run(
                 command,
@@ -213,7 +213,7 @@ class RandomJobsTest {
             try {
                 run("block-job-set-speed", "'device': 'j', 'speed': 0");
             } catch (QmpException _) {
-                // It had next to nothing to copy.
+                // The job had almost nothing to copy.
             }
         }
         write();

@@ -15,7 +15,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// A file name that is reported, or recorded as a backing file, opens the node's content again.
+/// Tests that a file name that is reported, or recorded as a backing file, opens the same content as the node.
 class RecordedNamesTest extends DaemonFixture {
     private static final int MARK = 5;
 

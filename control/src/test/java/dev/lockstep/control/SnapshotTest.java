@@ -20,7 +20,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Snapshots of disks that are in use, alone and in transactions.
+/// Tests snapshots of disks that are in use, taken singly and in transactions.
 class SnapshotTest {
     private static final int SIZE = 1 << 20;
 
@@ -55,7 +55,7 @@ class SnapshotTest {
     }
 
     @Test
-    void a_new_overlay_takes_the_writes_and_names_what_is_below() throws Exception {
+    void a_new_overlay_receives_the_writes_and_records_its_backing_file() throws Exception {
         try (RemoteDevice client = daemon.connect("a")) {
             write(client, 1);
             JsonNode _ = daemon.run("blockdev-snapshot-sync", overlay("ea", "one"));
@@ -108,7 +108,7 @@ class SnapshotTest {
     }
 
     @Test
-    void snapshots_inside_an_image_are_made_and_deleted_under_its_users() throws Exception {
+    void internal_snapshots_are_created_and_deleted_while_the_image_is_in_use() throws Exception {
         JsonNode _ = daemon.run("blockdev-snapshot-sync", overlay("ea", "one"));
         String name = "{'device': 'ea', 'name': 's'}";
         JsonNode _ = daemon.run("blockdev-snapshot-internal-sync", name);
@@ -171,7 +171,7 @@ class SnapshotTest {
         return bytes.get(0);
     }
 
-    /// What the first byte of an image is to who opens it by its file alone.
+    /// Returns the first byte of an image that is opened by its file name alone.
     private int first(String file) throws IOException {
         ImageSpec spec = new ImageSpec(folder.resolve(file).toString(), file.endsWith(".raw") ? "raw" : null, false);
         try (OpenImage image = OpenImage.open(spec, Inherited.NOTHING.withReadOnly(true), Drivers.all())) {

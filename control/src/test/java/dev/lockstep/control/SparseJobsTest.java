@@ -9,7 +9,7 @@ import java.util.List;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 
-/// The work of a job grows with the data of a disk, not with its size.
+/// Tests that a job's work scales with the allocated data of a disk, not with its size.
 class SparseJobsTest extends DaemonFixture {
     private static final long HUGE = 8L << 40;
     private static final long FAR = HUGE - (1 << 30);

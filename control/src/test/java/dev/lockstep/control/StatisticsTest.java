@@ -15,7 +15,7 @@ import java.util.Map;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// What the monitor tells of clients' requests.
+/// Tests the I/O statistics that the monitor reports for client requests.
 class StatisticsTest {
     private static final int LARGE = 1 << 20;
 
@@ -23,7 +23,7 @@ class StatisticsTest {
     private Path folder;
 
     @Test
-    void requests_are_counted_by_kind_however_they_are_carried_out() throws Exception {
+    void requests_are_counted_by_type_on_every_io_path() throws Exception {
         try (Monitored daemon = new Monitored(folder)) {
             export(daemon, "{'driver': 'null-co', 'node-name': 'n', 'size': 4194304}");
             JsonNode _ =
@@ -57,7 +57,7 @@ class StatisticsTest {
     }
 
     @Test
-    void failed_requests_are_counted_apart() throws Exception {
+    void failed_requests_are_counted_separately() throws Exception {
         try (Monitored daemon = new Monitored(folder)) {
             export(daemon, """
                 {'driver': 'blkdebug', 'node-name': 'n',
@@ -74,7 +74,7 @@ class StatisticsTest {
     }
 
     @Test
-    void a_write_beyond_the_threshold_is_told_once() throws Exception {
+    void a_write_beyond_the_threshold_is_reported_once() throws Exception {
         try (Monitored daemon = new Monitored(folder)) {
             export(daemon, "{'driver': 'null-co', 'node-name': 'n', 'size': 1048576}");
             JsonNode _ = daemon.run("block-set-write-threshold", "{'node-name': 'n', 'write-threshold': 4096}");

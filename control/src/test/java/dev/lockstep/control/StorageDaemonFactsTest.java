@@ -18,14 +18,13 @@ import java.util.TreeMap;
 import java.util.stream.Collectors;
 import org.junit.jupiter.api.Test;
 
-/// The daemon has the commands of QEMU's storage daemon with their arguments, or says why not.
+/// Tests that every qemu-storage-daemon command and argument is either supported or listed as unsupported.
 ///
-/// `storage-daemon.txt` has a command a line, with its arguments and their types; one that may be
-/// left out ends in `?`. A line `- COMMAND REASON` or `- COMMAND.ARGUMENT REASON` says what is
-/// absent here.
+/// `storage-daemon.txt` lists one command per line, with its arguments and their types. An optional argument ends
+/// in `?`. A line `- COMMAND REASON` or `- COMMAND.ARGUMENT REASON` marks an unsupported command or argument.
 class StorageDaemonFactsTest {
     @Test
-    void every_command_and_argument_is_there_or_its_absence_is_explained() throws IOException {
+    void every_command_and_argument_is_supported_or_its_absence_is_explained() throws IOException {
         Map<String, String> theirs = new TreeMap<>();
         Map<String, String> absent = new TreeMap<>();
         for (String line : facts().lines().filter(line -> !line.startsWith("#")).toList()) {

@@ -11,8 +11,8 @@ import java.util.List;
 import java.util.Random;
 import java.util.concurrent.CopyOnWriteArrayList;
 
-/// Clients that write to a disk and check every byte that they read, until they are closed. Each
-/// has a part of the disk to itself and knows what is there.
+/// Runs clients that write to a disk and verify every byte they read, until closed. Each client owns a separate
+/// range of the disk and tracks its expected content.
 final class VerifiedLoad implements AutoCloseable {
     private static final int CLIENTS = 3;
     private static final int REQUEST_MAX = 96 << 10;
@@ -33,7 +33,7 @@ final class VerifiedLoad implements AutoCloseable {
         }
     }
 
-    /// What went wrong; nothing as long as all is well.
+    /// Returns the failures so far.
     List<String> failures() {
         return failures;
     }
@@ -80,7 +80,7 @@ final class VerifiedLoad implements AutoCloseable {
         }
     }
 
-    /// Has every client read all that it knows once more.
+    /// Makes every client verify all of its data once more.
     @Override
     public void close() {
         stopped = true;

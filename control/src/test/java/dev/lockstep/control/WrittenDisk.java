@@ -20,7 +20,7 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.io.TempDir;
 
-/// A daemon with a disk that a guest writes to, and a file of the same length.
+/// Test fixture: a daemon with a disk that a guest writes to, and a file of the same size.
 abstract class WrittenDisk {
     static final int SIZE = 8 << 20;
     static final Duration SOON = Duration.ofMinutes(1);
@@ -32,7 +32,7 @@ abstract class WrittenDisk {
     Monitored daemon;
     RemoteDevice client;
 
-    /// Writes at random until it is stopped, and knows what the disk has.
+    /// Writes at random until stopped, and tracks the expected disk content.
     final class Guest {
         private final Random random;
         private final Thread thread;

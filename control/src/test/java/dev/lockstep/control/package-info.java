@@ -1,4 +1,4 @@
-/// Tests of the storage daemon, without another process.
+/// In-process tests of the storage daemon.
 @NullMarked
 package dev.lockstep.control;
 

@@ -9,7 +9,7 @@ import dev.lockstep.block.open.Options;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 
-/// Every way of writing a disk is the same tree.
+/// Tests that every syntax for specifying a disk parses to the same option tree.
 class ImageTextTest {
     @Test
     void options_are_keys_with_values_or_flags() {
@@ -25,7 +25,7 @@ class ImageTextTest {
     }
 
     @Test
-    void json_may_nest_or_dot_its_keys() {
+    void json_keys_may_be_nested_or_dotted() {
         Options nested = JsonOptions.parse("{'driver':'raw','file':{'driver':'null-co','size':5,'read-only':true}}");
         Options dotted =
                 JsonOptions.parse("{'driver':'raw','file.driver':'null-co','file.size':5,'file.read-only':true}");
@@ -39,7 +39,7 @@ class ImageTextTest {
     }
 
     @Test
-    void a_file_name_says_which_protocol_it_is() {
+    void a_file_name_determines_the_protocol() {
         assertEquals(tree("file.driver=file,file.filename=a b"), ImageText.parse("a b"));
         assertEquals(tree("file.driver=file,file.filename=x:y"), ImageText.parse("file:x:y"));
         assertEquals(tree("file.driver=file,file.filename=./x:y"), ImageText.parse("./x:y"));
@@ -84,7 +84,7 @@ class ImageTextTest {
     }
 
     @Test
-    void a_file_name_within_options_says_it_too() {
+    void a_file_name_within_options_determines_the_protocol() {
         assertEquals(
                 tree("driver=raw,file.driver=null-co,file.size=1M"),
                 ImageText.parseOptions("driver=raw,file.filename=null-co://,file.size=1M"));

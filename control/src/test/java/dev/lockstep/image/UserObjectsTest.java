@@ -22,7 +22,7 @@ import org.junit.jupiter.api.io.TempDir;
 
 class UserObjectsTest {
     @Test
-    void credentials_are_known_by_their_id_and_say_for_which_end_they_are() {
+    void credentials_are_looked_up_by_id_and_specify_their_endpoint() {
         UserObjects objects = UserObjects.parse(List.of(
                 "tls-creds-x509,id=a,dir=/pki,endpoint=server,verify-peer=off",
                 "{'qom-type':'tls-creds-psk','id':'b','dir':'/k'}",
@@ -35,7 +35,7 @@ class UserObjectsTest {
     }
 
     @Test
-    void one_identity_may_have_commas_written_twice() {
+    void commas_in_an_identity_are_escaped_by_doubling() {
         TlsAuthorization one = UserObjects.parse(List.of("authz-simple,id=z,identity=CN=laptop,,O=Org"))
                 .authorization("z");
         assertTrue(one.allows("CN=laptop,O=Org"));
@@ -43,7 +43,7 @@ class UserObjectsTest {
     }
 
     @Test
-    void the_first_rule_that_matches_decides_and_otherwise_the_policy() {
+    void the_first_matching_rule_applies_and_the_policy_is_the_default() {
         TlsAuthorization list = UserObjects.parse(List.of(
                         "authz-list,id=z,policy=deny,rules.0.match=eve,rules.1.match=CN=*.example,rules.1.format=glob,"
                                 + "rules.1.policy=allow,rules.2.match=e?e,rules.2.format=glob,rules.2.policy=allow"))
@@ -57,7 +57,7 @@ class UserObjectsTest {
     }
 
     @Test
-    void a_list_in_a_file_is_read_again_when_it_changes(@TempDir Path folder) throws IOException {
+    void a_list_file_is_reloaded_when_it_changes(@TempDir Path folder) throws IOException {
         Path file = folder.resolve("list.json");
         Files.writeString(file, """
             { "rules": [ { "match": "alice", "policy": "allow" },
@@ -78,7 +78,7 @@ class UserObjectsTest {
     }
 
     @Test
-    void a_list_in_a_file_that_cannot_be_read_is_told_at_once(@TempDir Path folder) throws IOException {
+    void an_unreadable_list_file_is_reported_immediately(@TempDir Path folder) throws IOException {
         Path file = folder.resolve("list.json");
         List<String> definition = List.of("authz-list-file,id=x,filename=" + file);
         assertThrows(IllegalArgumentException.class, () -> UserObjects.parse(definition));
@@ -132,7 +132,7 @@ class UserObjectsTest {
     }
 
     @Test
-    void what_is_misspelt_is_named() {
+    void a_misspelt_name_appears_in_the_error() {
         for (String wrong : List.of(
                 "",
                 "nonsense,id=x",

@@ -1,4 +1,4 @@
-/// Tests of how disks are written.
+/// Tests of the syntax for specifying disks and objects.
 @NullMarked
 package dev.lockstep.image;
 

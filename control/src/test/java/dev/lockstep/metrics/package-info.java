@@ -1,4 +1,4 @@
-/// Tests of the HTTP endpoint.
+/// Tests of the HTTP endpoint for metrics and health checks.
 @NullMarked
 package dev.lockstep.metrics;
 

@@ -79,7 +79,7 @@ class QmpClientTest {
     }
 
     @Test
-    void many_threads_get_each_its_own_reply() throws Exception {
+    void each_of_many_threads_gets_its_own_reply() throws Exception {
         try (QmpClient client = QmpClient.connect(address, SOON, listener)) {
             List<Thread> threads = new ArrayList<>();
             AtomicInteger right = new AtomicInteger();
@@ -101,7 +101,7 @@ class QmpClientTest {
     }
 
     @Test
-    void an_error_reply_has_its_class_and_the_connection_goes_on() throws Exception {
+    void an_error_reply_has_its_class_and_the_connection_stays_usable() throws Exception {
         try (QmpClient client = QmpClient.connect(address, SOON, listener)) {
             QmpException unknown =
                     assertThrows(QmpException.class, () -> client.execute("nothing", Json.object(), SOON));
@@ -136,7 +136,7 @@ class QmpClientTest {
     }
 
     @Test
-    void the_loss_of_the_connection_is_told_at_once_to_the_listener_and_to_who_waits() throws Exception {
+    void connection_loss_is_reported_immediately_to_the_listener_and_to_pending_calls() throws Exception {
         QmpClient client = QmpClient.connect(address, SOON, listener);
         IOException lost =
                 assertThrows(IOException.class, () -> client.execute("hang-up", Json.object(), Duration.ofMinutes(5)));
@@ -149,7 +149,7 @@ class QmpClientTest {
     }
 
     @Test
-    void closing_fails_the_calls_that_wait_and_tells_no_loss() throws Exception {
+    void closing_fails_pending_calls_and_reports_no_connection_loss() throws Exception {
         QmpClient client = QmpClient.connect(address, SOON, listener);
         CountDownLatch failed = new CountDownLatch(1);
         Thread.ofVirtual().start(() -> {
@@ -163,7 +163,7 @@ class QmpClientTest {
     }
 
     @Test
-    void what_does_not_greet_as_a_monitor_is_refused() throws Exception {
+    void a_peer_without_a_qmp_greeting_is_rejected() throws Exception {
         Address.Unix place = new Address.Unix(folder.resolve("other"));
         try (ServerSocketChannel other = place.openServerSocket()) {
             other.bind(place.socketAddress());
@@ -180,7 +180,7 @@ class QmpClientTest {
     }
 
     @Test
-    void who_says_nothing_on_tcp_may_expect_tls() throws Exception {
+    void a_silent_tcp_server_is_reported_as_possibly_expecting_tls() throws Exception {
         try (ServerSocket silent = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
             Address place = Address.parse("127.0.0.1:" + silent.getLocalPort());
             IOException refused = assertThrows(
@@ -190,7 +190,7 @@ class QmpClientTest {
     }
 
     @Test
-    void nobody_there_is_one_sentence() {
+    void an_absent_server_is_reported_in_one_sentence() {
         Address nowhere = new Address.Unix(folder.resolve("nowhere"));
         IOException refused = assertThrows(IOException.class, () -> QmpClient.connect(nowhere, SOON, listener));
         assertTrue(refused.toString().contains("cannot connect to unix:"), refused::toString);

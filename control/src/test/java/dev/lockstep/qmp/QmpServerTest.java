@@ -68,7 +68,7 @@ class QmpServerTest {
     }
 
     @Test
-    void it_greets_with_its_version_and_capabilities() throws IOException {
+    void the_greeting_contains_the_version_and_capabilities() throws IOException {
         try (RawClient client = new RawClient(address)) {
             assertEquals(
                     "{\"QMP\":{\"version\":{\"qemu\":{\"major\":1,\"minor\":2,\"micro\":3},"
@@ -104,7 +104,7 @@ class QmpServerTest {
     }
 
     @Test
-    void the_id_comes_back_whatever_it_is_and_also_with_an_error() throws IOException {
+    void any_id_is_echoed_even_in_an_error_reply() throws IOException {
         try (RawClient client = RawClient.negotiated(address)) {
             for (String id : List.of("7", "\"a\"", "null", "[1,{\"b\":2}]", "1.5")) {
                 JsonNode reply = client.ask("{\"execute\":\"fail\",\"id\":%s}".formatted(id));
@@ -115,7 +115,7 @@ class QmpServerTest {
     }
 
     @Test
-    void a_wrong_request_is_refused_before_the_command_runs() throws IOException {
+    void an_invalid_request_is_rejected_before_the_command_runs() throws IOException {
         try (RawClient client = RawClient.negotiated(address)) {
             assertEquals("GenericError: QMP input must be a JSON object", client.refusal("[1, 2]"));
             assertEquals("GenericError: QMP input must be a JSON object", client.refusal("42 "));
@@ -146,7 +146,7 @@ class QmpServerTest {
     }
 
     @Test
-    void garbage_is_answered_and_a_control_character_starts_anew() throws IOException {
+    void garbage_gets_an_error_and_a_control_character_resets_the_parser() throws IOException {
         try (RawClient client = RawClient.negotiated(address)) {
             assertTrue(client.refusal("{ \"execute\": }").startsWith("GenericError: JSON parse"));
             assertTrue(client.refusal("{'a': @ 1 }\n").startsWith("GenericError: JSON parse"));
@@ -188,7 +188,7 @@ class QmpServerTest {
     }
 
     @Test
-    void commands_are_found_however_they_are_cut() throws IOException {
+    void commands_are_parsed_however_the_input_is_split() throws IOException {
         long seed = Seeds.get();
         System.out.println("-Dlockstep.seed=" + seed);
         Random random = new Random(seed);
@@ -217,7 +217,7 @@ class QmpServerTest {
     }
 
     @Test
-    void a_slow_command_delays_nobody_else() throws IOException {
+    void a_slow_command_does_not_delay_other_clients() throws IOException {
         try (RawClient slow = RawClient.negotiated(address);
                 RawClient fast = RawClient.negotiated(address)) {
             slow.send("{'execute':'slow','id':1}{'execute':'echo','arguments':{'text':'b'}}");
@@ -255,7 +255,7 @@ class QmpServerTest {
     }
 
     @Test
-    void similar_events_come_once_a_second_and_the_last_one_is_kept() throws IOException {
+    void similar_events_are_limited_to_one_per_second_and_the_last_is_kept() throws IOException {
         EventLimiter limiter = new EventLimiter(server);
         try (RawClient client = RawClient.negotiated(address)) {
             for (int number = 0; number < 10; number++) {
@@ -285,7 +285,7 @@ class QmpServerTest {
 
     @Test
     @Slow
-    void a_client_that_reads_no_replies_is_not_read_either_until_it_is_dropped() throws IOException {
+    void a_client_that_reads_no_replies_gets_backpressure_until_it_is_dropped() throws IOException {
         try (RawClient deaf = RawClient.negotiated(address);
                 RawClient client = RawClient.negotiated(address)) {
             for (int number = 0; number < 20; number++) {
@@ -297,7 +297,7 @@ class QmpServerTest {
     }
 
     @Test
-    void more_clients_than_the_limit_are_hung_up_on() throws IOException {
+    void clients_beyond_the_limit_are_disconnected() throws IOException {
         List<RawClient> clients = new ArrayList<>();
         try {
             for (int number = 0; number < QmpServer.CONNECTIONS_MAX; number++) {
@@ -315,7 +315,7 @@ class QmpServerTest {
     }
 
     @Test
-    void connections_that_say_nothing_keep_nobody_out() throws IOException {
+    void idle_connections_do_not_lock_out_other_clients() throws IOException {
         List<RawClient> silent = new ArrayList<>();
         try (RawClient first = RawClient.negotiated(address)) {
             for (int number = 0; number < 3 * QmpServer.CONNECTIONS_MAX; number++) {
@@ -334,7 +334,7 @@ class QmpServerTest {
     }
 
     @Test
-    void it_listens_where_a_killed_server_left_its_socket_and_removes_nothing_else() throws IOException {
+    void a_stale_socket_is_replaced_and_no_other_file_is_removed() throws IOException {
         Path leftover = folder.resolve("left");
         Address.Unix place = new Address.Unix(leftover);
         place.openServerSocket().bind(place.socketAddress()).close();
@@ -353,7 +353,7 @@ class QmpServerTest {
     }
 
     @Test
-    void it_serves_tcp_beside_a_unix_socket() throws IOException {
+    void tcp_and_a_unix_socket_are_served_together() throws IOException {
         Address tcp = server.listen(Address.parse("127.0.0.1:0"));
         try (RawClient client = RawClient.negotiated(tcp)) {
             assertEchoes(client);

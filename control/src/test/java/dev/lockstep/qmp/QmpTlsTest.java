@@ -23,7 +23,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The monitor through TLS, from the first byte.
+/// Tests the QMP monitor on connections that use TLS from the first byte.
 class QmpTlsTest {
     private static final Duration SOON = Duration.ofMinutes(1);
 
@@ -58,7 +58,7 @@ class QmpTlsTest {
     }
 
     @Test
-    void commands_and_events_pass() throws Exception {
+    void commands_and_events_work_over_tls() throws Exception {
         server.register(
                 "echo",
                 List.of(Parameter.required("text", Parameter.Type.STRING)),
@@ -74,7 +74,7 @@ class QmpTlsTest {
     }
 
     @Test
-    void a_client_in_the_clear_gets_no_word_and_takes_no_place() throws Exception {
+    void a_plaintext_client_gets_no_reply_and_occupies_no_slot() throws Exception {
         Address address = listen(TlsAuthorization.ANYONE);
         assertThrows(
                 IOException.class,
@@ -84,7 +84,7 @@ class QmpTlsTest {
     }
 
     @Test
-    void whoever_is_not_authorized_is_hung_up_on() throws Exception {
+    void an_unauthorized_client_is_disconnected() throws Exception {
         Address address = listen(TlsAuthorization.only("alice"));
         connect(address, key("alice")).close();
         IOException refused = assertThrows(

@@ -12,7 +12,7 @@ import java.nio.channels.Channels;
 import java.nio.channels.SocketChannel;
 import java.nio.charset.StandardCharsets;
 
-/// A client that can misbehave: it writes bytes and reads lines.
+/// A low-level QMP client that writes arbitrary bytes and reads lines, so that tests can send invalid input.
 final class RawClient implements AutoCloseable {
     private static final ObjectMapper JSON = new ObjectMapper();
 
@@ -53,7 +53,7 @@ final class RawClient implements AutoCloseable {
         return next();
     }
 
-    /// Sends a text that has to fail, and returns the class and description of the error.
+    /// Sends a text that is expected to fail, and returns the class and description of the error.
     String refusal(String text) throws IOException {
         JsonNode error = ask(text).path("error");
         return error.path("class").asText() + ": " + error.path("desc").asText();

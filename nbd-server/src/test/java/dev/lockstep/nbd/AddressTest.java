@@ -35,14 +35,14 @@ class AddressTest {
                 "a b:1",
                 "nbd://host:1"
             })
-    void what_is_no_address_is_refused_with_a_sentence(String text) {
+    void an_invalid_address_is_rejected_with_an_explanation(String text) {
         String message = assertThrows(IllegalArgumentException.class, () -> Address.parse(text))
                 .getMessage();
         assertTrue(message != null && !message.isEmpty() && !message.contains("\n"), text);
     }
 
     @Test
-    void a_socket_path_that_the_kernel_cannot_take_is_refused() {
+    void a_socket_path_that_the_kernel_cannot_accept_is_rejected() {
         String path = "/" + "x".repeat(107);
         assertThrows(IllegalArgumentException.class, () -> new Address.Unix(Path.of(path)));
         assertEquals(
@@ -51,7 +51,7 @@ class AddressTest {
     }
 
     @Test
-    void loopback_is_this_host_alone() {
+    void only_local_addresses_are_loopback() {
         for (String near : new String[] {"unix:/x", "127.0.0.1:1", "127.9.9.9:1", "[::1]:1"}) {
             assertTrue(Address.parse(near).isLoopback(), near);
         }

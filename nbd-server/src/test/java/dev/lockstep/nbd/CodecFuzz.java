@@ -14,15 +14,15 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.util.Set;
 
-/// Options and the replies to them: any bytes are decoded or refused, what was decoded is encoded
-/// to the same bytes, and no series of options leads the negotiation astray.
+/// Fuzz target for the codec of NBD options and option replies. Any input must be decoded or rejected, decoded
+/// input must encode to the same bytes, and no sequence of options may put the negotiation in an invalid state.
 final class CodecFuzz {
     private static final Export DISK = new Export("d", new MemoryDevice(1 << 20));
     private static final Export SECRET = new Export("s", Gate.readOnly(new MemoryDevice(1 << 20))).withTlsOnly();
 
     private CodecFuzz() {}
 
-    /// What Jazzer calls.
+    /// Jazzer's entry point.
     public static void fuzzerTestOneInput(FuzzedDataProvider data) {
         Negotiation negotiation = new Negotiation(
                 Exports.of(DISK, SECRET),
@@ -79,7 +79,7 @@ final class CodecFuzz {
         try {
             OptionReplyCodec.decode(type & (NbdProtocol.REP_FLAG_ERROR | 15), ByteBuffer.wrap(bytes));
         } catch (IOException _) {
-            // refused, as it may be
+            // Rejecting the input is allowed.
         }
     }
 }

@@ -23,7 +23,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
 
-/// What a server leaves out is neither offered nor understood.
+/// Tests that a disabled server feature is neither advertised nor accepted.
 class DegradationTest {
     private static final List<String> ALLOCATION = List.of("base:allocation");
 
@@ -52,7 +52,7 @@ class DegradationTest {
     private final Export disk = new Export("disk", new Gate(new MemoryDevice(1 << 20)));
 
     @Test
-    void options_that_are_left_out_are_refused_as_unknown() {
+    void disabled_options_are_rejected_as_unknown() {
         REFUSED.forEach((degradation, options) -> {
             Negotiation negotiation = without(degradation);
             State haggling = structured(negotiation);
@@ -67,7 +67,7 @@ class DegradationTest {
 
     @Test
     @Shows("flags.honest")
-    void transmission_flags_that_are_left_out_are_not_offered() {
+    void disabled_transmission_flags_are_not_advertised() {
         TAKEN_AWAY.forEach((degradation, flags) -> {
             Negotiation negotiation = without(degradation);
             Transmission agreed = (Transmission) negotiation
@@ -82,7 +82,7 @@ class DegradationTest {
 
     @Test
     @Shows("client-flags.unoffered")
-    void without_fixed_newstyle_the_client_may_not_claim_to_know_it() {
+    void the_client_may_not_set_fixed_newstyle_if_it_is_disabled() {
         Negotiation negotiation = without(Degradation.NO_FIXED_NEWSTYLE);
         assertEquals(NbdProtocol.FLAG_NO_ZEROES, negotiation.handshakeFlags());
         assertInstanceOf(
@@ -103,7 +103,7 @@ class DegradationTest {
     }
 
     @Test
-    void block_sizes_that_are_left_out_are_not_told_even_if_asked() {
+    void disabled_block_sizes_are_not_sent_even_on_request() {
         Negotiation negotiation = without(Degradation.NO_BLOCK_SIZE);
         Option asked = new Option.Go("disk", List.of(NbdProtocol.INFO_BLOCK_SIZE));
         Step step = negotiation.step(structured(negotiation), new Asked(asked));
@@ -116,13 +116,13 @@ class DegradationTest {
 
     @ParameterizedTest
     @EnumSource
-    void each_has_a_name_that_is_read_back(Degradation degradation) {
+    void each_feature_name_round_trips(Degradation degradation) {
         assertTrue(degradation.toString().matches("no-[a-z-]+"), degradation.toString());
         assertEquals(degradation, Degradation.parse(degradation.toString()));
     }
 
     @Test
-    void a_name_that_is_none_is_answered_with_those_there_are() {
+    void an_unknown_name_is_rejected_with_the_list_of_valid_names() {
         var e = assertThrows(IllegalArgumentException.class, () -> Degradation.parse("no-sense"));
         String message = String.valueOf(e.getMessage());
         assertTrue(message.contains("no-structured, no-extended"), message);

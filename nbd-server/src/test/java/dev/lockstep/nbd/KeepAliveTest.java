@@ -17,7 +17,7 @@ class KeepAliveTest {
             row("0000000000000000FFFF00000200000A:9C42", "0100000A:2A39", "04", 9),
             row("B80D0120000000000000000002000000:9C40", "01000000:2A39", "01", 8));
 
-    /// As Linux writes it: a connection that stands, with 24 bytes to send.
+    /// Formats a row as Linux does, for an established connection with 24 bytes in its send queue.
     private static String row(String local, String remote, String timer, int retransmissions) {
         return "  12: %s %s%s 01 00000018:00000000 %s:00000A0C %08X     0        0 1 2 0"
                 .formatted(
@@ -37,8 +37,7 @@ class KeepAliveTest {
         "2001:db8::2, 40000, 2001:db8::1, true",
         "2001:db8::2, 40000, 2001:db8::3, false",
     })
-    void a_host_is_gone_that_does_not_acknowledge_what_is_sent_again(
-            String local, int port, String remote, boolean gone) {
+    void unacknowledged_retransmissions_mean_a_dead_host(String local, int port, String remote, boolean gone) {
         assertEquals(
                 gone,
                 KeepAlive.isGone(

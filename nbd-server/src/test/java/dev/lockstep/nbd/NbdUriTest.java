@@ -33,7 +33,7 @@ class NbdUriTest {
         "nbd+unix://?socket=/run/%C3%A9.sock, unix:/run/é.sock, ''",
     })
     @Shows("port")
-    void the_examples_of_the_document_mean_what_it_says(String text, String address, String export) {
+    void the_examples_of_the_specification_parse_as_documented(String text, String address, String export) {
         assertEquals(new NbdUri(Address.parse(address), export), NbdUri.parse(text));
     }
 
@@ -45,7 +45,7 @@ class NbdUriTest {
         "nbd:host:1:exportname=a:b://c:exportname=d%20, host:1, a:b://c:exportname=d%20",
         "nbd:unix:/run/a:b.sock:exportname=x, unix:/run/a:b.sock, x",
     })
-    void a_server_may_be_named_as_before_there_were_uris(String text, String address, String export) {
+    void the_legacy_syntax_without_a_uri_is_accepted(String text, String address, String export) {
         assertEquals(new NbdUri(Address.parse(address), export), NbdUri.parse(text));
     }
 
@@ -85,7 +85,7 @@ class NbdUriTest {
                 "nbd+unix:///x?socket=%00abstract",
                 "nbd+vsock://2:10809/x"
             })
-    void what_is_no_uri_is_refused_with_a_sentence(String text) {
+    void an_invalid_uri_is_rejected_with_an_explanation(String text) {
         assertTrue(refusal(text).length() > 20, text);
     }
 
@@ -102,7 +102,7 @@ class NbdUriTest {
     }
 
     @Test
-    void parameters_of_tls_belong_to_nbds_and_must_make_sense() {
+    void tls_parameters_require_nbds_and_valid_values() {
         assertTrue(refusal("nbd://host/x?tls-hostname=y").contains("scheme nbds"));
         for (String query : List.of(
                 "tls-type=anon",

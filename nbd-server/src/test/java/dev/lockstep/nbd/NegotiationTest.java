@@ -22,7 +22,7 @@ import dev.lockstep.nbd.conformance.Shows;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 
-/// Every state and message of the handshake, without a socket.
+/// Tests every state and message of the NBD handshake, without a socket.
 class NegotiationTest {
     private static final long SIZE = 1 << 20;
     private static final int BOTH_FLAGS = NbdProtocol.FLAG_C_FIXED_NEWSTYLE | NbdProtocol.FLAG_C_NO_ZEROES;
@@ -33,7 +33,7 @@ class NegotiationTest {
 
     @Test
     @Shows("handshake-flags.fixed")
-    void the_clients_flags_lead_to_haggling() {
+    void client_flags_start_option_negotiation() {
         Step step = negotiation.step(negotiation.start(), new ClientFlags(BOTH_FLAGS));
         Haggling haggling = assertInstanceOf(Haggling.class, step.next());
         assertTrue(haggling.agreed().fixedNewstyle());
@@ -70,7 +70,7 @@ class NegotiationTest {
 
     @Test
     @Shows("export-name.unwilling")
-    void naming_an_export_that_is_not_there_ends_the_session() {
+    void an_unknown_export_name_ends_the_session() {
         assertInstanceOf(
                 Closed.class, ask(haggling(), new Option.ExportName("nope")).next());
     }
@@ -89,7 +89,7 @@ class NegotiationTest {
 
     @Test
     @Shows({"info.export", "info.unknown-items", "rep.once"})
-    void info_tells_what_was_asked_and_stays() {
+    void info_returns_the_requested_information_and_negotiation_continues() {
         Step step = ask(
                 haggling(),
                 new Option.ExportInfo(
@@ -114,7 +114,7 @@ class NegotiationTest {
 
     @Test
     @Shows({"soft.server-goes-on", "info.refused"})
-    void go_for_an_unknown_export_is_refused_with_the_reason_and_haggling_goes_on() {
+    void go_for_an_unknown_export_is_rejected_with_the_reason_and_negotiation_continues() {
         Step step = ask(haggling(), new Option.Go("nope", List.of()));
         assertInstanceOf(Haggling.class, step.next());
         OptionReply.Refusal refusal =
@@ -125,7 +125,7 @@ class NegotiationTest {
 
     @Test
     @Shows("abort.ack")
-    void abort_is_acknowledged_before_the_end() {
+    void abort_is_acknowledged_before_the_session_ends() {
         Step step = ask(haggling(), new Option.Abort());
         assertInstanceOf(Closed.class, step.next());
         assertEquals(List.of(new OptionReply.Ack()), bodies(step));
@@ -133,7 +133,7 @@ class NegotiationTest {
 
     @Test
     @Shows("option.unknown")
-    void an_unknown_option_is_refused_and_haggling_goes_on() {
+    void an_unknown_option_is_rejected_and_negotiation_continues() {
         Step step = ask(haggling(), new Option.Unknown(4711));
         assertInstanceOf(Haggling.class, step.next());
         assertRefused(NbdProtocol.REP_ERR_UNSUP, step);
@@ -151,7 +151,7 @@ class NegotiationTest {
     }
 
     @Test
-    void a_selected_context_counts_for_its_export_only() {
+    void a_selected_context_applies_only_to_its_export() {
         State chosen = ask(structured(), allocationOf("disk")).next();
         assertEquals(
                 transmission(
@@ -190,7 +190,7 @@ class NegotiationTest {
         "list-context.unknown",
         "list-context.id"
     })
-    void a_listing_of_contexts_knows_the_wildcard_and_selects_nothing() {
+    void listing_contexts_supports_the_wildcard_and_selects_nothing() {
         for (List<String> queries : List.of(List.<String>of(), List.of("base:"), List.of("base:allocation"))) {
             Step step = ask(structured(), new Option.ListMetaContext("disk", queries));
             assertEquals(
@@ -207,7 +207,7 @@ class NegotiationTest {
 
     @Test
     @Shows({"flags.df", "flags.fast-zero", "flags.multi-conn"})
-    void the_flags_tell_what_the_export_can_do() {
+    void the_flags_reflect_the_capabilities_of_the_export() {
         int writable = disk.transmissionFlags(true, HeaderStyle.STRUCTURED, true);
         assertTrue((writable & NbdProtocol.FLAG_CAN_MULTI_CONN) != 0);
         assertTrue((writable & NbdProtocol.FLAG_SEND_DF) != 0);
@@ -242,7 +242,7 @@ class NegotiationTest {
     }
 
     @Test
-    void options_may_come_twice_and_contexts_survive_a_change_of_headers() {
+    void options_may_be_repeated_and_contexts_survive_a_change_of_headers() {
         State chosen = ask(structured(), allocationOf("disk")).next();
         State again = ask(chosen, new Option.StructuredReply()).next();
         State extended = ask(again, new Option.ExtendedHeaders()).next();
@@ -257,7 +257,7 @@ class NegotiationTest {
 
     @Test
     @Shows({"flags.payload", "flags.payload-contexts"})
-    void the_payload_of_block_status_is_offered_with_extended_headers_and_contexts_alone() {
+    void block_status_payload_is_advertised_only_with_extended_headers_and_contexts() {
         int flag = NbdProtocol.FLAG_BLOCK_STATUS_PAYLOAD;
         assertEquals(0, disk.transmissionFlags(true, HeaderStyle.STRUCTURED, true) & flag);
         assertEquals(0, disk.transmissionFlags(true, HeaderStyle.EXTENDED, false) & flag);
@@ -266,7 +266,7 @@ class NegotiationTest {
 
     @Test
     @Shows({"list-context.wildcard", "context.wildcard-set"})
-    void queries_match_a_name_or_all_that_begin_with_what_ends_in_a_colon() {
+    void a_query_matches_an_exact_name_or_a_prefix_that_ends_in_a_colon() {
         Export rich = rich();
         Negotiation server = new Negotiation(Exports.of(rich), true);
         State extended = extended(server);
@@ -291,7 +291,7 @@ class NegotiationTest {
 
     @Test
     @Shows("set-context.wide")
-    void a_context_that_needs_64_bits_is_for_clients_with_extended_headers() {
+    void a_64_bit_context_requires_extended_headers() {
         Export wide = new Export("wide", disk.root()).withContext(new WideContext());
         Negotiation server = new Negotiation(Exports.of(wide), true);
         State compact = server.step(
@@ -312,7 +312,7 @@ class NegotiationTest {
     }
 
     @Test
-    void a_server_that_closes_refuses_options_until_the_client_ends_the_session() {
+    void a_closing_server_rejects_options_until_the_client_ends_the_session() {
         State leaving =
                 negotiation.step(haggling(), new Negotiation.ServerCloses()).next();
         Step refused = ask(leaving, new Option.Go("disk", List.of()));
@@ -384,7 +384,7 @@ class NegotiationTest {
     }
 
     @Test
-    void nothing_leads_out_of_the_end() {
+    void the_ended_state_is_final() {
         Step step = ask(new Closed("over"), new Option.Go("disk", List.of()));
         assertEquals(new Closed("over"), step.next());
         assertEquals(List.of(), step.replies());

@@ -60,7 +60,7 @@ class OptionCodecTest {
 
     @Test
     @Shows({"list.data", "starttls.data", "structured.data", "list-context.malformed", "option.name-length"})
-    void an_option_with_bytes_too_few_or_too_many_is_malformed() {
+    void a_truncated_or_oversized_option_is_malformed() {
         for (Option option : OPTIONS) {
             if (option instanceof Option.ExportName || option instanceof Option.Abort) {
                 continue; // any data will do for these
@@ -85,7 +85,7 @@ class OptionCodecTest {
     }
 
     @Test
-    void no_bytes_whatever_make_the_decoder_throw() {
+    void the_decoder_never_throws_on_arbitrary_bytes() {
         long seed = Seeds.get();
         System.out.println("seed " + seed);
         Random random = new Random(seed);

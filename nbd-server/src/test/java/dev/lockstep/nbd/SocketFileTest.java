@@ -15,7 +15,7 @@ import java.util.Objects;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// What is removed where a server listens on a path, and what stays.
+/// Tests which files a server removes from its Unix socket path, and which it keeps.
 class SocketFileTest {
     @TempDir
     private Path folder;
@@ -29,7 +29,7 @@ class SocketFileTest {
     }
 
     @Test
-    void what_nobody_misses_makes_way() throws IOException {
+    void a_stale_socket_or_an_empty_file_is_removed() throws IOException {
         SocketFile.makeWay(at("nothing"));
         SocketFile.makeWay(Address.loopback());
         listen(at("left"), 0).close();
@@ -42,7 +42,7 @@ class SocketFileTest {
     }
 
     @Test
-    void whatever_else_is_there_stays() throws Exception {
+    void any_other_file_is_kept() throws Exception {
         Files.writeString(folder.resolve("disk.raw"), "precious");
         Files.createDirectory(folder.resolve("folder"));
         Files.createSymbolicLink(folder.resolve("link"), folder.resolve("disk.raw"));
@@ -56,7 +56,7 @@ class SocketFileTest {
     }
 
     @Test
-    void a_socket_that_is_listened_on_stays_even_if_it_has_no_room_for_clients() throws Exception {
+    void a_listening_socket_is_kept_even_if_its_backlog_is_full() throws Exception {
         Address busy = at("busy");
         try (ServerSocketChannel _ = listen(busy, 1);
                 SocketChannel first = busy.openSocket();
@@ -70,7 +70,7 @@ class SocketFileTest {
     }
 
     @Test
-    void in_the_end_a_server_removes_its_own_socket_and_not_its_successors() throws IOException {
+    void a_closing_server_removes_its_own_socket_but_not_that_of_its_successor() throws IOException {
         Address place = at("place");
         Path path = folder.resolve("place");
         try (ServerSocketChannel _ = listen(place, 0)) {

@@ -21,14 +21,14 @@ import java.util.List;
 import java.util.Set;
 import org.junit.jupiter.api.Test;
 
-/// What is said of TLS during the handshake, without a socket.
+/// Tests STARTTLS negotiation in the NBD handshake, without a socket.
 class TlsNegotiationTest {
     private static final int ALL = NbdProtocol.FLAG_C_FIXED_NEWSTYLE | NbdProtocol.FLAG_C_NO_ZEROES;
 
     private final Export secret = new Export("secret", new MemoryDevice(4096)).withTlsOnly();
     private final Export open = new Export("open", new MemoryDevice(4096));
 
-    /// Every option but STARTTLS and ABORT and EXPORT_NAME, unknown ones among them.
+    /// Every option except STARTTLS, ABORT and EXPORT_NAME, including unknown options.
     private static final List<Option> OTHERS = List.of(
             new Option.ListExports(),
             new Option.ExportInfo("open", List.of()),
@@ -41,7 +41,7 @@ class TlsNegotiationTest {
 
     @Test
     @Shows("forced.options")
-    void a_server_that_requires_tls_speaks_of_nothing_else_before() {
+    void a_server_that_requires_tls_rejects_other_options_before_starttls() {
         Negotiation forced = negotiation(Tls.REQUIRED);
         for (Option option : OTHERS) {
             assertRefused(NbdProtocol.REP_ERR_TLS_REQD, ask(forced, plain(forced), option), option);
@@ -69,7 +69,7 @@ class TlsNegotiationTest {
 
     @Test
     @Shows({"forced.starttls", "forced.again", "forced.after"})
-    void tls_begins_once_and_is_demanded_no_more() {
+    void tls_starts_only_once_and_is_not_requested_again() {
         for (Tls mode : List.of(Tls.REQUIRED, Tls.ALLOWED)) {
             Negotiation negotiation = negotiation(mode);
             Step consent = ask(negotiation, plain(negotiation), new Option.StartTls());
@@ -92,7 +92,7 @@ class TlsNegotiationTest {
 
     @Test
     @Shows("starttls.forgets")
-    void nothing_that_was_agreed_on_before_tls_counts_after_it() {
+    void state_negotiated_before_tls_is_discarded() {
         Negotiation negotiation = negotiation(Tls.ALLOWED);
         State agreed = ask(negotiation, plain(negotiation), new Option.StructuredReply())
                 .next();
@@ -105,7 +105,7 @@ class TlsNegotiationTest {
 
     @Test
     @Shows({"selective.only", "selective.others"})
-    void a_server_with_an_export_for_tls_hides_that_one_and_what_is_not_there_alone() {
+    void a_server_with_a_tls_only_export_hides_only_that_export_and_unknown_names() {
         Negotiation selective = negotiation(Tls.ALLOWED);
         State plain = plain(selective);
         for (String hidden : List.of("secret", "nothing")) {
@@ -126,7 +126,7 @@ class TlsNegotiationTest {
 
     @Test
     @Shows("tls.needs-fixed")
-    void a_client_without_fixed_newstyle_gets_no_tls() {
+    void a_client_without_fixed_newstyle_cannot_start_tls() {
         Negotiation negotiation = negotiation(Tls.ALLOWED);
         State old = negotiation.step(negotiation.start(), new ClientFlags(0)).next();
         Step step = ask(negotiation, old, new Option.StartTls());

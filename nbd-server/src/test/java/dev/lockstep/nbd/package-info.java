@@ -1,4 +1,4 @@
-/// Tests of the wire without sockets: names, addresses, messages, negotiation.
+/// Tests of the NBD wire protocol without sockets: names, addresses, messages and negotiation.
 @NullMarked
 package dev.lockstep.nbd;
 

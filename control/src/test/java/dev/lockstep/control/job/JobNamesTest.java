@@ -19,9 +19,9 @@ import java.util.concurrent.FutureTask;
 import java.util.concurrent.atomic.AtomicReference;
 import org.junit.jupiter.api.Test;
 
-/// One job at a time has a name.
+/// Tests that a job ID belongs to at most one job at a time.
 class JobNamesTest {
-    /// Goes on until it is told to end.
+    /// Runs until the test ends it.
     private static final class Work implements LiveWork {
         private final CountDownLatch end = new CountDownLatch(1);
         private int aborts;
@@ -66,7 +66,7 @@ class JobNamesTest {
         assertTrue(reuse.get());
     }
 
-    /// Two clients begin jobs of one name at the same moment: both have found it free.
+    /// Two clients start jobs with the same ID concurrently, after both have found the ID unused.
     @Test
     void the_second_job_is_cancelled() throws Exception {
         JobCommands jobs = new JobCommands((_, _) -> {});

@@ -7,10 +7,10 @@ import org.junit.platform.launcher.core.LauncherFactory;
 import org.junit.platform.launcher.listeners.SummaryGeneratingListener;
 import org.junit.platform.launcher.listeners.TestExecutionSummary;
 
-/// Runs a test class within a test.
+/// The result of running a test class from within another test.
 ///
-/// @param started how many tests ran
-/// @param failures what those that failed threw
+/// @param started the number of tests that ran
+/// @param failures the exceptions thrown by the failed tests
 record InnerRun(long started, List<Throwable> failures) {
     static InnerRun of(Class<?> testClass) {
         SummaryGeneratingListener listener = new SummaryGeneratingListener();

@@ -18,7 +18,7 @@ import java.util.Set;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
 
-/// A device that implements only `size`, `read`, `write` and `flush` serves every NBD command.
+/// Tests that a device that implements only `size`, `read`, `write` and `flush` serves every NBD command.
 class MinimalDeviceTest {
     private static final class ArrayDevice implements BlockDevice {
         final byte[] bytes = new byte[4096];

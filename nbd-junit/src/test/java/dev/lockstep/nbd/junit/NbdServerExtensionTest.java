@@ -22,7 +22,7 @@ import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// The extension with QEMU's and libnbd's clients.
+/// Tests the JUnit extension with QEMU's and libnbd's clients.
 class NbdServerExtensionTest {
     @RegisterExtension
     static final NbdServerExtension NBD = NbdServerExtension.random(1 << 20, 7)
@@ -132,7 +132,7 @@ class NbdServerExtensionTest {
     }
 
     @Test
-    void a_client_that_breaks_the_protocol_fails_its_test_unless_forgiven() {
+    void a_protocol_violation_by_a_client_fails_its_test_unless_allowed() {
         InnerRun failed = InnerRun.of(GarbageCase.class);
         assertEquals(1, failed.failures().size());
         String message = String.valueOf(failed.failures().getFirst().getMessage());

@@ -18,7 +18,7 @@ import java.util.HexFormat;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 
-/// [TestServer#requests] lists what clients sent, whatever became of it.
+/// Tests that [TestServer#requests] lists every request that clients sent, whatever its outcome.
 class ReceivedRequestsTest {
     @Test
     @WithNbdServer(size = 4 << 20, without = Degradation.NO_STRUCTURED, faults = "read,nth=1,error=EIO")

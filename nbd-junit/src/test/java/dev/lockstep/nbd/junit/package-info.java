@@ -1,4 +1,4 @@
-/// The extension as its users use it, and the examples of the comments.
+/// Tests of the JUnit extension through its public API, and of the examples in the Javadoc.
 @NullMarked
 package dev.lockstep.nbd.junit;
 

@@ -13,15 +13,16 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 
-/// A server that says anything at any point: every request ends, well or with a [BlockException].
+/// Fuzz target that sends arbitrary server input to the client. Every request must either succeed or fail with a
+/// [BlockException].
 final class ClientFuzz {
     private static final int BYTES = 4096;
     private static final long OFFSET = 8192;
-    private static final long PATIENCE_NANOS = 20_000_000;
+    private static final long TIMEOUT_NANOS = 20_000_000;
 
     private ClientFuzz() {}
 
-    /// What Jazzer calls.
+    /// Jazzer's entry point.
     public static void fuzzerTestOneInput(FuzzedDataProvider data) {
         HeaderStyle style = data.pickValue(HeaderStyle.values());
         boolean well = data.consumeBoolean();
@@ -31,7 +32,7 @@ final class ClientFuzz {
             try (RemoteDevice device = RemoteDevice.open(options)) {
                 use(device);
             } catch (BlockException _) {
-                // refused, as it may be
+                // Rejecting the input is allowed.
             }
         } catch (IOException e) {
             throw new UncheckedIOException(e);
@@ -46,13 +47,13 @@ final class ClientFuzz {
             try {
                 each.await();
             } catch (BlockException _) {
-                // refused, as it may be
+                // Rejecting the input is allowed.
             }
         }
         try {
             device.extents(OFFSET, BYTES);
         } catch (BlockException _) {
-            // refused, as it may be
+            // Rejecting the input is allowed.
         }
     }
 
@@ -86,9 +87,9 @@ final class ClientFuzz {
         return wire.request().cookie();
     }
 
-    /// Gives the client a moment to ask; one that has been told enough asks no more.
+    /// Waits briefly for the client to send something. The wait is bounded because the client may have finished.
     private static void awaitAsked(Wire wire) throws IOException {
-        long end = System.nanoTime() + PATIENCE_NANOS;
+        long end = System.nanoTime() + TIMEOUT_NANOS;
         while (wire.in.available() == 0) {
             if (System.nanoTime() > end) {
                 throw new IOException("nothing more is asked");
@@ -97,7 +98,7 @@ final class ClientFuzz {
         }
     }
 
-    /// Answers the option that the client is asking.
+    /// Replies to the client's current option.
     private static void reply(Wire wire, int type, byte[] bytes) throws IOException {
         awaitAsked(wire);
         int option = wire.option();

@@ -30,17 +30,17 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import org.junit.jupiter.api.Test;
 
-/// The protocol's demands on a client that no other test shows.
+/// Tests the protocol requirements for a client that other tests do not cover.
 class ClientRulesTest {
     private static final OptionReply NO = new OptionReply.Refusal(NbdProtocol.REP_ERR_UNSUP, "");
     private static final int FLAGS = NbdProtocol.FLAG_HAS_FLAGS | NbdProtocol.FLAG_SEND_FLUSH;
 
-    /// What arrived, written by the server's thread.
+    /// The requests received, written by the server's thread.
     private final Queue<Received> received = new ConcurrentLinkedQueue<>();
 
     @Test
     @Shows({"fixed.answer", "client-flags.no-zeroes", "client-flags.others", "handshake-flags.unknown"})
-    void the_clients_flags_answer_what_was_offered_and_nothing_else() throws Exception {
+    void the_client_sets_only_flags_that_the_server_advertised() throws Exception {
         for (int[] offeredAndAnswered : new int[][] {{1, 1}, {3, 3}, {0xfff3, 3}, {0xfff1, 1}, {0, 0}, {2, 2}}) {
             Queue<Integer> answers = new ConcurrentLinkedQueue<>();
             try (FakeServer server = new FakeServer(wire -> {
@@ -59,7 +59,7 @@ class ClientRulesTest {
 
     @Test
     @Shows("fixed.one-at-a-time")
-    void no_option_is_sent_before_the_last_reply_to_the_one_before() throws Exception {
+    void no_option_is_sent_before_the_final_reply_to_the_previous_one() throws Exception {
         Queue<Integer> answered = new ConcurrentLinkedQueue<>();
         try (FakeServer server = new FakeServer(wire -> {
                     wire.greet();
@@ -90,7 +90,7 @@ class ClientRulesTest {
 
     @Test
     @Shows({"info.repeated", "size.client-asks"})
-    void information_is_asked_for_once_and_block_sizes_among_it() throws Exception {
+    void each_information_type_is_requested_once_including_block_sizes() throws Exception {
         List<Integer> items = new ArrayList<>();
         try (FakeServer server = new FakeServer(wire -> {
                     wire.greet();
@@ -125,7 +125,7 @@ class ClientRulesTest {
 
     @Test
     @Shows({"info.unknown-replies", "rep.order", "flags.unknown"})
-    void information_comes_in_any_order_and_what_is_unknown_is_ignored() throws Exception {
+    void information_is_accepted_in_any_order_and_unknown_types_are_ignored() throws Exception {
         try (FakeServer server = new FakeServer(wire -> {
                     wire.greet();
                     itemsOfGo(wire);
@@ -158,7 +158,7 @@ class ClientRulesTest {
         "compact.no-payload-flag",
         "baseline.negotiate"
     })
-    void without_any_offer_a_client_reads_and_writes_and_nothing_else() throws Exception {
+    void without_advertised_features_a_client_only_reads_and_writes() throws Exception {
         try (FakeServer server = new FakeServer(wire -> {
                     wire.handshake(false, NbdProtocol.FLAG_HAS_FLAGS);
                     answerAll(wire);
@@ -179,7 +179,7 @@ class ClientRulesTest {
 
     @Test
     @Shows("disc.client")
-    void the_last_thing_a_client_says_is_a_disconnect_about_nothing() throws Exception {
+    void the_last_request_is_a_disconnect_with_zero_offset_and_length() throws Exception {
         Queue<Integer> afterwards = new ConcurrentLinkedQueue<>();
         try (FakeServer server = FakeServer.afterHandshake(false, wire -> {
             received.add(wire.request());
@@ -222,7 +222,7 @@ class ClientRulesTest {
 
     @Test
     @Shows({"size.client-range", "size.client-payload", "size.client-abides"})
-    void what_breaks_the_servers_sizes_is_not_sent() throws Exception {
+    void requests_that_violate_the_size_constraints_are_not_sent() throws Exception {
         try (FakeServer server = new FakeServer(wire -> {
                     wire.greet();
                     itemsOfGo(wire);
@@ -249,7 +249,7 @@ class ClientRulesTest {
 
     @Test
     @Shows({"error.unexpected"})
-    void an_error_that_nobody_knows_fails_its_request_as_invalid_and_no_other() throws Exception {
+    void an_unknown_error_code_fails_only_its_request_as_invalid() throws Exception {
         try (FakeServer server = FakeServer.afterHandshake(false, wire -> {
                     wire.simple(wire.request().cookie(), 4711);
                     wire.simple(wire.request().cookie(), 0);
@@ -263,7 +263,7 @@ class ClientRulesTest {
 
     @Test
     @Shows({"chunk.unknown-error", "reply.unknown-flags"})
-    void an_error_chunk_of_an_unknown_type_fails_its_request_and_no_other() throws Exception {
+    void an_error_chunk_of_an_unknown_type_fails_only_its_request() throws Exception {
         try (FakeServer server = FakeServer.afterHandshake(true, wire -> {
                     byte[] words = {0, 0, 0, 28, 0, 1, 'x', 9, 9, 9};
                     wire.chunk(
@@ -285,7 +285,7 @@ class ClientRulesTest {
 
     @Test
     @Shows("allocation.unknown-flags")
-    void flags_of_an_extent_that_nobody_knows_are_ignored() throws Exception {
+    void unknown_extent_flags_are_ignored() throws Exception {
         try (FakeServer server = FakeServer.afterHandshake(true, wire -> {
                     Received asked = wire.request();
                     if (asked.flags() == 0) {
@@ -320,7 +320,7 @@ class ClientRulesTest {
 
     @Test
     @Shows({"extended.write-flag", "extended.headers", "extended.offset-check"})
-    void with_extended_headers_a_write_says_that_it_has_a_payload_and_offsets_are_compared() throws Exception {
+    void with_extended_headers_a_write_sets_the_payload_flag_and_offsets_are_checked() throws Exception {
         try (FakeServer server = FakeServer.afterHandshake(true, wire -> {
                     Received write = wire.request();
                     received.add(write);
@@ -356,7 +356,7 @@ class ClientRulesTest {
 
     @Test
     @Shows("soft.abort")
-    void a_handshake_that_leads_nowhere_is_ended_by_abort() throws Exception {
+    void an_unsuccessful_handshake_ends_with_abort() throws Exception {
         OptionReply unknown = new OptionReply.Refusal(NbdProtocol.REP_ERR_UNKNOWN, "");
         assertEquals(NbdProtocol.OPT_ABORT, optionAfter(wire -> {
             wire.answer(wire.option(), NO);
@@ -366,12 +366,12 @@ class ClientRulesTest {
 
     @Test
     @Shows("shutdown.client")
-    void a_server_that_is_shutting_down_in_the_handshake_hears_nothing_but_abort() throws Exception {
+    void only_abort_is_sent_after_a_shutdown_error_in_the_handshake() throws Exception {
         OptionReply leaving = new OptionReply.Refusal(NbdProtocol.REP_ERR_SHUTDOWN, "");
         assertEquals(NbdProtocol.OPT_ABORT, optionAfter(wire -> wire.answer(wire.option(), leaving)));
     }
 
-    /// What the client sends after what the script has answered.
+    /// Returns the option that the client sends after the script's last reply.
     private static int optionAfter(FakeServer.Script script) throws Exception {
         Queue<Integer> last = new ConcurrentLinkedQueue<>();
         try (FakeServer server = new FakeServer(wire -> {
@@ -387,7 +387,7 @@ class ClientRulesTest {
 
     @Test
     @Shows("flush.waits")
-    void a_flush_after_a_write_on_another_connection_leaves_after_the_writes_reply() throws Exception {
+    void a_flush_is_sent_after_the_reply_to_a_write_on_another_connection() throws Exception {
         int flags = FLAGS | NbdProtocol.FLAG_CAN_MULTI_CONN;
         Queue<String> events = new ConcurrentLinkedQueue<>();
         FakeServer.Script script = wire -> {

@@ -11,7 +11,7 @@ class CoverageTest {
     private static final int ROUNDS = 20_000;
 
     @Test
-    void chunks_of_any_order_agree_with_a_set_of_bytes() {
+    void coverage_of_chunks_in_any_order_matches_a_reference_set_of_bytes() {
         Random random = new Random(Seeds.next("CoverageTest"));
         for (int round = 0; round < ROUNDS; round++) {
             int length = 1 + random.nextInt(12);

@@ -18,15 +18,15 @@ import java.util.HashMap;
 import java.util.Map;
 import java.util.TreeMap;
 
-/// A server that does what a test tells it, however wrong: one script for each connection, in
-/// order. When a script has ended, its connection is held open until the client hangs up.
+/// A scripted NBD server that can violate the protocol. It runs one script per connection, in order. After a script
+/// ends, its connection stays open until the client disconnects.
 final class FakeServer implements AutoCloseable {
     static final long SIZE = 1 << 20;
     static final int CONTEXT = 7;
 
     private final ServerSocket listener;
 
-    /// What the server does with its connection.
+    /// The server's behaviour on one connection.
     interface Script {
         void run(Wire wire) throws IOException;
     }
@@ -47,7 +47,7 @@ final class FakeServer implements AutoCloseable {
         }
     }
 
-    /// A server that negotiates well and then follows the script.
+    /// Returns a server that completes a valid handshake and then runs the script.
     static FakeServer afterHandshake(boolean structured, Script script) throws IOException {
         return new FakeServer(wire -> {
             wire.handshake(structured);
@@ -55,7 +55,7 @@ final class FakeServer implements AutoCloseable {
         });
     }
 
-    /// Asks for no newer headers than structured ones, which most scripts are about.
+    /// Returns client options that request at most structured replies, which most scripts expect.
     RemoteOptions options() {
         return RemoteOptions.of(new NbdUri(new Address.Tcp("127.0.0.1", listener.getLocalPort()), "x"))
                 .withHeaders(HeaderStyle.STRUCTURED);
@@ -68,10 +68,10 @@ final class FakeServer implements AutoCloseable {
             script.run(wire);
             wire.out.flush();
             while (wire.in.read() >= 0) {
-                // Whatever else the client sends is not answered.
+                // Further client input gets no reply.
             }
         } catch (IOException _) {
-            // The client hung up, which is what most scripts provoke.
+            // The client disconnected, which most scripts are meant to cause.
         }
     }
 
@@ -80,25 +80,25 @@ final class FakeServer implements AutoCloseable {
         listener.close();
     }
 
-    /// A request as it came.
+    /// A request as received.
     record Received(int flags, int command, long cookie, long offset, long length) {}
 
-    /// The connection, with words for what servers say.
+    /// The server's end of a connection, with helpers that send protocol messages.
     static final class Wire {
         final DataInputStream in;
         final DataOutputStream out;
         private final Socket socket;
 
-        /// Whether extended headers were agreed.
+        /// Whether extended headers were negotiated.
         private boolean extended;
 
-        /// What is answered to SET_META_CONTEXT.
+        /// The contexts returned for SET_META_CONTEXT.
         final Map<Integer, String> contexts = new TreeMap<>(Map.of(CONTEXT, NbdProtocol.META_BASE_ALLOCATION));
 
         /// The payload of the last request that had one.
         byte[] payload = new byte[0];
 
-        /// Where each request begins: extended replies say it again.
+        /// The offset of each request, which extended replies must repeat.
         final Map<Long, Long> offsets = new HashMap<>();
 
         Wire(Socket socket) throws IOException {

@@ -18,7 +18,7 @@ import java.time.Duration;
 import jdk.net.ExtendedSocketOptions;
 import org.junit.jupiter.api.Test;
 
-/// What a server may and may not say before the first request.
+/// Tests the client's handling of valid and invalid server behaviour during the handshake.
 class HandshakeTest {
     private static void handshakeFails(Kind kind, String words, Script script) throws Exception {
         Duration patience = kind == Kind.TIMEOUT ? Duration.ofMillis(500) : Duration.ofMinutes(1);
@@ -31,23 +31,23 @@ class HandshakeTest {
     }
 
     @Test
-    void a_greeting_of_something_else() throws Exception {
+    void a_greeting_of_another_protocol() throws Exception {
         handshakeFails(Kind.GONE, "this is not an NBD server", wire -> wire.out.writeBytes("SSH-2.0-OpenSSH_10.0\r\n"));
     }
 
     @Test
-    void a_server_that_accepts_and_says_nothing() throws Exception {
+    void a_server_that_accepts_and_sends_nothing() throws Exception {
         handshakeFails(Kind.TIMEOUT, "no answer within 500 ms", _ -> {});
     }
 
     @Test
-    void a_server_that_falls_silent_halfway() throws Exception {
+    void a_server_that_stalls_during_the_handshake() throws Exception {
         handshakeFails(Kind.TIMEOUT, "no answer within 500 ms", Wire::greet);
     }
 
     @Test
     @Shows("rep.lengths")
-    void a_reply_to_an_option_that_is_too_long_to_be_meant() throws Exception {
+    void an_oversized_option_reply() throws Exception {
         handshakeFails(Kind.GONE, "a reply of 4294967295 bytes", wire -> {
             wire.greet();
             wire.out.writeLong(NbdProtocol.OPTION_REPLY_MAGIC);
@@ -58,7 +58,7 @@ class HandshakeTest {
     }
 
     @Test
-    void replies_without_end() throws Exception {
+    void an_endless_stream_of_replies() throws Exception {
         handshakeFails(Kind.GONE, "more than 64 replies", wire -> {
             wire.greet();
             wire.answer(wire.option(), new OptionReply.Ack());
@@ -71,7 +71,7 @@ class HandshakeTest {
 
     @Test
     @Shows("size.nonsense")
-    void block_sizes_that_make_no_sense() throws Exception {
+    void invalid_block_sizes() throws Exception {
         for (int[] sizes : new int[][] {{0, 4096}, {3, 4096}, {1 << 20, 1 << 20}, {512, 100}}) {
             handshakeFails(Kind.GONE, "invalid block sizes", wire -> {
                 wire.greet();
@@ -85,7 +85,7 @@ class HandshakeTest {
     }
 
     @Test
-    void an_export_whose_size_is_never_told() throws Exception {
+    void an_export_whose_size_is_never_sent() throws Exception {
         handshakeFails(Kind.GONE, "did not send the export size", wire -> {
             wire.greet();
             OptionReply no = new OptionReply.Refusal(NbdProtocol.REP_ERR_UNSUP, "");
@@ -95,7 +95,7 @@ class HandshakeTest {
     }
 
     @Test
-    void a_refusal_is_told_in_the_servers_words() throws Exception {
+    void a_rejection_is_reported_with_the_server_message() throws Exception {
         handshakeFails(Kind.UNSUPPORTED, "requires TLS", wire -> {
             wire.greet();
             OptionReply no = new OptionReply.Refusal(NbdProtocol.REP_ERR_TLS_REQD, "");
@@ -112,7 +112,7 @@ class HandshakeTest {
 
     @Test
     @Shows({"export-name.prefer-go", "structured.unsupported", "extended.unsupported"})
-    void a_server_without_go_is_asked_by_export_name() throws Exception {
+    void the_client_falls_back_to_export_name_without_go() throws Exception {
         try (FakeServer server = new FakeServer(wire -> {
                     wire.greet();
                     OptionReply no = new OptionReply.Refusal(NbdProtocol.REP_ERR_UNSUP, "");
@@ -136,7 +136,7 @@ class HandshakeTest {
 
     @Test
     @Shows("nodelay")
-    void a_connection_over_tcp_holds_small_messages_not_back_and_notices_a_host_that_is_gone() throws Exception {
+    void a_tcp_connection_uses_nodelay_and_keepalive() throws Exception {
         try (FakeServer server = new FakeServer(FakeServer.Wire::greet);
                 SocketChannel socket = Connecting.within(
                         server.options(), Duration.ZERO, dialogue -> ((Link.Plain) dialogue.link()).socket())) {

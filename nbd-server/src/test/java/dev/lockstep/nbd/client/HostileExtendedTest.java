@@ -22,7 +22,7 @@ import java.util.Set;
 import java.util.concurrent.atomic.AtomicReference;
 import org.junit.jupiter.api.Test;
 
-/// What a server must not do, and may, once extended headers are agreed on.
+/// Tests the client's handling of invalid and unusual server replies with extended headers.
 class HostileExtendedTest {
     private static final int BYTES = 4096;
     private static final long OFFSET = 8192;
@@ -80,7 +80,7 @@ class HostileExtendedTest {
 
     @Test
     @Shows("extended.offset-check")
-    void a_reply_that_names_another_offset() throws Exception {
+    void a_reply_with_the_wrong_offset() throws Exception {
         readIsCutOff("names another offset", (wire, request) -> {
             wire.offsets.put(request.cookie(), OFFSET + 1);
             wire.data(true, request.cookie(), OFFSET, new byte[BYTES]);
@@ -130,7 +130,7 @@ class HostileExtendedTest {
     }
 
     @Test
-    void extents_that_are_counted_wrongly() throws Exception {
+    void a_wrong_extent_count() throws Exception {
         for (int count : new int[] {0, 2, -1}) {
             statusIsCutOff(
                     "a wrong count",
@@ -139,7 +139,7 @@ class HostileExtendedTest {
     }
 
     @Test
-    void extents_that_are_empty_or_longer_than_anything() throws Exception {
+    void empty_or_oversized_extents() throws Exception {
         for (long length : new long[] {0, -1}) {
             statusIsCutOff(
                     "an extent without length",
@@ -148,7 +148,7 @@ class HostileExtendedTest {
     }
 
     @Test
-    void more_extents_than_anyone_needs() throws Exception {
+    void too_many_extents() throws Exception {
         long length = 4 + 4 + 16 * (NbdProtocol.EXTENTS_MAX + 1L);
         statusIsCutOff(
                 "a chunk of extents of " + length,
@@ -156,7 +156,7 @@ class HostileExtendedTest {
     }
 
     @Test
-    void a_context_that_was_not_asked_for_or_that_is_told_twice() throws Exception {
+    void an_unrequested_or_repeated_context() throws Exception {
         statusIsCutOff(
                 "a context that was not asked for",
                 (wire, request) -> wire.wideStatus(true, request.cookie(), 99, 1, BYTES, 0));
@@ -168,7 +168,7 @@ class HostileExtendedTest {
     }
 
     @Test
-    void a_context_that_is_left_out() throws Exception {
+    void a_missing_context() throws Exception {
         try (FakeServer server = new FakeServer(wire -> {
                     wire.contexts.put(8, "x:y");
                     wire.handshake(true, FLAGS);
@@ -181,7 +181,7 @@ class HostileExtendedTest {
     }
 
     @Test
-    void a_context_that_nobody_asked_for_in_the_handshake_is_not_used() throws Exception {
+    void a_context_that_was_not_requested_in_the_handshake_is_not_used() throws Exception {
         try (FakeServer server = new FakeServer(wire -> {
                     wire.contexts.put(8, "x:y");
                     wire.handshake(true, FLAGS);
@@ -192,7 +192,7 @@ class HostileExtendedTest {
     }
 
     @Test
-    void a_server_that_knows_extended_headers_but_not_go() throws Exception {
+    void a_server_that_supports_extended_headers_but_not_go() throws Exception {
         OptionReply no = new OptionReply.Refusal(NbdProtocol.REP_ERR_UNSUP, "");
         try (FakeServer server = new FakeServer(wire -> {
             wire.greet();
@@ -207,7 +207,7 @@ class HostileExtendedTest {
 
     @Test
     @Shows("extended.write-flag")
-    void a_write_says_that_it_has_a_payload() throws Exception {
+    void a_write_sets_the_payload_flag() throws Exception {
         AtomicReference<Received> received = new AtomicReference<>();
         AtomicReference<byte[]> payload = new AtomicReference<>();
         try (FakeServer server = FakeServer.afterHandshake(true, wire -> {
@@ -229,7 +229,7 @@ class HostileExtendedTest {
     }
 
     @Test
-    void a_tebibyte_is_zeroed_discarded_and_asked_about_in_one_request_each() throws Exception {
+    void a_tebibyte_is_zeroed_discarded_and_queried_in_one_request_each() throws Exception {
         try (FakeServer server = new FakeServer(wire -> {
                     wire.handshake(true, FLAGS, 4 * TIB);
                     for (int i = 0; i < 2; i++) {
@@ -251,7 +251,7 @@ class HostileExtendedTest {
     }
 
     @Test
-    void one_context_of_several_is_asked_for_by_itself_where_the_server_can() throws Exception {
+    void one_of_several_contexts_is_queried_alone_if_the_server_supports_it() throws Exception {
         AtomicReference<byte[]> filter = new AtomicReference<>();
         try (FakeServer server = new FakeServer(wire -> {
                     wire.contexts.put(8, "x:y");

@@ -23,7 +23,7 @@ import java.util.concurrent.atomic.AtomicReference;
 import org.awaitility.Awaitility;
 import org.junit.jupiter.api.Test;
 
-/// One test for each thing a server must not do, and for the unusual things that it may.
+/// Tests the client's handling of each protocol violation by a server, and of unusual but valid replies.
 class HostileServerTest {
     private static final int BYTES = 4096;
     private static final long OFFSET = 8192;
@@ -75,7 +75,7 @@ class HostileServerTest {
     }
 
     @Test
-    void a_reply_that_comes_twice() throws Exception {
+    void a_duplicate_reply() throws Exception {
         isCutOff(
                 "not in flight",
                 false,
@@ -139,7 +139,7 @@ class HostileServerTest {
     }
 
     @Test
-    void a_read_that_is_scattered_over_more_chunks_than_anyone_needs() throws Exception {
+    void a_read_that_is_split_into_too_many_chunks() throws Exception {
         readIsCutOff("scattered", (wire, request) -> {
             for (int at = 0; at < BYTES; at += 2) {
                 wire.data(false, request.cookie(), OFFSET + at, new byte[1]);
@@ -246,7 +246,7 @@ class HostileServerTest {
     }
 
     @Test
-    void hanging_up_in_the_middle_of_a_payload() throws Exception {
+    void a_disconnect_in_the_middle_of_a_payload() throws Exception {
         readIsCutOff("the server closed the connection", (wire, request) -> {
             wire.chunkHeader(DONE, NbdProtocol.REPLY_TYPE_OFFSET_DATA, request.cookie(), 8 + BYTES);
             wire.out.writeLong(OFFSET);
@@ -256,7 +256,7 @@ class HostileServerTest {
     }
 
     @Test
-    void errors_or_bytes_that_never_come_to_an_end_are_given_up_at_the_deadline() throws Exception {
+    void endless_errors_or_data_time_out_at_the_deadline() throws Exception {
         List<Answer> endless = List.of(
                 (wire, request) -> {
                     byte[] error = ByteBuffer.allocate(6).putInt(5).array();
@@ -306,7 +306,7 @@ class HostileServerTest {
 
     @Test
     @Shows("structured.reassemble")
-    void chunks_in_any_order_and_holes_are_a_good_answer() throws Exception {
+    void chunks_in_any_order_and_holes_are_accepted() throws Exception {
         byte[] bytes = new byte[BYTES];
         new Random(1).nextBytes(bytes);
         Arrays.fill(bytes, 1024, 2048, (byte) 0);
@@ -326,7 +326,7 @@ class HostileServerTest {
     }
 
     @Test
-    void an_error_chunk_after_data_fails_the_read_with_the_servers_words_made_harmless() throws Exception {
+    void an_error_chunk_after_data_fails_the_read_with_the_sanitized_server_message() throws Exception {
         try (FakeServer server = FakeServer.afterHandshake(true, wire -> {
                     long cookie = wire.request().cookie();
                     wire.data(false, cookie, OFFSET, new byte[512]);

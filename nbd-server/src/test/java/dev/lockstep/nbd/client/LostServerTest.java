@@ -23,7 +23,7 @@ import org.awaitility.Awaitility;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// What becomes of requests when the server is killed, stands still, or is given up.
+/// Tests what happens to requests when the server is killed or stalls, or the connection is aborted.
 class LostServerTest {
     private static final Duration CONNECT = Duration.ofMinutes(1);
     private static final int IN_FLIGHT = 100;
@@ -33,7 +33,7 @@ class LostServerTest {
 
     @Test
     @NeedsPeers
-    void a_killed_server_fails_what_is_in_flight_and_whatever_follows_and_tells_the_owner() throws Exception {
+    void a_killed_server_fails_pending_and_later_requests_and_the_owner_is_notified() throws Exception {
         ConcurrentLinkedQueue<BlockException> heard = new ConcurrentLinkedQueue<>();
         try (PeerServer server = slowServer();
                 RemoteDevice device = RemoteDevice.open(server.options().withConnections(3), heard::add)) {
@@ -51,7 +51,7 @@ class LostServerTest {
 
     @Test
     @NeedsPeers
-    void a_server_that_stands_still_is_given_up_at_the_deadline() throws Exception {
+    void a_stalled_server_times_out_at_the_deadline() throws Exception {
         ConcurrentLinkedQueue<BlockException> heard = new ConcurrentLinkedQueue<>();
         try (PeerServer server = PeerServer.nbdkit(folder, "memory", "64M")) {
             Duration deadline = Duration.ofMillis(400);
@@ -70,9 +70,9 @@ class LostServerTest {
         }
     }
 
-    /// Of the pair alone a server is wanted to be quick.
+    /// Only a replicated pair requires a server to reply quickly.
     @Test
-    void a_server_that_is_there_has_all_the_time_that_it_needs() throws Exception {
+    void the_connect_timeout_does_not_apply_to_a_slow_server() throws Exception {
         Duration connect = Duration.ofMillis(200);
         Patience patience = new Patience(connect, Duration.ZERO, Duration.ZERO, Duration.ZERO);
         try (FakeServer server = new FakeServer(wire -> {
@@ -89,7 +89,7 @@ class LostServerTest {
 
     @Test
     @NeedsPeers
-    void a_device_can_be_closed_whose_server_stands_still() throws Exception {
+    void a_device_can_be_closed_while_its_server_is_stalled() throws Exception {
         try (PeerServer server = PeerServer.nbdkit(folder, "memory", "64M")) {
             RemoteDevice device = RemoteDevice.open(server.options());
             server.stop();
@@ -134,7 +134,7 @@ class LostServerTest {
 
     @Test
     @NeedsPeers
-    void an_abort_fails_everything_at_once_with_its_cause_and_tells_nobody() throws Exception {
+    void an_abort_fails_all_requests_immediately_with_its_cause_and_no_notification() throws Exception {
         ConcurrentLinkedQueue<BlockException> heard = new ConcurrentLinkedQueue<>();
         try (PeerServer server = slowServer();
                 RemoteDevice device = RemoteDevice.open(server.options(), heard::add)) {
@@ -152,7 +152,7 @@ class LostServerTest {
 
     @Test
     @NeedsPeers
-    void a_closed_device_says_so() throws Exception {
+    void a_closed_device_reports_that_it_is_closed() throws Exception {
         try (PeerServer server = PeerServer.nbdkit(folder, "memory", "1M")) {
             RemoteDevice device = RemoteDevice.open(server.options());
             device.close();
@@ -178,8 +178,8 @@ class LostServerTest {
         return PeerServer.nbdkit(folder, "--filter=delay", "memory", "64M", "wdelay=3600");
     }
 
-    /// Few enough bytes for the socket's buffer: a server that does not read them stalls the
-    /// sender.
+    /// Starts writes small enough to fit in the socket buffer; more would block the sender if the server does not
+    /// read.
     private static List<Pending> startWrites(RemoteDevice device, int bytes) {
         List<Pending> pending = new ArrayList<>();
         for (int i = 0; i < IN_FLIGHT; i++) {

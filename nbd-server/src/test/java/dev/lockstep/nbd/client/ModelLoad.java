@@ -18,8 +18,8 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
 import org.awaitility.Awaitility;
 
-/// Threads that write, zero, flush and read on stretches of their own, and know what must be there.
-/// None of their requests may fail.
+/// Runs threads that write, zero, flush and read separate ranges and verify them against a model. No request may
+/// fail.
 final class ModelLoad {
     private final long seed;
     private final int span;
@@ -76,7 +76,7 @@ final class ModelLoad {
                 () -> "seed %d, thread %d, at %d".formatted(seed, number, at));
     }
 
-    /// Waits until so many more requests are done; fails with the first that failed.
+    /// Waits for `more` further requests to complete, and throws the first failure if there is one.
     void awaitRequests(int more) throws Exception {
         long goal = requests.get() + more;
         Awaitility.await()

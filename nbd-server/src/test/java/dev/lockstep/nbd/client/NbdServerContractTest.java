@@ -4,10 +4,11 @@ import dev.lockstep.block.NeedsPeers;
 import java.nio.file.Files;
 import java.nio.file.Path;
 
-/// The server is the NBD project's own over a raw file: simple replies, no extents.
+/// Runs the device contract tests against the NBD project's `nbd-server` with a raw file (simple replies, no
+/// extents).
 @NeedsPeers
 class NbdServerContractTest extends RemoteContract {
-    /// Its flushes wait for the disk.
+    /// This server's flushes wait for the disk.
     @Override
     protected int operations() {
         return 200;

@@ -2,8 +2,7 @@ package dev.lockstep.nbd.client;
 
 import dev.lockstep.block.NeedsPeers;
 
-/// The server is nbdkit, which refuses whatever is not whole blocks of 512 bytes, or longer than 16
-/// KiB.
+/// Runs the device contract tests against an nbdkit that rejects requests not aligned to 512 bytes or over 16 KiB.
 @NeedsPeers
 class NbdkitBlocksContractTest extends RemoteContract {
     @Override

@@ -2,7 +2,7 @@ package dev.lockstep.nbd.client;
 
 import dev.lockstep.block.NeedsPeers;
 
-/// The server is nbdkit over memory.
+/// Runs the device contract tests against nbdkit with a memory disk.
 @NeedsPeers
 class NbdkitContractTest extends RemoteContract {
     @Override

@@ -17,7 +17,7 @@ import java.util.Set;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Our client on a server whose disk is broken or slow, as nbdkit's filters make it.
+/// Tests the client against nbdkit filters that inject errors and delays.
 @NeedsPeers
 class NbdkitFaultsTest {
     private static final int BLOCK = 4096;
@@ -39,7 +39,7 @@ class NbdkitFaultsTest {
     }
 
     @Test
-    void an_error_concerns_its_request_alone_and_keeps_its_kind() throws Exception {
+    void an_error_fails_only_its_request_and_keeps_its_kind() throws Exception {
         for (var error : List.of(List.of("EIO", Kind.IO), List.of("ENOSPC", Kind.NO_SPACE))) {
             try (PeerServer server = nbdkit(
                             "--filter=error", "memory", "1M", "error=" + error.getFirst(), "error-pwrite-rate=100%");
@@ -54,7 +54,7 @@ class NbdkitFaultsTest {
     }
 
     @Test
-    void an_error_that_passes_passes() throws Exception {
+    void requests_succeed_again_after_a_transient_error() throws Exception {
         Path trigger = folder.resolve("trigger");
         try (PeerServer server = nbdkit("--filter=error", "memory", "1M", "error-rate=100%", "error-file=" + trigger);
                 RemoteDevice device = RemoteDevice.open(server.options())) {
@@ -90,7 +90,7 @@ class NbdkitFaultsTest {
     }
 
     @Test
-    void a_reply_that_comes_too_late_is_a_timeout() throws Exception {
+    void a_late_reply_is_a_timeout() throws Exception {
         try (PeerServer server = nbdkit("--filter=delay", "memory", "1M", "rdelay=3600");
                 RemoteDevice device = RemoteDevice.open(
                         server.options().withDeadlines(Duration.ofMinutes(1), Duration.ofSeconds(1)))) {
@@ -100,7 +100,7 @@ class NbdkitFaultsTest {
     }
 
     @Test
-    void a_server_that_is_killed_while_it_is_slow_answers_after_its_return() throws Exception {
+    void a_pending_read_completes_after_a_slow_server_is_killed_and_restarted() throws Exception {
         Path disk = Files.write(folder.resolve("d.raw"), new byte[1 << 20]);
         try (PeerServer server = nbdkit("--filter=delay", "file", disk.toString(), "rdelay=2");
                 RemoteDevice device = RemoteDevice.open(server.options().withReconnectDelay(Duration.ofSeconds(60)))) {

@@ -8,7 +8,7 @@ import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.server.NbdServer;
 
-/// The server is our own over memory.
+/// Runs the device contract tests against Lockstep's server with a memory device.
 class OwnServerContractTest extends RemoteContract {
     @Override
     Served serve(int size) throws Exception {

@@ -2,7 +2,7 @@ package dev.lockstep.nbd.client;
 
 import dev.lockstep.nbd.HeaderStyle;
 
-/// The server is our own over memory, asked for the oldest headers.
+/// Runs the device contract tests against Lockstep's server with a memory device, using the oldest header style.
 class OwnServerOldHeadersContractTest extends OwnServerContractTest {
     @Override
     Served serve(int size) throws Exception {

@@ -16,7 +16,7 @@ import java.util.List;
 import java.util.stream.Stream;
 import org.awaitility.Awaitility;
 
-/// Somebody else's NBD server as a process of ours, until it is closed.
+/// Runs a third-party NBD server as a child process until closed.
 final class PeerServer implements AutoCloseable {
     private static final String PID_FILE_OPTION = "--pid-file";
 
@@ -47,7 +47,7 @@ final class PeerServer implements AutoCloseable {
         return option < 0 ? started.toHandle() : daemon(started, Path.of(command.get(option + 1)));
     }
 
-    /// The process that is left after the one that was started has gone into the background.
+    /// Returns the process that remains after the started process has daemonized.
     private static ProcessHandle daemon(Process started, Path pidFile) throws IOException {
         started.onExit().join();
         Awaitility.await().until(() -> Files.exists(pidFile) && Files.size(pidFile) > 0);
@@ -63,7 +63,7 @@ final class PeerServer implements AutoCloseable {
                 .until(this::isListening);
     }
 
-    /// Starts it again at the same place after [#kill].
+    /// Restarts the server at the same address after [#kill].
     void restart() throws IOException {
         if (uri.address() instanceof Address.Unix(var socket)) {
             Files.deleteIfExists(socket);
@@ -138,8 +138,8 @@ final class PeerServer implements AutoCloseable {
         return RemoteOptions.of(uri);
     }
 
-    /// Makes it stand still. On a busy machine a thread of it may answer a request after the signal
-    /// was sent, so this returns once none is left that could.
+    /// Suspends the server. On a busy machine a thread may still answer a request after the signal is sent, so this
+    /// returns only once all threads have stopped.
     void stop() throws IOException, InterruptedException {
         new ProcessBuilder("kill", "-STOP", "" + process.pid()).start().waitFor();
         Awaitility.await().until(this::standsStill);
@@ -168,7 +168,7 @@ final class PeerServer implements AutoCloseable {
         }
     }
 
-    /// Ends it as a crash would, with the processes that it has for its connections.
+    /// Kills the server and its per-connection processes, to simulate a crash.
     void kill() {
         List<ProcessHandle> all = new ArrayList<>(process.descendants().toList());
         all.add(process);

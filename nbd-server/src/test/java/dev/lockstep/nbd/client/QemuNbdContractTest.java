@@ -4,7 +4,7 @@ import dev.lockstep.block.NeedsPeers;
 import java.nio.file.Files;
 import java.nio.file.Path;
 
-/// The server is qemu-nbd over a raw file.
+/// Runs the device contract tests against qemu-nbd with a raw file.
 @NeedsPeers
 class QemuNbdContractTest extends RemoteContract {
     @Override

@@ -14,11 +14,11 @@ import java.util.List;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import org.junit.jupiter.api.Test;
 
-/// Servers that refuse long zeroes and discards, and do not say before how long they may be.
+/// Tests the client against servers that reject long zero and discard requests without advertising a limit.
 class RangeLimitTest {
     private static final int MIB = 1 << 20;
 
-    /// In MiB, in the order in which they came.
+    /// The request lengths in MiB, in order of arrival.
     private final ConcurrentLinkedQueue<Long> asked = new ConcurrentLinkedQueue<>();
 
     private FakeServer serverThatTakes(int mebibytes, int errno) throws IOException {
@@ -41,7 +41,7 @@ class RangeLimitTest {
     }
 
     @Test
-    void the_length_that_works_is_learnt_once() throws Exception {
+    void the_accepted_length_is_discovered_only_once() throws Exception {
         try (FakeServer server = serverThatTakes(20, NbdProtocol.EOVERFLOW);
                 RemoteDevice device = RemoteDevice.open(server.options())) {
             device.discard(0, 50L * MIB);
@@ -53,7 +53,7 @@ class RangeLimitTest {
     }
 
     @Test
-    void a_zero_that_was_started_is_split_as_well() throws Exception {
+    void an_asynchronous_zero_request_is_also_split() throws Exception {
         try (FakeServer server = serverThatTakes(32, NbdProtocol.EINVAL);
                 RemoteDevice device = RemoteDevice.open(server.options())) {
             device.startZero(0, 64L * MIB, WriteFlag.NONE).await();
@@ -62,7 +62,7 @@ class RangeLimitTest {
     }
 
     @Test
-    void a_server_that_takes_none_is_not_asked_for_ever() throws Exception {
+    void retries_end_if_the_server_accepts_no_length() throws Exception {
         try (FakeServer server = serverThatTakes(0, NbdProtocol.EINVAL);
                 RemoteDevice device = RemoteDevice.open(server.options())) {
             BlockException refused = assertThrows(

@@ -41,7 +41,7 @@ import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// What a device does that is to come back after its connection was lost.
+/// Tests a device that is configured to reconnect after losing its connection.
 class ReconnectTest {
     private static final Duration LONG = Duration.ofSeconds(60);
     private static final int FLAGS = NbdProtocol.FLAG_HAS_FLAGS | NbdProtocol.FLAG_SEND_FLUSH;
@@ -85,7 +85,7 @@ class ReconnectTest {
 
     @Test
     @NeedsPeers
-    void requests_wait_while_the_server_is_away_and_are_done_when_it_is_back() throws Exception {
+    void requests_wait_while_the_server_is_down_and_complete_after_reconnect() throws Exception {
         Path disk = Files.write(folder.resolve("disk"), new byte[1 << 20]);
         try (PeerServer server = PeerServer.qemuNbd(folder, disk.toString());
                 RemoteDevice device = RemoteDevice.open(server.options().withReconnectDelay(LONG))) {
@@ -108,7 +108,7 @@ class ReconnectTest {
 
     @Test
     @NeedsPeers
-    void requests_fail_at_once_after_the_delay_and_work_again_when_the_server_is_back() throws Exception {
+    void requests_fail_immediately_after_the_delay_and_succeed_after_reconnect() throws Exception {
         Path disk = Files.write(folder.resolve("disk"), new byte[1 << 20]);
         try (PeerServer server = PeerServer.qemuNbd(folder, disk.toString());
                 RemoteDevice device = RemoteDevice.open(server.options().withReconnectDelay(Duration.ofMillis(300)))) {
@@ -128,7 +128,7 @@ class ReconnectTest {
     }
 
     @Test
-    void what_was_in_flight_is_sent_again_with_the_same_bytes() throws Exception {
+    void requests_in_flight_are_resent_with_the_same_bytes() throws Exception {
         AtomicReference<byte[]> again = new AtomicReference<>();
         try (FakeServer server = new FakeServer(
                         wire -> {
@@ -152,7 +152,7 @@ class ReconnectTest {
     }
 
     @Test
-    void a_write_to_a_server_that_stood_still_is_not_sent_again_but_a_read_is() throws Exception {
+    void a_read_to_a_stalled_server_is_resent_but_a_write_is_not() throws Exception {
         ConcurrentLinkedQueue<Received> repeated = new ConcurrentLinkedQueue<>();
         Script second = wire -> {
             wire.handshake(true, FLAGS);
@@ -184,7 +184,7 @@ class ReconnectTest {
 
     @Test
     @NeedsPeers
-    void a_longer_export_is_used_as_far_as_it_was_known() throws Exception {
+    void a_grown_export_is_used_up_to_its_original_size() throws Exception {
         Path disk = Files.write(folder.resolve("disk"), new byte[1 << 20]);
         try (PeerServer server = PeerServer.qemuNbd(folder, disk.toString());
                 RemoteDevice device = RemoteDevice.open(server.options().withReconnectDelay(LONG))) {
@@ -200,12 +200,12 @@ class ReconnectTest {
     }
 
     @Test
-    void a_shorter_export_fails_the_device_for_good() throws Exception {
+    void a_shrunk_export_fails_the_device_permanently() throws Exception {
         failsForGood("the export has 4096 bytes instead of 1048576", wire -> wire.handshake(true, FLAGS, 4096));
     }
 
     @Test
-    void an_export_that_can_do_less_fails_the_device_for_good() throws Exception {
+    void an_export_with_fewer_capabilities_fails_the_device_permanently() throws Exception {
         failsForGood("fewer capabilities", wire -> wire.handshake(true, FLAGS | NbdProtocol.FLAG_READ_ONLY));
         failsForGood("fewer capabilities", wire -> wire.handshake(true, NbdProtocol.FLAG_HAS_FLAGS));
         failsForGood("only SIMPLE headers", wire -> wire.handshake(false, FLAGS));
@@ -228,7 +228,7 @@ class ReconnectTest {
     }
 
     @Test
-    void a_server_that_breaks_the_protocol_is_not_asked_again() throws Exception {
+    void the_client_does_not_reconnect_after_a_protocol_violation() throws Exception {
         ConcurrentLinkedQueue<Wire> second = new ConcurrentLinkedQueue<>();
         try (FakeServer server = new FakeServer(
                         wire -> {
@@ -246,7 +246,7 @@ class ReconnectTest {
 
     @Test
     @Slow
-    void a_server_that_dies_of_each_request_is_given_up_in_the_end() throws Exception {
+    void retries_end_if_every_request_crashes_the_server() throws Exception {
         Script dies = wire -> {
             wire.handshake(true, FLAGS);
             wire.request();
@@ -261,7 +261,7 @@ class ReconnectTest {
 
     @Test
     @Shows("shutdown.eshutdown")
-    void a_server_that_is_shutting_down_is_left_politely_and_found_again() throws Exception {
+    void the_client_disconnects_cleanly_from_a_closing_server_and_reconnects() throws Exception {
         AtomicReference<Received> last = new AtomicReference<>();
         try (FakeServer server = new FakeServer(
                         wire -> {
@@ -281,7 +281,7 @@ class ReconnectTest {
     }
 
     @Test
-    void one_lost_connection_of_several_leaves_the_others_at_work() throws Exception {
+    void losing_one_of_several_connections_does_not_affect_the_others() throws Exception {
         int flags = FLAGS | NbdProtocol.FLAG_CAN_MULTI_CONN;
         Script answers = wire -> {
             wire.handshake(true, flags);
@@ -379,7 +379,7 @@ class ReconnectTest {
         });
     }
 
-    /// Ends the server and starts it again.
+    /// Stops the server and starts it again.
     private interface Restart {
         void run() throws Exception;
     }

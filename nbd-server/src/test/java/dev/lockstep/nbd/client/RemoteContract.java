@@ -7,14 +7,14 @@ import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The remote device keeps the contract of every device, whoever serves it.
+/// Base class that runs the device contract tests on a remote device. Subclasses provide the server.
 abstract class RemoteContract extends BlockDeviceContract {
     @TempDir
     Path folder;
 
     private @Nullable Served served;
 
-    /// A server that runs until it is closed, and how to reach it.
+    /// A running server and the options for connecting to it.
     record Served(AutoCloseable server, RemoteOptions options) {
         static Served by(PeerServer server) {
             return new Served(server, server.options().withConnections(2));

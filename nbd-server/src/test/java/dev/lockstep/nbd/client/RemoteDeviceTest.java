@@ -43,7 +43,7 @@ class RemoteDeviceTest {
     Path folder;
 
     @Test
-    void what_is_written_to_qemu_nbd_is_read_back_and_lies_in_its_file() throws Exception {
+    void data_written_to_qemu_nbd_reads_back_and_is_in_its_file() throws Exception {
         Path disk = rawDisk(64 * MIB);
         try (PeerServer server = PeerServer.qemuNbd(folder, disk.toString());
                 RemoteDevice device = RemoteDevice.open(server.options())) {
@@ -69,7 +69,7 @@ class RemoteDeviceTest {
     }
 
     @Test
-    void zeroes_holes_and_data_are_told_apart() throws Exception {
+    void zeroes_holes_and_data_are_distinguished() throws Exception {
         Path disk = rawDisk(16 * MIB);
         try (PeerServer server = PeerServer.qemuNbd(folder, "--discard=unmap", disk.toString());
                 RemoteDevice device = RemoteDevice.open(server.options())) {
@@ -91,7 +91,7 @@ class RemoteDeviceTest {
 
     @Test
     @Shows("status.client-selects")
-    void a_server_without_contexts_has_data_everywhere() throws Exception {
+    void a_server_without_contexts_is_reported_as_all_data() throws Exception {
         try (PeerServer server = PeerServer.nbdkit(folder, "--no-sr", "memory", "1M");
                 RemoteDevice device = RemoteDevice.open(server.options())) {
             assertEquals(List.of(Extent.of(0, MIB, Extent.Kind.DATA)), device.extents(0, MIB));
@@ -103,7 +103,7 @@ class RemoteDeviceTest {
 
     @Test
     @Shows("flags.client")
-    void an_export_that_is_read_only_says_so_and_is_not_written_to() throws Exception {
+    void a_read_only_export_is_reported_as_such_and_not_written() throws Exception {
         try (PeerServer server = PeerServer.nbdkit(folder, "-r", "memory", "1M");
                 RemoteDevice device = RemoteDevice.open(server.options())) {
             assertTrue(device.capabilities().readOnly());
@@ -166,7 +166,7 @@ class RemoteDeviceTest {
     }
 
     @Test
-    void an_error_reply_fails_its_request_alone() throws Exception {
+    void an_error_reply_fails_only_its_request() throws Exception {
         Path trigger = folder.resolve("trigger");
         try (PeerServer server = PeerServer.nbdkit(
                         folder,
@@ -188,7 +188,7 @@ class RemoteDeviceTest {
     }
 
     @Test
-    void an_unknown_export_and_an_absent_server_are_named() throws Exception {
+    void errors_name_an_unknown_export_or_an_absent_server() throws Exception {
         Path disk = rawDisk(MIB);
         try (PeerServer server = PeerServer.qemuNbd(folder, disk.toString())) {
             var uri = new NbdUri(server.uri().address(), "nope");
@@ -220,7 +220,7 @@ class RemoteDeviceTest {
     }
 
     @Test
-    void a_server_that_lets_fewer_clients_in_is_used_over_those_connections() throws Exception {
+    void a_server_that_limits_clients_is_used_with_fewer_connections() throws Exception {
         Path disk = rawDisk(8 * MIB);
         try (PeerServer server = PeerServer.qemuNbd(folder, "--shared=2", disk.toString());
                 RemoteDevice device = RemoteDevice.open(server.options().withConnections(4))) {
@@ -263,7 +263,7 @@ class RemoteDeviceTest {
     }
 
     @Test
-    void a_host_that_is_not_known_is_named() throws Exception {
+    void the_error_names_an_unknown_host() throws Exception {
         NbdUri uri = NbdUri.parse("nbd://no-such-host.invalid/x");
         assertSays("the host cannot be resolved", failure(() -> RemoteDevice.open(RemoteOptions.of(uri))));
     }

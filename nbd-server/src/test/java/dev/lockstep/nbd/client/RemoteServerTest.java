@@ -24,7 +24,7 @@ import java.util.Map;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// What servers tell about their exports to a client that does not use them.
+/// Tests listing and querying a server's exports.
 class RemoteServerTest {
     @TempDir
     Path folder;
@@ -54,7 +54,7 @@ class RemoteServerTest {
 
     @Test
     @NeedsPeers
-    void nbdkit_lists_many_exports_and_does_not_know_another() throws Exception {
+    void nbdkit_lists_many_exports_and_rejects_an_unknown_one() throws Exception {
         Path exports = Files.createDirectory(folder.resolve("exports"));
         Files.write(exports.resolve("a"), new byte[512]);
         Files.write(exports.resolve("b"), new byte[1024]);
@@ -74,7 +74,7 @@ class RemoteServerTest {
 
     @Test
     @NeedsPeers
-    void a_server_that_is_too_old_to_be_asked_is_described_and_read() throws Exception {
+    void a_server_too_old_for_queries_is_still_described_and_read() throws Exception {
         Path disk = Files.write(folder.resolve("disk"), "data".repeat(1024).getBytes(US_ASCII));
         Map<String, String> ways = Map.of("oldstyle", "--oldstyle", "newstyle", "--mask-handshake=0");
         for (Map.Entry<String, String> way : ways.entrySet()) {
@@ -97,7 +97,7 @@ class RemoteServerTest {
 
     @Test
     @NeedsPeers
-    void nbd_server_tells_an_exports_size_to_who_uses_it() throws Exception {
+    void the_size_of_an_nbd_server_export_is_measured_by_opening_it() throws Exception {
         Path disk = Files.write(folder.resolve("disk"), new byte[1 << 20]);
         try (PeerServer server = PeerServer.nbdServer(folder, disk);
                 RemoteServer asked = RemoteServer.connect(server.options())) {
@@ -165,7 +165,7 @@ class RemoteServerTest {
     }
 
     @Test
-    void a_server_that_lists_exports_without_end_is_cut_off() throws Exception {
+    void an_endless_export_list_is_cut_off() throws Exception {
         try (FakeServer server = new FakeServer(wire -> {
                     wire.greet();
                     wire.answer(wire.option(), new OptionReply.Ack());

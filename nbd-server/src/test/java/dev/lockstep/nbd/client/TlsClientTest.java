@@ -50,7 +50,7 @@ import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Our client on other people's servers, which use GnuTLS.
+/// Tests the TLS client against third-party servers, which use GnuTLS.
 @NeedsPeers
 class TlsClientTest {
     private static final int SIZE = 8 << 20;
@@ -168,7 +168,7 @@ class TlsClientTest {
     }
 
     @Test
-    void a_uri_says_it_all() throws Exception {
+    void a_uri_can_hold_all_tls_settings() throws Exception {
         try (PeerServer server = nbdkitWithCertificates()) {
             String uri = server.uri().format().replace("nbd+", "nbds+")
                     + "&tls-certificates="
@@ -198,7 +198,7 @@ class TlsClientTest {
 
     @Test
     @Shows("tls.client-failed")
-    void a_name_that_the_certificate_does_not_have_is_refused() throws Exception {
+    void a_name_that_is_not_in_the_certificate_is_rejected() throws Exception {
         try (PeerServer server = nbdkitWithCertificates()) {
             RemoteOptions options = server.options();
             String words = failure(options.withTls(x509().withHostname("elsewhere.example")));
@@ -221,7 +221,7 @@ class TlsClientTest {
     }
 
     @Test
-    void other_credentials_than_the_server_wants_are_told_in_words_of_tls() throws Exception {
+    void mismatched_credentials_are_reported_as_a_tls_error() throws Exception {
         Path bare = Files.createDirectory(folder.resolve("bare"));
         Files.copy(certificates.resolve("ca-cert.pem"), bare.resolve("ca-cert.pem"));
         TlsCredentials nameless = TlsCredentials.x509(bare, Endpoint.CLIENT, true);
@@ -238,7 +238,7 @@ class TlsClientTest {
     }
 
     @Test
-    void a_server_that_insists_on_tls_is_told_apart() throws Exception {
+    void a_server_that_requires_tls_gets_a_distinct_error() throws Exception {
         try (PeerServer server = nbdkitWithCertificates()) {
             String words = failure(server.options());
             assertTrue(words.contains("requires TLS"), words);
@@ -247,7 +247,7 @@ class TlsClientTest {
 
     @Test
     @Shows("tls.client-first")
-    void what_comes_in_the_clear_after_the_consent_is_not_taken_for_encrypted() throws Exception {
+    void plaintext_after_the_starttls_reply_is_not_treated_as_encrypted() throws Exception {
         try (FakeServer server = new FakeServer(wire -> {
             wire.greet();
             int option = wire.option();
@@ -281,7 +281,7 @@ class TlsClientTest {
 
     @Test
     @Shows("tls.shutdown")
-    void who_says_goodbye_ends_tls_before_the_connection() throws Exception {
+    void a_disconnecting_client_shuts_down_tls_before_closing_the_connection() throws Exception {
         TlsCredentials own = TlsCredentials.x509(certificates, Endpoint.SERVER, true);
         try (ServerSocketChannel listener = ServerSocketChannel.open();
                 ExecutorService thread = Executors.newVirtualThreadPerTaskExecutor()) {
@@ -294,8 +294,8 @@ class TlsClientTest {
         }
     }
 
-    /// Begins TLS with one client, refuses all it asks for but ABORT, and returns whether it ended
-    /// TLS before it hung up.
+    /// Starts TLS with one client and rejects every option except ABORT. Returns whether the client shut down TLS
+    /// before it disconnected.
     private static boolean refuseAll(ServerSocketChannel listener, TlsCredentials own) throws IOException {
         try (SocketChannel socket = listener.accept()) {
             socket.write(ByteBuffer.allocate(NbdProtocol.GREETING_BYTES)
@@ -321,7 +321,7 @@ class TlsClientTest {
         }
     }
 
-    /// @return false if there is nothing more
+    /// @return false at the end of the stream
     private static boolean readFully(ByteChannel channel, ByteBuffer target) throws IOException {
         while (target.hasRemaining()) {
             if (channel.read(target) < 0) {
@@ -331,7 +331,7 @@ class TlsClientTest {
         return true;
     }
 
-    /// Of all that ends a handshake only GO tells the sizes of blocks.
+    /// GO is the only option that both ends the handshake and reports block sizes.
     @Test
     @Shows("tls.client-go")
     void an_export_behind_tls_is_entered_with_go() throws Exception {

@@ -25,7 +25,7 @@ import org.awaitility.Awaitility;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Threads that await replies read them: for themselves, and for each other.
+/// Tests the mode in which threads that await replies read them from the socket, for themselves and for each other.
 @NeedsPeers
 class WaitersReadTest {
     private static final int THREADS = 6;
@@ -35,9 +35,9 @@ class WaitersReadTest {
     @TempDir
     Path folder;
 
-    /// Platform threads take turns at reading; virtual ones among them are woken by whoever reads.
+    /// Platform threads take turns reading; virtual threads are woken by the current reader.
     @Test
-    void everybody_on_one_connection_gets_the_reply_to_what_it_asked() throws Exception {
+    void every_thread_on_a_shared_connection_gets_its_own_reply() throws Exception {
         long seed = Seeds.get();
         System.out.println("WaitersReadTest: seed " + seed);
         ConcurrentLinkedQueue<Throwable> failures = new ConcurrentLinkedQueue<>();
@@ -57,7 +57,7 @@ class WaitersReadTest {
         assertEquals(List.of(), List.copyOf(failures));
     }
 
-    /// Writes and reads back in a part of the disk that is its own; half of the requests are long.
+    /// Writes and reads back a private range of the disk; half of the requests are large.
     private static void scribble(
             RemoteDevice device, int number, Random random, ConcurrentLinkedQueue<Throwable> failures) {
         try {
@@ -79,9 +79,9 @@ class WaitersReadTest {
         }
     }
 
-    /// The first waits in vain, and reads the others' replies until its time is over.
+    /// The first thread gets no reply, and reads the other threads' replies until it times out.
     @Test
-    void who_reads_for_others_and_gets_no_answer_takes_nobodys_reply_along() throws Exception {
+    void a_reading_thread_that_times_out_loses_no_reply_of_another_thread() throws Exception {
         CountDownLatch firstWaits = new CountDownLatch(1);
         try (FakeServer server = FakeServer.afterHandshake(false, wire -> {
                     wire.request();
@@ -109,9 +109,9 @@ class WaitersReadTest {
         }
     }
 
-    /// An interrupt before the wait ends nothing and is kept, as always.
+    /// As in the other modes, an earlier interrupt does not end the request and the interrupt status is kept.
     @Test
-    void a_thread_that_was_interrupted_before_reads_all_the_same() throws Exception {
+    void a_previously_interrupted_thread_still_reads() throws Exception {
         try (PeerServer server = PeerServer.nbdkit(folder, "memory", "1M");
                 RemoteDevice device = RemoteDevice.open(server.options().withWaitersRead())) {
             for (int i = 0; i < 50; i++) {
@@ -124,7 +124,7 @@ class WaitersReadTest {
     }
 
     @Test
-    void the_end_of_a_connection_on_which_nobody_waits_is_noticed() throws Exception {
+    void the_loss_of_an_idle_connection_is_detected() throws Exception {
         ConcurrentLinkedQueue<BlockException> heard = new ConcurrentLinkedQueue<>();
         try (PeerServer server = PeerServer.nbdkit(folder, "memory", "1M");
                 RemoteDevice device = RemoteDevice.open(server.options().withWaitersRead(), heard::add)) {
@@ -136,9 +136,9 @@ class WaitersReadTest {
         }
     }
 
-    /// More replies than any socket holds: unless somebody takes them, the server takes no write.
+    /// The replies exceed any socket buffer, so the server accepts no write until they are read.
     @Test
-    void replies_that_nobody_awaits_yet_do_not_keep_a_write_from_the_server() throws Exception {
+    void replies_that_are_not_yet_awaited_do_not_block_a_write() throws Exception {
         try (PeerServer server = PeerServer.nbdkit(folder, "memory", "64M");
                 RemoteDevice device = RemoteDevice.open(server.options().withWaitersRead())) {
             device.flush();

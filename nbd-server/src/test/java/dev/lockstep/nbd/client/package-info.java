@@ -1,4 +1,5 @@
-/// The client against real servers (qemu-nbd, nbdkit), dying ones, stalled ones and hostile ones.
+/// Tests of the NBD client against real servers (qemu-nbd, nbdkit) and against crashing, stalled and hostile
+/// servers.
 @NullMarked
 package dev.lockstep.nbd.client;
 

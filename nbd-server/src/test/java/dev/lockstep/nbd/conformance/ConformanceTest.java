@@ -20,10 +20,10 @@ import org.junit.platform.commons.support.AnnotationSupport;
 import org.junit.platform.commons.support.HierarchyTraversalMode;
 import org.junit.platform.commons.support.ReflectionSupport;
 
-/// `docs/nbd-conformance.md` maps the protocol's requirements to tests.
+/// Tests that `docs/nbd-conformance.md` matches the mapping from protocol requirements to tests.
 ///
-/// After changing the requirements or their tests, run this class with `-Dlockstep.write=true`
-/// to regenerate the page.
+/// After changing the requirements or their tests, run this class with `-Dlockstep.write=true` to regenerate the
+/// page.
 class ConformanceTest {
     private static final Path DOCUMENT =
             Path.of("..", "docs", "nbd-conformance.md").toAbsolutePath().normalize();
@@ -40,7 +40,7 @@ class ConformanceTest {
     private final Map<String, List<String>> tests = tests();
 
     @Test
-    void every_requirement_is_shown_by_a_test_or_says_why_not() {
+    void every_requirement_has_a_test_or_a_reason_for_having_none() {
         List<String> unshown = new ArrayList<>();
         requirements.forEach((key, requirement) -> {
             if (requirement.whyNot.isEmpty() != tests.containsKey(key)) {
@@ -51,7 +51,7 @@ class ConformanceTest {
     }
 
     @Test
-    void every_test_shows_a_requirement_that_there_is() {
+    void every_test_refers_to_an_existing_requirement() {
         TreeSet<String> unknown = new TreeSet<>(tests.keySet());
         unknown.removeAll(requirements.keySet());
         assertEquals(new TreeSet<>(), unknown);
@@ -125,7 +125,7 @@ class ConformanceTest {
         }
     }
 
-    /// The tests of this module, by the keys that they show.
+    /// Returns the tests of this module, by the requirement keys that they verify.
     private static Map<String, List<String>> tests() {
         Map<String, List<String>> found = new TreeMap<>();
         for (Class<?> each : ReflectionSupport.findAllClassesInPackage("dev.lockstep.nbd", _ -> true, _ -> true)) {

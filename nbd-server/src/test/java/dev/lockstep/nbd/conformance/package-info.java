@@ -1,8 +1,8 @@
-/// Which test shows which requirement of the protocol.
+/// Maps NBD protocol requirements to the tests that verify them.
 ///
-/// `requirements.txt`, beside this package's classes, lists what the protocol document asks of
-/// servers and clients; a test that shows one of them names its key with
-/// [dev.lockstep.nbd.conformance.Shows]. From both comes `docs/nbd-conformance.md`.
+/// The resource `requirements.txt` in this package lists the specification's requirements for servers and clients.
+/// A test names the keys that it verifies with [dev.lockstep.nbd.conformance.Shows]. `docs/nbd-conformance.md` is
+/// generated from both.
 @NullMarked
 package dev.lockstep.nbd.conformance;
 

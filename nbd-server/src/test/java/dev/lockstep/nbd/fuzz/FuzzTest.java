@@ -13,7 +13,7 @@ class FuzzTest {
         "dev.lockstep.nbd.server.ServerFuzz, 300",
         "dev.lockstep.nbd.client.ClientFuzz, 100"
     })
-    void no_bytes_do_harm(String target, int runs) throws Exception {
+    void fuzzing_finds_no_failure(String target, int runs) throws Exception {
         Fuzzing.run(target, "dev.lockstep.nbd.**", 2048, runs);
     }
 }

@@ -1,9 +1,9 @@
-/// Fuzzing, with Jazzer: bytes that try to reach as much of the code as they can.
+/// Coverage-guided fuzz tests that use Jazzer.
 ///
-/// The targets are `CodecFuzz`, `ServerFuzz` and `ClientFuzz`, each in the package that it is
-/// about. `FuzzTest` runs each for some seconds, beginning with the corpus in `src/test/fuzz`;
-/// `-Dlockstep.fuzz.seconds=3600` makes it an hour each. A finding is left in `target/fuzz`, and
-/// what reached something new in `target/fuzz/TARGET`; copy there from what is worth keeping.
+/// The targets are `CodecFuzz`, `ServerFuzz` and `ClientFuzz`, each in the package that it tests. `FuzzTest` runs
+/// each for a few seconds, starting from the corpus in `src/test/fuzz`; `-Dlockstep.fuzz.seconds=3600` runs each
+/// for an hour. Findings are written to `target/fuzz`, and inputs that add coverage to `target/fuzz/TARGET`. Copy
+/// inputs worth keeping into the corpus.
 @NullMarked
 package dev.lockstep.nbd.fuzz;
 

@@ -20,15 +20,14 @@ import java.util.concurrent.CyclicBarrier;
 import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.Test;
 
-/// A disk past the page cache takes only aligned memory. The gate has few buffers of such, and
-/// copies to them what is not aligned; so many requests are at the disk at once only if none needs
-/// one.
+/// Tests that the server's buffers are aligned for direct I/O. The gate copies unaligned data into a small pool of
+/// bounce buffers, so many requests can be in flight on the disk only if none of them needs one.
 class AlignedBuffersTest {
     private static final int BLOCK = 4096;
     private static final int REQUESTS = 32;
 
     @Test
-    void many_requests_are_at_a_disk_that_takes_only_aligned_memory() throws IOException {
+    void many_requests_run_concurrently_on_a_disk_that_requires_aligned_memory() throws IOException {
         try (NbdServer server = NbdServer.start(Exports.of(new Export("disk", new Gate(new Aligned()))));
                 RawClient client = RawClient.simple(server.listen(new Address.Tcp("127.0.0.1", 0)), "disk")) {
             for (int index = 0; index < REQUESTS; index++) {
@@ -49,7 +48,7 @@ class AlignedBuffersTest {
         }
     }
 
-    /// Does nothing until it has [#REQUESTS] to do.
+    /// Blocks requests until [#REQUESTS] of them are pending.
     private static final class Aligned extends FilterDevice {
         private final CyclicBarrier together = new CyclicBarrier(REQUESTS);
 

@@ -26,7 +26,7 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
-/// An export whose requests are whole blocks.
+/// Tests an export that has a minimum block size.
 class BlockSizeTest {
     private static final int BLOCK = 4096;
     private static final long SIZE = 4 << 20;
@@ -52,7 +52,7 @@ class BlockSizeTest {
 
     @Test
     @Shows({"size.misaligned", "size.enforced"})
-    void what_is_not_whole_blocks_is_refused_and_changes_nothing() throws Exception {
+    void unaligned_requests_are_rejected_and_change_nothing() throws Exception {
         memory.write(0, ByteBuffer.allocate(BLOCK).put(10, (byte) 1), WriteFlag.NONE);
         try (RawClient client = RawClient.extended(address, "disk", "base:allocation")) {
             for (int type : List.of(
@@ -77,7 +77,7 @@ class BlockSizeTest {
 
     @Test
     @Shows("size.extents")
-    void extents_are_whole_blocks_and_a_block_is_marked_if_a_part_of_it_is() throws IOException {
+    void extents_are_block_aligned_and_a_partly_marked_block_counts_as_marked() throws IOException {
         dirty.set(5);
         try (RawClient client = RawClient.extended(address, "disk", "qemu:dirty-bitmap:b")) {
             client.send(RawClient.extendedHeader(0, NbdProtocol.CMD_BLOCK_STATUS, 1, 0, SIZE));
@@ -94,7 +94,7 @@ class BlockSizeTest {
 
     @Test
     @Shows({"size.multiple", "go.block-size-reqd"})
-    void who_asks_for_block_sizes_is_told_them() throws IOException {
+    void block_sizes_are_sent_on_request() throws IOException {
         try (RawClient client = RawClient.connect(address).flags(3)) {
             List<OptionReply> told = client.ask(new Option.Go("disk", List.of(NbdProtocol.INFO_BLOCK_SIZE)));
             assertTrue(told.contains(new OptionReply.InfoBlockSize(BLOCK, BLOCK, NbdProtocol.PAYLOAD_BYTES_MAX)));
@@ -106,9 +106,9 @@ class BlockSizeTest {
         }
     }
 
-    /// Clients of the kernel do not ask, or did not until lately.
+    /// Kernel clients do not request block sizes, or did not until recently.
     @Test
-    void who_does_not_ask_for_block_sizes_may_use_any_bytes() throws IOException {
+    void a_client_that_does_not_request_block_sizes_may_send_unaligned_requests() throws IOException {
         for (Option use : List.of(new Option.Go("disk", List.of()), new Option.ExportName("disk"))) {
             try (RawClient client = RawClient.connect(address).flags(3)) {
                 if (use instanceof Option.Go) {
@@ -126,7 +126,7 @@ class BlockSizeTest {
     }
 
     @Test
-    void a_minimum_that_the_protocol_does_not_know_is_refused() {
+    void a_minimum_that_the_protocol_does_not_allow_is_rejected() {
         for (int wrong : List.of(0, -1, 3, 1 << 17)) {
             assertThrows(IllegalArgumentException.class, () -> disk.withMinimumBlockSize(wrong));
         }

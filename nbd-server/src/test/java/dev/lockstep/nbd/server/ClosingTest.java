@@ -37,12 +37,12 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
 
-/// What a client that keeps a server busy sees of the server's end: it can send again, elsewhere or
-/// later, exactly what was not done.
+/// Tests server shutdown as seen by a busy client, which must be able to resend exactly the requests that were not
+/// executed.
 class ClosingTest extends TlsServing {
     private static final int BLOCK = 4 << 10;
 
-    /// More than a connection may hold, so that some are read from the socket and do not begin.
+    /// More than a connection's quota, so that some requests are read from the socket but not started.
     private static final int REQUESTS = 2 * Allowance.CONNECTION_REQUESTS_MAX;
 
     private final BusyDevice device = new BusyDevice();
@@ -55,7 +55,7 @@ class ClosingTest extends TlsServing {
         KEYS
     }
 
-    /// Begins whatever it is asked and finishes nothing until it is let go.
+    /// Starts every request but completes none until it is released.
     private static final class BusyDevice extends FilterDevice {
         final Set<Long> begun = new ConcurrentSkipListSet<>();
         final CountDownLatch letGo = new CountDownLatch(1);
@@ -122,7 +122,7 @@ class ClosingTest extends TlsServing {
     @ParameterizedTest
     @EnumSource
     @Shows({"shutdown.in-flight", "shutdown.refused"})
-    void exactly_what_was_begun_is_answered_and_then_the_stream_ends(Way way) throws Exception {
+    void exactly_the_started_requests_are_answered_and_then_the_stream_ends(Way way) throws Exception {
         Future<?> closing;
         try (RawClient client = connect(way)) {
             Future<?> _ = threads.submit(() -> ask(client));
@@ -143,9 +143,9 @@ class ClosingTest extends TlsServing {
         closing.get();
     }
 
-    /// Its next request crosses the last reply.
+    /// The client's next request is sent while the last reply is in transit.
     @Test
-    void a_client_that_asks_once_more_finds_the_end_and_no_reset() throws Exception {
+    void a_client_that_sends_one_more_request_gets_eof_and_no_reset() throws Exception {
         try (RawClient client = connect(Way.UNIX)) {
             client.write(1, 0, new byte[BLOCK]);
             await().until(() -> device.begun.size() == 1);
@@ -158,10 +158,10 @@ class ClosingTest extends TlsServing {
         }
     }
 
-    /// QEMU keeps sixteen requests in flight: each answer brings the next one.
+    /// QEMU keeps 16 requests in flight: each reply triggers the next request.
     @Test
     @NeedsPeers
-    void a_restart_under_load_costs_qemu_no_write() throws Exception {
+    void a_restart_under_load_loses_no_qemu_write() throws Exception {
         Address socket = new Address.Unix(pki.resolve("restart.sock"));
         List<String> command = new ArrayList<>(List.of("qemu-io", "--image-opts"));
         command.add("driver=nbd,server.type=unix,server.path=%s,export=disk,reconnect-delay=60"
@@ -189,10 +189,10 @@ class ClosingTest extends TlsServing {
         }
     }
 
-    /// It would keep whoever restarts the server waiting.
+    /// Such a client would otherwise delay a restart of the server.
     @Test
     @Slow
-    void a_client_that_reads_nothing_is_given_up_after_a_while() throws Exception {
+    void a_client_that_reads_nothing_is_dropped_after_a_timeout() throws Exception {
         device.letGo.countDown();
         try (RawClient client = connect(Way.TCP)) {
             for (int index = 0; index < 40; index++) {
@@ -204,7 +204,7 @@ class ClosingTest extends TlsServing {
         }
     }
 
-    /// Reads and writes in turn, as fast as the server takes them.
+    /// Alternates reads and writes as fast as the server accepts them.
     private static Void ask(RawClient client) throws IOException {
         try {
             for (long index = 0; index < REQUESTS; index++) {
@@ -215,7 +215,7 @@ class ClosingTest extends TlsServing {
                 }
             }
         } catch (IOException _) {
-            // The client has closed the connection, having read its end.
+            // The client closed the connection after reading EOF.
         }
         return null;
     }

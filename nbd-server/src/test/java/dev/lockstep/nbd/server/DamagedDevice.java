@@ -5,7 +5,7 @@ import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.memory.MemoryDevice;
 import java.nio.ByteBuffer;
 
-/// A device full of ones that fails from a position on.
+/// A device filled with ones that fails requests from a given offset onwards.
 final class DamagedDevice extends FilterDevice {
     private final long damaged;
 

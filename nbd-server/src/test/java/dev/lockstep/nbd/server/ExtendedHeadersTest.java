@@ -27,9 +27,9 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Requests and replies with headers of 32 bytes.
+/// Tests NBD extended headers (32 bytes) in requests and replies.
 class ExtendedHeadersTest {
-    /// More than lengths of 32 bits reach.
+    /// Larger than a 32-bit length can cover.
     private static final long SIZE = 1L << 40;
 
     private static final int PAYLOAD_LEN = NbdProtocol.CMD_FLAG_PAYLOAD_LEN;
@@ -92,7 +92,7 @@ class ExtendedHeadersTest {
     }
 
     @Test
-    void the_chunks_of_a_large_read_all_tell_where_the_request_began() throws Exception {
+    void every_chunk_of_a_large_read_carries_the_request_offset() throws Exception {
         byte[] bytes = new byte[1 << 20];
         Arrays.fill(bytes, (byte) 5);
         memory.write(1 << 20, ByteBuffer.wrap(bytes), WriteFlag.NONE);
@@ -113,9 +113,9 @@ class ExtendedHeadersTest {
         }
     }
 
-    /// The specification demands the flag of clients, and QEMU 10 leaves it out.
+    /// The specification requires clients to set the flag, but QEMU 10 omits it.
     @Test
-    void a_write_without_the_payload_flag_has_its_payload_all_the_same() throws IOException {
+    void a_write_without_the_payload_flag_is_accepted_with_its_payload() throws IOException {
         try (RawClient client = RawClient.extended(address, "disk")) {
             client.send(RawClient.extendedHeader(0, NbdProtocol.CMD_WRITE, 1, 0, 4096));
             client.send(ByteBuffer.allocate(4096));
@@ -130,7 +130,7 @@ class ExtendedHeadersTest {
 
     @Test
     @Shows("extended.payload-consumed")
-    void a_payload_that_a_command_does_not_take_is_thrown_away_and_refused() throws IOException {
+    void an_unexpected_payload_is_discarded_and_the_request_rejected() throws IOException {
         try (RawClient client = RawClient.extended(address, "disk", "base:allocation")) {
             for (int type : List.of(
                     NbdProtocol.CMD_READ,
@@ -188,7 +188,7 @@ class ExtendedHeadersTest {
 
     @Test
     @Shows("size.range")
-    void a_range_that_does_not_fit_is_refused_however_long_it_is() throws IOException {
+    void an_out_of_bounds_range_of_any_length_is_rejected() throws IOException {
         try (RawClient client = RawClient.extended(address, "disk", "base:allocation")) {
             for (long length : List.of(SIZE + 1, Long.MAX_VALUE, Long.MIN_VALUE, -1L)) {
                 for (int type : List.of(
@@ -207,7 +207,7 @@ class ExtendedHeadersTest {
 
     @Test
     @Shows({"chunk.status-ext", "chunk.status-count", "chunk.status-high"})
-    void block_status_tells_of_the_whole_export_in_one_request() throws Exception {
+    void block_status_covers_the_whole_export_in_one_request() throws Exception {
         memory.write(SIZE / 2, ByteBuffer.allocate(CLUSTER), WriteFlag.NONE);
         try (RawClient client = RawClient.extended(address, "disk", "base:allocation")) {
             client.send(RawClient.extendedHeader(0, NbdProtocol.CMD_BLOCK_STATUS, 5, 0, SIZE));
@@ -227,7 +227,7 @@ class ExtendedHeadersTest {
     }
 
     @Test
-    void block_status_tells_of_every_context_that_was_selected() throws IOException {
+    void block_status_reports_every_selected_context() throws IOException {
         dirty.set(1, 3);
         String[] names = {"base:allocation", "qemu:allocation-depth", "qemu:dirty-bitmap:b"};
         try (RawClient client = RawClient.extended(address, "disk", names)) {
@@ -346,7 +346,7 @@ class ExtendedHeadersTest {
         assertTrue(chunk.isLast());
     }
 
-    /// A device that changes at every page, so that a map of it has no end.
+    /// A device whose status changes at every page, so its extent map is practically endless.
     private static final class Striped extends FilterDevice {
         Striped() {
             super(new MemoryDevice(SIZE));
@@ -371,7 +371,7 @@ class ExtendedHeadersTest {
     }
 
     @Test
-    void questions_about_a_whole_large_disk_do_not_keep_others_from_their_answers() throws IOException {
+    void block_status_of_a_whole_large_disk_does_not_block_other_clients() throws IOException {
         Address striped;
         try (NbdServer own = NbdServer.start(Exports.of(new Export("s", new Gate(new Striped()))))) {
             striped = own.listen(new Address.Unix(folder.resolve("striped.sock")));

@@ -35,16 +35,16 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Clients that ask for much, trickle or stall, beside one that does nothing wrong.
+/// Tests that clients that flood, trickle or stall do not affect a well-behaved client.
 class FloodTest {
     private static final long SIZE = 64 << 20;
     private static final int EXPORTS = 8000;
     private static final int CONTEXTS = 2000;
 
-    /// Longer than any name in the lists, of letters that take two bytes each.
+    /// Longer than any name in the lists, and made of two-byte characters.
     private static final String LONGEST = "é".repeat(NbdProtocol.STRING_BYTES_MAX / 2);
 
-    /// As many extents as there are blocks of 512 bytes.
+    /// One extent per 512-byte block.
     private static final MarkedBytes EVERY_OTHER_BLOCK = new MarkedBytes() {
         @Override
         public long nextMarked(long offset) {
@@ -94,7 +94,7 @@ class FloodTest {
     }
 
     @Test
-    void thousands_of_exports_and_contexts_are_listed_to_whoever_reads_them() throws IOException {
+    void thousands_of_exports_and_contexts_are_listed_to_a_client_that_reads_them() throws IOException {
         try (RemoteServer client = RemoteServer.connect(options())) {
             assertEquals(EXPORTS + 2, client.exports().size());
             assertEquals(CONTEXTS, client.contexts("disk", List.of("qemu:")).size());
@@ -103,7 +103,7 @@ class FloodTest {
     }
 
     @Test
-    void whoever_asks_for_lists_and_does_not_read_them_is_hung_up_on() throws IOException {
+    void a_client_that_requests_lists_without_reading_them_is_disconnected() throws IOException {
         try (RawClient flood = RawClient.connect(address).flags(3);
                 RawClient other = RawClient.simple(address, "disk")) {
             ByteBuffer list = OptionCodec.encode(new Option.ListExports());
@@ -120,7 +120,7 @@ class FloodTest {
     }
 
     @Test
-    void names_as_long_as_they_may_be_are_served_and_those_that_are_no_utf_8_refused() throws IOException {
+    void names_of_maximum_length_are_served_and_invalid_utf_8_is_rejected() throws IOException {
         try (RawClient client = RawClient.simple(address, LONGEST)) {
             assertWorks(client);
         }
@@ -148,7 +148,7 @@ class FloodTest {
     }
 
     @Test
-    void an_option_that_comes_byte_by_byte_has_no_more_time_than_any_other() throws IOException {
+    void an_option_sent_byte_by_byte_has_the_usual_deadline() throws IOException {
         try (NbdServer hasty = MisuseTest.hasty();
                 RawClient client =
                         RawClient.connect(hasty.listen(Address.loopback())).flags(3)) {
@@ -170,7 +170,7 @@ class FloodTest {
     }
 
     @Test
-    void a_request_that_comes_byte_by_byte_is_answered_like_any_other() throws IOException {
+    void a_request_sent_byte_by_byte_is_answered_normally() throws IOException {
         try (RawClient client = RawClient.simple(address, "disk")) {
             ByteBuffer write = ByteBuffer.allocate(NbdProtocol.REQUEST_BYTES + 512)
                     .put(RawClient.header(0, NbdProtocol.CMD_WRITE, 3, 1024, 512));
@@ -183,7 +183,7 @@ class FloodTest {
     }
 
     @Test
-    void who_announces_large_writes_and_sends_nothing_takes_no_room_from_others() throws IOException {
+    void stalled_large_writes_do_not_starve_other_clients_of_memory() throws IOException {
         List<RawClient> stalled = new ArrayList<>();
         try (RawClient other = RawClient.simple(address, "disk")) {
             for (int i = 0; i < 20; i++) {
@@ -205,7 +205,7 @@ class FloodTest {
     }
 
     @Test
-    void questions_about_all_extents_that_nobody_reads_the_answers_to_are_held_back() throws IOException {
+    void block_status_requests_with_unread_replies_get_backpressure() throws IOException {
         try (RawClient flood = RawClient.extended(address, "disk", contexts());
                 RawClient other = RawClient.simple(address, "disk")) {
             flood.socket.configureBlocking(false);
@@ -225,7 +225,7 @@ class FloodTest {
         }
     }
 
-    /// As many as one option may ask for.
+    /// Returns the maximum number of contexts that one option may request.
     private static String[] contexts() {
         return IntStream.range(0, OptionCodec.META_QUERIES_MAX)
                 .mapToObj(i -> "qemu:dirty-bitmap:bitmap-" + i)

@@ -27,7 +27,7 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
-/// The protocol's demands on a server during the handshake that no other test shows.
+/// Tests the protocol requirements for a server's handshake that other tests do not cover.
 class HandshakeRulesTest {
     private static final long SIZE = 1 << 20;
     private static final List<Integer> INFO_ALL =
@@ -58,7 +58,7 @@ class HandshakeRulesTest {
 
     @Test
     @Shows({"handshake-flags.no-zeroes", "export-name.size"})
-    void without_zeroes_nothing_follows_the_answer_to_export_name() throws IOException {
+    void with_no_zeroes_the_reply_to_export_name_has_no_padding() throws IOException {
         try (RawClient client = RawClient.connect(address).flags(3)) {
             client.send(OptionCodec.encode(new Option.ExportName("disk")));
             assertEquals(SIZE, client.receive(8).getLong());
@@ -69,7 +69,7 @@ class HandshakeRulesTest {
 
     @Test
     @Shows("go.no-padding")
-    void no_padding_follows_go_even_for_a_client_that_would_bear_it() throws IOException {
+    void no_padding_follows_go_even_if_the_client_did_not_set_no_zeroes() throws IOException {
         try (RawClient client = RawClient.connect(address).flags(1)) {
             client.ask(new Option.Go("disk", List.of()));
             assertWorks(client);
@@ -88,7 +88,7 @@ class HandshakeRulesTest {
 
     @Test
     @Shows("abort.no-reply")
-    void a_client_that_aborts_and_leaves_at_once_harms_nobody() throws IOException {
+    void a_client_that_aborts_and_disconnects_immediately_is_harmless() throws IOException {
         for (int i = 0; i < 20; i++) {
             RawClient client = RawClient.connect(address).flags(3);
             option(client, NbdProtocol.OPT_ABORT, new byte[0]);
@@ -101,7 +101,7 @@ class HandshakeRulesTest {
 
     @Test
     @Shows({"list.data", "starttls.data", "structured.data", "extended.data", "baseline.next"})
-    void options_that_take_no_data_refuse_it_as_invalid_and_the_next_is_heard() throws IOException {
+    void unexpected_option_data_is_rejected_as_invalid_and_the_next_option_is_processed() throws IOException {
         try (RawClient client = RawClient.connect(address).flags(3)) {
             for (int code : List.of(
                     NbdProtocol.OPT_LIST,
@@ -118,7 +118,7 @@ class HandshakeRulesTest {
 
     @Test
     @Shows({"option.unknown", "baseline.next"})
-    void every_unknown_option_is_refused_as_such_with_data_of_any_length() throws IOException {
+    void unknown_options_are_rejected_as_unsupported_with_data_of_any_length() throws IOException {
         Random random = new Random(1);
         try (RawClient client = RawClient.connect(address).flags(3)) {
             for (int code : List.of(0, NbdProtocol.OPT_PEEK_EXPORT, 12, 99, -1)) {
@@ -145,7 +145,7 @@ class HandshakeRulesTest {
 
     @Test
     @Shows({"info.same", "info.export", "rep.once"})
-    void go_says_what_the_same_info_said() throws IOException {
+    void go_and_info_return_the_same_information() throws IOException {
         Option contexts = new Option.SetMetaContext("disk", List.of("base:allocation"));
         for (List<Option> before : List.<List<Option>>of(
                 List.of(),
@@ -184,7 +184,7 @@ class HandshakeRulesTest {
 
     @Test
     @Shows({"flags.has-flags", "flags.df", "flags.fast-zero", "flags.payload"})
-    void transmission_flags_fit_together_whatever_was_agreed() throws IOException {
+    void transmission_flags_are_consistent_for_any_negotiated_options() throws IOException {
         for (String export : List.of("disk", "frozen")) {
             for (boolean structured : new boolean[] {false, true}) {
                 try (RawClient client = RawClient.connect(address).flags(3)) {
@@ -204,7 +204,7 @@ class HandshakeRulesTest {
 
     @Test
     @Shows({"notls.starttls", "notls.no-tls-reqd"})
-    void a_server_without_tls_says_so_and_never_demands_it() throws IOException {
+    void a_server_without_tls_rejects_starttls_and_never_requires_it() throws IOException {
         try (RawClient client = RawClient.connect(address).flags(3)) {
             OptionReply.Refusal refusal = assertInstanceOf(
                     OptionReply.Refusal.class, client.ask(new Option.StartTls()).getLast());
@@ -219,7 +219,7 @@ class HandshakeRulesTest {
 
     @Test
     @Shows({"base.wildcard-set", "context.wildcard-set", "set-context.none", "base.unknown"})
-    void a_selection_takes_whole_names_only() throws IOException {
+    void a_selection_accepts_only_full_context_names() throws IOException {
         for (List<String> queries : List.of(
                 List.<String>of(),
                 List.of("base:"),
@@ -238,7 +238,7 @@ class HandshakeRulesTest {
 
     @Test
     @Shows({"context.names", "set-context.ids", "list-context.all", "list-context.id"})
-    void every_context_that_is_listed_can_be_selected_and_has_an_id_of_its_own() throws IOException {
+    void every_listed_context_can_be_selected_and_has_a_unique_id() throws IOException {
         try (RawClient client = RawClient.connect(address).flags(3)) {
             client.ask(new Option.StructuredReply());
             List<String> names = client.ask(new Option.ListMetaContext("disk", List.of())).stream()

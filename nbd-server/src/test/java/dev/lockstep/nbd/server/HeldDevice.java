@@ -9,8 +9,7 @@ import java.util.Set;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.atomic.AtomicInteger;
 
-/// A memory device without a fast path whose requests from [#HELD_FROM] on wait until they are let
-/// go.
+/// A memory device without a fast path that blocks requests from [#HELD_FROM] onwards until they are released.
 final class HeldDevice extends FilterDevice {
     static final long HELD_FROM = 1 << 20;
 

@@ -28,19 +28,19 @@ import java.util.concurrent.atomic.AtomicLong;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Large reads and writes of files, most of which no buffer of ours ever holds.
+/// Tests large reads and writes of files, most of which use the zero-copy path.
 @Slow
 class LargeTransferTest {
     private static final int MIB = 1 << 20;
     private static final int SIZE = 16 * MIB;
 
-    /// More than the socket, the pipes and the allowance of a connection take.
+    /// More than the socket, the pipes and a connection's memory quota can hold.
     private static final int READS_AT_ONCE = 100;
 
     @TempDir
     private Path folder;
 
-    /// Counts what goes through pipes.
+    /// Counts the transfers that go through pipes.
     private static final class Counting extends FilterDevice {
         final AtomicLong lent = new AtomicLong();
         final AtomicLong stored = new AtomicLong();
@@ -73,8 +73,8 @@ class LargeTransferTest {
         }
     }
 
-    /// Before Linux 6.5 nobody can tell that pages are cached, and none are lent; and a busy disk
-    /// may have all writes done elsewhere.
+    /// Before Linux 6.5 the server cannot detect cached pages, so it does no zero-copy reads. On a busy disk, all
+    /// writes may also take another path.
     @Test
     void a_file_on_a_disk_is_transferred_whole() throws Exception {
         Path path = Path.of("target", "large-" + System.nanoTime() + ".raw");
@@ -107,7 +107,7 @@ class LargeTransferTest {
         return disk;
     }
 
-    /// Sends one write in pieces of any size, now and then hundreds of tiny ones.
+    /// Sends one write in pieces of random size, occasionally hundreds of tiny ones.
     private static void write(RawClient client, Random random, byte[] model) throws IOException {
         int length = random.nextInt(3 * MIB) + 1;
         int offset = random.nextInt(SIZE - length + 1);
@@ -130,7 +130,7 @@ class LargeTransferTest {
         assertEquals(new RawClient.Simple(0, 7), client.simpleReply());
     }
 
-    /// Asks for much more than the client takes at first.
+    /// Requests much more data than the client initially reads.
     private static void readAll(RawClient client, Random random, byte[] model) throws IOException {
         Set<Long> open = new HashSet<>();
         for (long cookie = 0; cookie < READS_AT_ONCE; cookie++) {
@@ -153,7 +153,7 @@ class LargeTransferTest {
     }
 
     @Test
-    void a_client_that_leaves_its_replies_gives_everything_back() throws Exception {
+    void all_resources_are_released_when_a_client_abandons_its_replies() throws Exception {
         try (FileDevice file = FileDevice.inMemory("disk", SIZE);
                 NbdServer server = NbdServer.start(Exports.of(new Export("disk", new Gate(file))))) {
             byte[] bytes = new byte[SIZE];

@@ -30,7 +30,7 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
-/// What a server does with clients that are wrong, hostile or gone.
+/// Tests the server's handling of faulty, hostile and disconnected clients.
 class MisuseTest {
     private static final long SIZE = 4 << 20;
     private static final int TOO_LARGE = NbdProtocol.PAYLOAD_BYTES_MAX + 1;
@@ -81,7 +81,7 @@ class MisuseTest {
                 }
                 client.send(ByteBuffer.wrap(junk));
             } catch (IOException _) {
-                // hung up on while still sending
+                // The server disconnected while the client was still sending.
             }
         }
         try (RawClient client = RawClient.simple(address, "disk")) {
@@ -125,15 +125,15 @@ class MisuseTest {
         }
     }
 
-    /// A server that gives a handshake a second, which is too little for clients that are to
-    /// succeed on a busy machine.
+    /// Returns a server with a one-second handshake timeout. On a busy machine that is too short for clients that
+    /// must succeed.
     static NbdServer hasty() {
         return NbdServer.start(Exports.of(), ServerOptions.DEFAULT.withHandshakeDeadline(Duration.ofSeconds(1)));
     }
 
     @Test
     @Shows("size.default-maximum")
-    void a_payload_that_must_be_refused_is_read_and_refused() throws IOException {
+    void the_payload_of_a_rejected_request_is_consumed() throws IOException {
         try (RawClient client = RawClient.simple(address, "disk")) {
             client.write(7, SIZE - 10, new byte[11]);
             assertEquals(new RawClient.Simple(NbdProtocol.ENOSPC, 7), client.simpleReply());
@@ -155,7 +155,7 @@ class MisuseTest {
 
     @Test
     @Shows({"error.enospc", "error.einval", "size.range", "simple.data"})
-    void beyond_the_end_writes_find_no_space_and_reads_are_invalid() throws IOException {
+    void beyond_the_end_writes_get_enospc_and_reads_get_einval() throws IOException {
         try (RawClient client = RawClient.simple(address, "disk")) {
             assertError(client, NbdProtocol.CMD_READ, SIZE - 1, 2, NbdProtocol.EINVAL);
             assertError(client, NbdProtocol.CMD_READ, -1, 1, NbdProtocol.EINVAL);
@@ -182,7 +182,7 @@ class MisuseTest {
 
     @Test
     @Shows({"error.command", "error.flag", "status.unselected", "read.simple-error", "baseline.next"})
-    void flags_and_commands_that_are_not_known_are_invalid() throws IOException {
+    void unknown_flags_and_commands_are_invalid() throws IOException {
         try (RawClient client = RawClient.simple(address, "disk")) {
             client.send(RawClient.header(1 << 9, NbdProtocol.CMD_READ, 1, 0, 512));
             assertEquals(new RawClient.Simple(NbdProtocol.EINVAL, 1), client.simpleReply());
@@ -196,7 +196,7 @@ class MisuseTest {
 
     @Test
     @Shows({"structured.errors", "chunk.error", "structured.read"})
-    void a_client_that_understands_chunks_gets_errors_in_words() throws IOException {
+    void a_client_with_structured_replies_gets_error_messages() throws IOException {
         try (RawClient client = RawClient.structured(address, "disk")) {
             client.request(NbdProtocol.CMD_READ, 5, SIZE, 1);
             RawClient.Chunk chunk = client.chunk();
@@ -228,7 +228,7 @@ class MisuseTest {
     }
 
     @Test
-    void a_flood_of_reads_whose_replies_are_not_read_is_held_back() throws IOException {
+    void a_flood_of_reads_with_unread_replies_gets_backpressure() throws IOException {
         try (RawClient flood = RawClient.simple(address, "disk");
                 RawClient other = RawClient.simple(address, "disk")) {
             flood.socket.configureBlocking(false);
@@ -248,7 +248,7 @@ class MisuseTest {
     }
 
     @Test
-    void a_flood_of_small_reads_whose_replies_are_not_read_is_held_back() throws IOException {
+    void a_flood_of_small_reads_with_unread_replies_gets_backpressure() throws IOException {
         try (RawClient flood = RawClient.simple(address, "disk")) {
             flood.socket.configureBlocking(false);
             ByteBuffer requests = ByteBuffer.allocate(NbdProtocol.REQUEST_BYTES * 1000);
@@ -265,7 +265,7 @@ class MisuseTest {
     }
 
     @Test
-    void requests_that_hang_do_not_keep_others_from_their_answers() throws IOException {
+    void hanging_requests_do_not_block_other_requests() throws IOException {
         try (RawClient client = RawClient.simple(address, "held")) {
             client.request(NbdProtocol.CMD_READ, 1, HeldDevice.HELD_FROM, 512);
             await().until(() -> held.held.get() == 1);
@@ -279,7 +279,7 @@ class MisuseTest {
 
     @Test
     @Shows("export-name.unwilling")
-    void an_export_name_that_is_not_there_hangs_up() throws IOException {
+    void an_unknown_export_name_closes_the_connection() throws IOException {
         try (RawClient client = RawClient.connect(address).flags(3)) {
             assertThrows(EOFException.class, () -> client.ask(new Option.ExportName("nope")));
         }

@@ -24,7 +24,7 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Starting, listening, fencing and closing.
+/// Tests the server's life cycle: starting, listening, fencing and closing.
 class NbdServerTest {
     private static final Address LOOPBACK = new Address.Tcp("127.0.0.1", 0);
 
@@ -53,7 +53,7 @@ class NbdServerTest {
     }
 
     @Test
-    void an_address_in_use_is_refused_in_one_sentence() throws IOException {
+    void an_address_in_use_is_reported_in_one_sentence() throws IOException {
         try (NbdServer server = NbdServer.start(Exports.of(disk))) {
             Address bound = server.listen(LOOPBACK);
             IOException e = assertThrows(IOException.class, () -> server.listen(bound));
@@ -80,7 +80,7 @@ class NbdServerTest {
 
     @Test
     @Shows("shutdown.in-flight")
-    void closing_answers_what_is_in_flight_first() throws Exception {
+    void closing_first_answers_the_requests_in_flight() throws Exception {
         NbdServer server = NbdServer.start(Exports.of(disk));
         try (RawClient client = RawClient.simple(server.listen(LOOPBACK), "disk")) {
             client.write(1, HeldDevice.HELD_FROM, new byte[512]);
@@ -95,7 +95,7 @@ class NbdServerTest {
 
     @Test
     @Shows("shutdown.options")
-    void options_that_come_while_the_server_closes_are_refused_as_such() throws Exception {
+    void options_received_during_shutdown_get_a_shutdown_error() throws Exception {
         NbdServer server = NbdServer.start(Exports.of(disk));
         try (RawClient client = RawClient.connect(server.listen(LOOPBACK)).flags(3)) {
             client.ask(new Option.ListExports());
@@ -114,7 +114,7 @@ class NbdServerTest {
     }
 
     @Test
-    void fencing_an_export_waits_for_its_requests_and_leaves_the_others_alone() throws Exception {
+    void fencing_an_export_waits_for_its_requests_and_does_not_affect_other_exports() throws Exception {
         Export other = new Export("other", new Gate(new HeldDevice(1 << 20)));
         try (NbdServer server = NbdServer.start(Exports.of(disk, other))) {
             Address address = server.listen(LOOPBACK);
@@ -139,7 +139,7 @@ class NbdServerTest {
     }
 
     @Test
-    void clients_beyond_the_limit_wait_until_one_leaves() throws Exception {
+    void clients_beyond_the_limit_wait_until_one_disconnects() throws Exception {
         try (NbdServer server = NbdServer.start(Exports.of(disk), ServerOptions.DEFAULT.withMaxConnections(1))) {
             Address address = server.listen(LOOPBACK);
             RawClient first = RawClient.simple(address, "disk");
@@ -164,7 +164,7 @@ class NbdServerTest {
     }
 
     @Test
-    void the_last_client_can_be_waited_for() throws Exception {
+    void the_disconnect_of_the_last_client_can_be_awaited() throws Exception {
         try (NbdServer server = NbdServer.start(Exports.of(disk))) {
             Address address = server.listen(LOOPBACK);
             Thread waiting = Thread.ofVirtual().start(() -> {
@@ -194,7 +194,7 @@ class NbdServerTest {
 
     @Test
     @Shows("nodelay")
-    void what_is_accepted_over_tcp_holds_small_messages_not_back() {
+    void accepted_tcp_connections_use_nodelay() {
         Transport transport = new Transport(ServerOptions.DEFAULT);
         try {
             assertEquals(

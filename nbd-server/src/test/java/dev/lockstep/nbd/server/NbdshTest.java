@@ -20,11 +20,11 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Other people's client library, told to send what a client should not: libnbd through its shell.
+/// Tests the server with libnbd's shell, nbdsh, including requests that a client should not send.
 @NeedsPeers
 class NbdshTest {
-    /// What every script begins with: `fails(errno, call, arguments...)` demands that error, and
-    /// that the connection is there afterwards.
+    /// The prelude of every script. `fails(errno, call, arguments...)` asserts that the call fails with that error
+    /// and that the connection survives.
     private static final String PRELUDE = """
         import errno, os, sys
         uri = os.environ['URI']
@@ -92,7 +92,7 @@ class NbdshTest {
 
     @Test
     @Shows({"error.einval", "error.enospc", "size.range", "cmd.fua-everywhere"})
-    void what_lies_beyond_the_end_is_refused_and_the_session_goes_on() throws Exception {
+    void requests_beyond_the_end_are_rejected_and_the_session_continues() throws Exception {
         nbdsh("""
             for structured in (True, False):
                 h = connect(structured=structured)
@@ -110,7 +110,7 @@ class NbdshTest {
 
     @Test
     @Shows({"error.flag", "cmd.fua-everywhere", "read.df"})
-    void flags_where_they_do_not_belong_are_refused_and_fua_is_borne() throws Exception {
+    void misplaced_flags_are_rejected_and_fua_is_tolerated() throws Exception {
         nbdsh("""
             h = connect()
             F = nbd.CMD_FLAG_FUA
@@ -129,7 +129,7 @@ class NbdshTest {
 
     @Test
     @Shows({"read.zero", "write.zero", "trim.zero", "zeroes.zero", "status.zero"})
-    void requests_about_nothing_end_no_session() throws Exception {
+    void zero_length_requests_do_not_end_the_session() throws Exception {
         nbdsh("""
             for structured in (True, False):
                 h = connect(structured=structured)
@@ -180,7 +180,7 @@ class NbdshTest {
 
     @Test
     @Shows({"status.consecutive", "cmd.req-one", "status.per-context", "allocation.flags"})
-    void block_status_tells_the_extents() throws Exception {
+    void block_status_reports_the_extents() throws Exception {
         nbdsh("""
             h = connect()
             h.pwrite(b'x' * 65536, 131072)
@@ -213,7 +213,7 @@ class NbdshTest {
 
     @Test
     @Shows({"list-context.all", "soft.server-goes-on", "abort.ack"})
-    void options_are_haggled_over_one_by_one() throws Exception {
+    void options_are_negotiated_one_by_one() throws Exception {
         nbdsh("""
             h = nbd.NBD()
             h.set_opt_mode(True)
@@ -242,7 +242,7 @@ class NbdshTest {
     }
 
     @Test
-    void a_server_that_does_without_is_used_as_an_old_one() throws Exception {
+    void a_server_with_disabled_features_is_used_like_an_old_server() throws Exception {
         server.close();
         server = NbdServer.start(
                 Exports.of(disk),
@@ -261,7 +261,7 @@ class NbdshTest {
     }
 
     @Test
-    void injected_faults_are_what_a_client_library_reports() throws Exception {
+    void the_client_library_reports_injected_faults() throws Exception {
         server.inject(ServerFault.parse("read@4k+4k,times=1,error=ENOMEM"));
         server.inject(ServerFault.parse("write,times=1,drop"));
         nbdsh("""
@@ -279,7 +279,7 @@ class NbdshTest {
 
     @Test
     @Shows("flags.multi-conn")
-    void what_one_connection_wrote_and_flushed_another_reads() throws Exception {
+    void flushed_writes_are_visible_on_another_connection() throws Exception {
         nbdsh("""
             a = connect(); b = connect()
             assert a.can_multi_conn()
@@ -288,8 +288,7 @@ class NbdshTest {
             """);
     }
 
-    /// Runs what `nbdsh` runs, with Debian's Python: another one that comes first in the path does
-    /// not have the module.
+    /// Runs the `nbdsh` module with Debian's Python, because another Python earlier in the path lacks the module.
     private void nbdsh(String script) throws IOException, InterruptedException {
         Path file = Files.writeString(folder.resolve("script.py"), PRELUDE + script);
         ProcessBuilder builder =

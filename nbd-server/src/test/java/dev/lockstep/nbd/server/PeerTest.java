@@ -25,7 +25,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Other people's clients on our server. Each test runs over a Unix socket and over TCP.
+/// Tests the server with third-party clients. Each test runs over a Unix socket and over TCP.
 @NeedsPeers
 class PeerTest {
     private static final int SIZE = 32 << 20;
@@ -185,7 +185,7 @@ class PeerTest {
     }
 
     @Test
-    void a_peer_that_asks_for_an_export_that_is_not_there_is_told_so() throws Exception {
+    void a_client_that_requests_an_unknown_export_gets_an_error() throws Exception {
         Process process = new ProcessBuilder("qemu-img", "info", uris.getFirst().replace("/disk?", "/nope?"))
                 .redirectErrorStream(true)
                 .start();

@@ -13,7 +13,7 @@ import java.util.Random;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// A program that embeds the server need not know which flags Lockstep gives its own JVM.
+/// Tests that an embedded server runs without the JVM flags that Lockstep's launcher sets.
 class PlainJvmTest {
     private static final int MIB = 1 << 20;
 

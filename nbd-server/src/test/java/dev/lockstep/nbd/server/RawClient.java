@@ -17,14 +17,14 @@ import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// A client that sends exactly what a test says, right or wrong, and reads exactly what comes.
+/// A low-level NBD client that sends exactly the bytes a test specifies, valid or not, and returns raw replies.
 final class RawClient implements AutoCloseable {
     final SocketChannel socket;
 
-    /// The socket, or what encrypts on its way there.
+    /// The socket, or the TLS channel that wraps it.
     private ByteChannel channel;
 
-    /// What the greeting offered.
+    /// The flags from the server's greeting.
     int handshakeFlags;
 
     private RawClient(SocketChannel socket) {
@@ -184,7 +184,7 @@ final class RawClient implements AutoCloseable {
 
     /// A chunk of an extended reply.
     ///
-    /// @param origin where the request began
+    /// @param origin the offset of the request
     record ExtendedChunk(int flags, int type, long cookie, long origin, ByteBuffer payload) {
         boolean isLast() {
             return (flags & NbdProtocol.REPLY_FLAG_DONE) != 0;
@@ -222,7 +222,7 @@ final class RawClient implements AutoCloseable {
         return buffer.flip();
     }
 
-    /// Whether the server hangs up without another byte.
+    /// Returns whether the server closes the connection without sending another byte.
     boolean isHungUp() throws IOException {
         try {
             return channel.read(ByteBuffer.allocate(1)) < 0;

@@ -26,7 +26,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Exports that change their size, at a client's request or by themselves.
+/// Tests exports that are resized, either by a client's request or by a change of the underlying file.
 class ResizeTest {
     private static final long SIZE = 1 << 20;
 
@@ -62,7 +62,7 @@ class ResizeTest {
 
     @Test
     @Shows("resize.larger")
-    void a_client_makes_the_export_larger_and_uses_what_it_gained() throws IOException {
+    void a_client_grows_the_export_and_uses_the_new_space() throws IOException {
         try (RawClient client = RawClient.simple(address, "disk")) {
             assertEquals(NbdProtocol.ENOSPC, write(client, SIZE));
             assertEquals(0, resize(client, 2 * SIZE));
@@ -75,7 +75,7 @@ class ResizeTest {
 
     @Test
     @Shows("resize.smaller")
-    void a_client_makes_the_export_smaller_and_finds_no_space_beyond() throws IOException {
+    void a_client_shrinks_the_export_and_gets_enospc_beyond_the_new_end() throws IOException {
         try (RawClient client = RawClient.simple(address, "disk")) {
             assertEquals(0, resize(client, SIZE / 2));
             assertEquals(NbdProtocol.ENOSPC, write(client, SIZE / 2));
@@ -89,7 +89,7 @@ class ResizeTest {
     }
 
     @Test
-    void another_connection_keeps_the_size_that_it_was_told() throws IOException {
+    void another_connection_keeps_its_negotiated_size() throws IOException {
         try (RawClient client = RawClient.simple(address, "disk");
                 RawClient other = RawClient.simple(address, "disk")) {
             assertEquals(0, resize(client, 2 * SIZE));
@@ -100,7 +100,7 @@ class ResizeTest {
         }
     }
 
-    /// What was there once has no space, whatever is asked of it.
+    /// Asserts that requests to the truncated range fail with ENOSPC.
     private static void assertNothingBeyond(RawClient client) throws IOException {
         for (int type : List.of(
                 NbdProtocol.CMD_READ, NbdProtocol.CMD_TRIM, NbdProtocol.CMD_CACHE, NbdProtocol.CMD_WRITE_ZEROES)) {
@@ -113,7 +113,7 @@ class ResizeTest {
 
     @Test
     @Shows("resize.offered")
-    void resizing_is_offered_and_allowed_only_where_the_export_says_so() throws IOException {
+    void resizing_is_advertised_and_allowed_only_if_the_export_enables_it() throws IOException {
         for (String name : List.of("fixed", "frozen")) {
             assertEquals(0, flags(name) & NbdProtocol.FLAG_SEND_RESIZE, name);
             try (RawClient client = RawClient.simple(address, name)) {
@@ -125,7 +125,7 @@ class ResizeTest {
 
     @Test
     @Shows("resize.errors")
-    void a_size_that_cannot_be_is_refused_and_the_size_stays() throws IOException {
+    void an_invalid_size_is_rejected_and_the_size_is_unchanged() throws IOException {
         try (RawClient client = RawClient.simple(address, "disk")) {
             assertEquals(NbdProtocol.EINVAL, resize(client, SIZE + 1));
             assertEquals(NbdProtocol.EINVAL, resize(client, -512));

@@ -9,8 +9,8 @@ import dev.lockstep.nbd.Exports;
 import java.nio.file.Path;
 import java.time.Duration;
 
-/// The smallest program around the server: `ServeFile FILE ADDRESS [LOOPS [SPIN_MICROS]]`, for
-/// measuring the server alone. It serves until it is killed.
+/// A minimal program for benchmarking the server alone: `ServeFile FILE ADDRESS [LOOPS [SPIN_MICROS]]`. It serves
+/// until it is killed.
 final class ServeFile {
     private ServeFile() {}
 

@@ -22,7 +22,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 
-/// What a server does wrong when it is told to.
+/// Tests fault injection in the server.
 class ServerFaultTest {
     private static final long SIZE = 1 << 20;
 
@@ -58,7 +58,7 @@ class ServerFaultTest {
     }
 
     @Test
-    void an_error_can_come_after_the_deed_as_when_an_answer_is_lost() throws IOException {
+    void an_error_can_be_injected_after_the_request_is_executed() throws IOException {
         inject("write,error=EIO,late");
         try (RawClient client = RawClient.simple(address, "disk")) {
             client.write(1, 0, new byte[] {7});
@@ -68,7 +68,7 @@ class ServerFaultTest {
     }
 
     @Test
-    void an_error_says_in_words_that_it_was_made_up() throws IOException {
+    void an_injected_error_is_identified_in_its_message() throws IOException {
         inject("any,error=ESHUTDOWN");
         try (RawClient client = RawClient.structured(address, "disk")) {
             for (int type : List.of(
@@ -88,7 +88,7 @@ class ServerFaultTest {
     }
 
     @Test
-    void a_drop_hangs_up_instead_of_answering_and_the_next_connection_is_well() throws IOException {
+    void a_drop_disconnects_without_a_reply_and_the_next_connection_works() throws IOException {
         inject("read,times=1,drop");
         try (RawClient client = RawClient.simple(address, "disk")) {
             client.request(NbdProtocol.CMD_READ, 1, 0, 512);
@@ -100,7 +100,7 @@ class ServerFaultTest {
     }
 
     @Test
-    void a_reply_that_is_cut_arrives_in_part() throws IOException {
+    void a_truncated_reply_arrives_in_part() throws IOException {
         for (int length : List.of(512, 100_000)) {
             inject("read,times=1,cut=20");
             try (RawClient client = RawClient.simple(address, "disk")) {
@@ -115,7 +115,7 @@ class ServerFaultTest {
     }
 
     @Test
-    void one_byte_of_a_reply_is_corrupted_and_the_next_reply_is_well() throws IOException {
+    void one_byte_of_a_reply_is_corrupted_and_the_next_reply_is_intact() throws IOException {
         for (int length : List.of(512, 100_000)) {
             inject("read,times=1,corrupt=16");
             inject("flush,times=1,corrupt=15");
@@ -133,7 +133,7 @@ class ServerFaultTest {
     }
 
     @Test
-    void a_delayed_request_lets_others_pass_and_goes_on_when_the_fault_is_removed() throws IOException {
+    void a_delayed_request_is_overtaken_and_resumes_when_the_fault_is_removed() throws IOException {
         InjectedFault fault = inject("write,delay=10000s");
         try (RawClient client = RawClient.simple(address, "disk")) {
             client.write(1, 0, new byte[] {1});
@@ -158,7 +158,7 @@ class ServerFaultTest {
     }
 
     @Test
-    void chance_picks_the_same_requests_for_the_same_seed() throws IOException {
+    void random_faults_hit_the_same_requests_for_the_same_seed() throws IOException {
         String first = failures("read,p=0.5,seed=7,error=EIO");
         assertEquals(first, failures("read,p=0.5,seed=7,error=EIO"));
         assertFalse(first.equals(failures("read,p=0.5,seed=8,error=EIO")), first);
@@ -197,7 +197,7 @@ class ServerFaultTest {
                 "read,sometimes,drop | 'sometimes' is not one of nth",
                 "`` | it must begin with"
             })
-    void what_is_no_fault_is_refused_with_a_sentence(String text, String words) {
+    void an_invalid_fault_is_rejected_with_an_explanation(String text, String words) {
         var e = assertThrows(IllegalArgumentException.class, () -> ServerFault.parse(text));
         String message = String.valueOf(e.getMessage());
         assertTrue(message.startsWith("the fault '" + text + "': "), message);

@@ -18,8 +18,8 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 
-/// A client that says anything at any point: the server answers or hangs up, logs no trouble of its
-/// own, and holds nothing afterwards.
+/// Fuzz target that sends arbitrary client input to the server. The server must reply or disconnect, log no
+/// internal error, and leak no resources.
 final class ServerFuzz {
     private static final int SIZE = 1 << 20;
     private static final ByteArrayOutputStream LOG = new ByteArrayOutputStream();
@@ -39,7 +39,7 @@ final class ServerFuzz {
         }
     }
 
-    /// What Jazzer calls.
+    /// Jazzer's entry point.
     public static void fuzzerTestOneInput(FuzzedDataProvider data) {
         try (RawClient client = connect(data.consumeInt(0, 4))) {
             while (data.remainingBytes() > 0) {
@@ -48,10 +48,10 @@ final class ServerFuzz {
             client.socket.shutdownOutput();
             ByteBuffer replies = ByteBuffer.allocate(64 << 10);
             while (client.socket.read(replies.clear()) >= 0) {
-                // Whatever it is.
+                // The content does not matter.
             }
         } catch (IOException _) {
-            // It hung up.
+            // The server disconnected.
         }
         await().pollDelay(Duration.ZERO)
                 .pollInterval(Duration.ofMillis(1))

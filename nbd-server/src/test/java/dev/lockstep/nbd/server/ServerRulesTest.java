@@ -39,7 +39,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The protocol's demands on a server in transmission that no other test shows.
+/// Tests the protocol requirements for a server's transmission phase that other tests do not cover.
 class ServerRulesTest {
     private static final long SIZE = 1 << 20;
 
@@ -65,7 +65,7 @@ class ServerRulesTest {
 
     @Test
     @Shows("cookie.echo")
-    void cookies_come_back_whatever_their_bits() throws IOException {
+    void any_cookie_value_is_echoed() throws IOException {
         Random random = new Random(2);
         try (RawClient client = RawClient.structured(address, "disk")) {
             for (long cookie : new long[] {0, -1, Long.MIN_VALUE, random.nextLong()}) {
@@ -79,7 +79,7 @@ class ServerRulesTest {
 
     @Test
     @Shows("flush.covers")
-    void what_was_answered_before_a_flush_survives_a_crash() throws Exception {
+    void writes_acknowledged_before_a_flush_survive_a_crash() throws Exception {
         try (RawClient client = RawClient.simple(address, "volatile")) {
             client.write(1, 0, new byte[] {1}).simpleReply();
             client.write(2, 4096, new byte[] {2}).simpleReply();
@@ -93,7 +93,7 @@ class ServerRulesTest {
 
     @Test
     @Shows("fua.durable")
-    void what_was_answered_with_fua_survives_a_crash() throws Exception {
+    void writes_acknowledged_with_fua_survive_a_crash() throws Exception {
         int fua = NbdProtocol.CMD_FLAG_FUA;
         try (RawClient client = RawClient.simple(address, "volatile")) {
             client.write(1, 512, new byte[] {9}).simpleReply();
@@ -109,7 +109,7 @@ class ServerRulesTest {
 
     @Test
     @Shows({"structured.read", "structured.errors", "simple.default", "structured.unasked"})
-    void reads_come_in_chunks_if_and_only_if_that_was_agreed_errors_too() throws IOException {
+    void reads_and_their_errors_use_chunks_if_and_only_if_negotiated() throws IOException {
         try (RawClient plain = RawClient.simple(address, "disk");
                 RawClient structured = RawClient.structured(address, "disk")) {
             plain.request(NbdProtocol.CMD_READ, 1, 0, 8);
@@ -126,7 +126,7 @@ class ServerRulesTest {
 
     @Test
     @Shows({"write.error", "read.simple-error"})
-    void a_device_that_fails_is_an_error_without_data_and_the_session_goes_on() throws IOException {
+    void a_device_failure_returns_an_error_without_data_and_the_session_continues() throws IOException {
         broken.add(Fault.error(Kind.IO).times(2));
         try (RawClient client = RawClient.simple(address, "broken")) {
             client.write(1, 0, new byte[8]);
@@ -137,10 +137,10 @@ class ServerRulesTest {
         }
     }
 
-    /// The host limits the length of a file, which is what a full quota is like.
+    /// The host limits the file size, which behaves like an exhausted quota.
     @Test
     @Shows("error.growth")
-    void a_file_that_may_not_grow_has_no_space_left(@TempDir Path folder) throws Exception {
+    void a_file_that_cannot_grow_returns_enospc(@TempDir Path folder) throws Exception {
         long limit = 1L << 30;
         Path disk = folder.resolve("disk");
         try (RandomAccessFile sparse = new RandomAccessFile(disk.toFile(), "rw")) {
@@ -167,7 +167,7 @@ class ServerRulesTest {
 
     @Test
     @Shows({"read.cover", "chunk.bounds", "structured.done-last"})
-    void content_covers_each_byte_of_a_read_once_and_the_last_chunk_says_so() throws Exception {
+    void chunks_cover_each_byte_of_a_read_once_and_the_last_is_flagged() throws Exception {
         long seed = Seeds.get();
         System.out.println("seed " + seed);
         Random random = new Random(seed);
@@ -229,7 +229,7 @@ class ServerRulesTest {
 
     @Test
     @Shows({"trim.zero", "zeroes.zero", "status.zero", "read.zero", "write.zero"})
-    void requests_about_nothing_end_no_session() throws IOException {
+    void zero_length_requests_do_not_end_the_session() throws IOException {
         try (RawClient client = RawClient.structured(address, "disk")) {
             for (int type : List.of(
                     NbdProtocol.CMD_TRIM, NbdProtocol.CMD_WRITE_ZEROES, NbdProtocol.CMD_WRITE, NbdProtocol.CMD_CACHE)) {
@@ -290,7 +290,7 @@ class ServerRulesTest {
 
     @Test
     @Shows({"zeroes.unoffered", "flags.honest", "error.flag", "error.command", "cache.flags"})
-    void what_was_not_offered_is_invalid() throws IOException {
+    void features_that_were_not_advertised_are_invalid() throws IOException {
         Set<Degradation> all = new HashSet<>(List.of(Degradation.values()));
         all.removeAll(List.of(Degradation.NO_FIXED_NEWSTYLE, Degradation.NO_NO_ZEROES, Degradation.NO_GO));
         try (NbdServer bare = NbdServer.start(
@@ -317,7 +317,7 @@ class ServerRulesTest {
 
     @Test
     @Shows({"chunk.status-sum", "chunk.status-many", "status.consecutive", "status.merged"})
-    void extents_follow_each_other_differ_and_none_begins_beyond_the_request() throws Exception {
+    void extents_are_contiguous_distinct_and_start_within_the_request() throws Exception {
         try (NbdServer large = NbdServer.start(Exports.of(new Export("large", new Gate(checkered(1 << 28)))));
                 RawClient client = RawClient.structured(large.listen(new Address.Tcp("127.0.0.1", 0)), "large")) {
             client.request(NbdProtocol.CMD_BLOCK_STATUS, 1, 0, 1 << 28);
@@ -341,7 +341,7 @@ class ServerRulesTest {
 
     @Test
     @Shows({"status.beyond", "status.unselected"})
-    void a_question_beyond_the_end_or_without_a_context_is_invalid() throws IOException {
+    void block_status_beyond_the_end_or_without_a_context_is_invalid() throws IOException {
         try (RawClient client = RawClient.structured(address, "disk")) {
             client.request(NbdProtocol.CMD_BLOCK_STATUS, 1, SIZE - 512, 1024);
             Chunk chunk = client.chunk();

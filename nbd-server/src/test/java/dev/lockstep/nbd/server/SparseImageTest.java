@@ -25,7 +25,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Block status and hole chunks of fragmented disks.
+/// Tests block status and hole chunks on fragmented disks.
 class SparseImageTest {
     private static final int STRIDE = 128 << 10;
     private static final int SIZE = 100 * STRIDE;

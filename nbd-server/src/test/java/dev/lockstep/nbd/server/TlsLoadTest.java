@@ -23,11 +23,11 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// What many clients that speak TLS, or one that asks for much, do to a server.
+/// Tests the server under load from many TLS clients, or from one that floods it.
 class TlsLoadTest extends TlsServing {
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
-    void hundreds_of_half_open_handshakes_keep_nobody_out_and_end_at_the_deadline(boolean withKeys) throws IOException {
+    void hundreds_of_half_open_handshakes_block_no_client_and_time_out(boolean withKeys) throws IOException {
         serve(withKeys, Duration.ofSeconds(5));
         List<RawClient> halfOpen = new ArrayList<>();
         try (RawClient before = encrypted(withKeys)) {
@@ -48,7 +48,7 @@ class TlsLoadTest extends TlsServing {
 
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
-    void a_flood_of_reads_whose_replies_are_not_read_is_held_back_behind_tls(boolean withKeys) throws IOException {
+    void a_flood_of_tls_reads_with_unread_replies_gets_backpressure(boolean withKeys) throws IOException {
         serve(withKeys, LONG);
         for (int length : List.of(4096, 1 << 20)) {
             try (RawClient flood = encrypted(withKeys);
@@ -80,10 +80,10 @@ class TlsLoadTest extends TlsServing {
         }
     }
 
-    /// The costly part of a handshake is not done on the event loop.
+    /// The expensive part of a handshake runs off the event loop.
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
-    void two_hundred_handshakes_at_once_keep_nobody_waiting(boolean withKeys) throws Exception {
+    void two_hundred_concurrent_handshakes_do_not_delay_other_clients(boolean withKeys) throws Exception {
         serve(withKeys, LONG);
         try (RawClient other = encrypted(withKeys)) {
             other.ask(new Option.Go("disk", List.of()));
@@ -117,9 +117,9 @@ class TlsLoadTest extends TlsServing {
         }
     }
 
-    /// Each change of keys asks for one in return, so who reads none makes the server keep them.
+    /// Each key update requests one in return, so the server has to queue them if the client does not read.
     @Test
-    void a_flood_of_changed_keys_whose_answers_are_not_read_ends_the_connection() throws Exception {
+    void a_flood_of_key_updates_with_unread_replies_ends_the_connection() throws Exception {
         serve(false, LONG);
         address = server.listen(new Address.Unix(pki.resolve("flood.sock")));
         try (RawClient flood = consented()) {

@@ -34,7 +34,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// What a server that speaks TLS does with clients that are wrong, hostile or gone.
+/// Tests a TLS server's handling of faulty, hostile and disconnected clients.
 class TlsMisuseTest extends TlsServing {
     private static final int TLS_ALERT = 21;
     private static final int TLS_HANDSHAKE = 22;
@@ -58,7 +58,7 @@ class TlsMisuseTest extends TlsServing {
 
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
-    void options_sent_along_with_starttls_are_not_believed_after_it(boolean withKeys) throws IOException {
+    void plaintext_options_pipelined_with_starttls_are_not_processed_after_it(boolean withKeys) throws IOException {
         serve(withKeys, LONG);
         for (Option injected :
                 List.of(new Option.StructuredReply(), new Option.Go("disk", List.of()), new Option.StartTls())) {
@@ -72,7 +72,7 @@ class TlsMisuseTest extends TlsServing {
 
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
-    void half_an_option_sent_along_with_starttls_is_not_completed_by_what_comes_encrypted(boolean withKeys)
+    void a_partial_option_pipelined_with_starttls_is_not_completed_by_encrypted_data(boolean withKeys)
             throws IOException {
         serve(withKeys, LONG);
         ByteBuffer half = OptionCodec.encode(new Option.Go("disk", List.of()));
@@ -86,8 +86,7 @@ class TlsMisuseTest extends TlsServing {
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
     @Shows("disc.tls")
-    void a_client_that_says_goodbye_is_told_that_tls_ends_before_the_connection_does(boolean withKeys)
-            throws IOException {
+    void a_disconnecting_client_gets_close_notify_before_the_connection_ends(boolean withKeys) throws IOException {
         serve(withKeys, LONG);
         ByteBuffer disconnect = RawClient.header(0, NbdProtocol.CMD_DISC, 1, 0, 0);
         try (RawClient client = consented()) {
@@ -104,7 +103,7 @@ class TlsMisuseTest extends TlsServing {
 
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
-    void a_second_starttls_is_refused_and_the_session_goes_on(boolean withKeys) throws IOException {
+    void a_second_starttls_is_rejected_and_the_session_continues(boolean withKeys) throws IOException {
         serve(withKeys, LONG);
         try (RawClient client = encrypted(withKeys)) {
             OptionReply.Refusal refusal = assertInstanceOf(
@@ -159,19 +158,19 @@ class TlsMisuseTest extends TlsServing {
         }
     }
 
-    /// Reads what the server still says, which in TLS may be an alert, until it hangs up.
+    /// Reads the server's remaining output, such as a TLS alert, until the server disconnects.
     private static void drain(RawClient client) {
         try {
             while (client.socket.read(ByteBuffer.allocate(4096)) >= 0) {
-                // goes on
+                // Keep reading.
             }
         } catch (IOException _) {
-            // reset: that is an end too
+            // A reset also ends the connection.
         }
     }
 
     @Test
-    void a_request_in_the_clear_where_tls_is_agreed_on_gets_nothing() throws IOException {
+    void a_plaintext_request_after_starttls_gets_no_reply() throws IOException {
         serve(false, LONG);
         try (RawClient client = consented()) {
             client.request(NbdProtocol.CMD_READ, 1, 0, 4096);
@@ -184,7 +183,7 @@ class TlsMisuseTest extends TlsServing {
     }
 
     @Test
-    void options_in_the_clear_are_told_that_tls_is_required() throws IOException {
+    void plaintext_options_get_a_tls_required_error() throws IOException {
         serve(false, LONG);
         try (RawClient client = RawClient.connect(address).flags(3)) {
             for (Option option : List.of(new Option.Go("disk", List.of()), new Option.ListExports())) {
@@ -208,7 +207,7 @@ class TlsMisuseTest extends TlsServing {
                 client.send(record(type, content, content.length));
                 drain(client);
             } catch (IOException _) {
-                // hung up on while still sending
+                // The server disconnected while the client was still sending.
             }
         }
         try (RawClient client = encrypted(withKeys)) {
@@ -216,7 +215,7 @@ class TlsMisuseTest extends TlsServing {
             client.socket.write(record(TLS_DATA, content, content.length));
             drain(client);
         } catch (IOException _) {
-            // hung up on while still sending
+            // The server disconnected while the client was still sending.
         }
         await().until(() -> server.connections().isEmpty());
         assertServes(withKeys);
@@ -238,7 +237,7 @@ class TlsMisuseTest extends TlsServing {
 
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
-    void a_client_that_goes_without_a_close_notify_has_its_requests_done(boolean withKeys) throws IOException {
+    void requests_are_completed_if_a_client_disconnects_without_close_notify(boolean withKeys) throws IOException {
         serve(withKeys, LONG);
         byte[] ones = new byte[4096];
         Arrays.fill(ones, (byte) 1);
@@ -254,7 +253,7 @@ class TlsMisuseTest extends TlsServing {
         assertEquals(ByteBuffer.wrap(ones), found.flip());
     }
 
-    /// A client of the JDK's, which can do what ours cannot: begin anew and change keys.
+    /// Returns a JDK TLS client, which unlike Lockstep's can renegotiate and update keys.
     private SSLSocket jdkClient(RawClient consented, String protocol) throws Exception {
         SSLContext context = SSLContext.getInstance("TLS");
         context.init(null, new TrustManager[] {new Trusting()}, null);
@@ -314,7 +313,7 @@ class TlsMisuseTest extends TlsServing {
         }
     }
 
-    /// TLS 1.1, by a client that knows no later one.
+    /// The client supports nothing later than TLS 1.1.
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
     @Shows("tls.old")

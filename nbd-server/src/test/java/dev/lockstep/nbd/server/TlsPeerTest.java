@@ -31,7 +31,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Other people's clients, which use GnuTLS, on our server.
+/// Tests the TLS server with third-party clients, which use GnuTLS.
 @NeedsPeers
 class TlsPeerTest {
     private static final int SIZE = 8 << 20;
@@ -165,7 +165,7 @@ class TlsPeerTest {
     }
 
     @Test
-    void a_client_without_a_certificate_or_with_a_strangers_is_refused() throws Exception {
+    void a_client_with_no_certificate_or_an_untrusted_one_is_rejected() throws Exception {
         serve(ServerTls.required(x509(true)), disk);
         Path stranger = Authority.in(pki.resolve("other")).client(folder.resolve("stranger"), "x");
         Path bare = Files.createDirectory(folder.resolve("bare"));
@@ -193,7 +193,7 @@ class TlsPeerTest {
     }
 
     @Test
-    void only_whom_the_rules_name_comes_in() throws Exception {
+    void only_clients_that_the_rules_allow_are_accepted() throws Exception {
         serve(ServerTls.required(x509(true)).withAuthorization(TlsAuthorization.only("CN=client")), disk);
         String uri = x509Uri();
         run(0, "nbdinfo", uri);
@@ -206,14 +206,14 @@ class TlsPeerTest {
     }
 
     @Test
-    void a_plain_client_is_told_that_the_server_insists_on_tls() throws Exception {
+    void a_plain_client_gets_a_tls_required_error() throws Exception {
         serve(ServerTls.required(x509(false)), disk);
         String output = assertRefused(socketUri("nbd+unix://", ""));
         assertTrue(output.contains("TLS"), output);
     }
 
     @Test
-    void an_export_for_tls_alone_is_hidden_from_plain_clients() throws Exception {
+    void a_tls_only_export_is_hidden_from_plain_clients() throws Exception {
         serve(ServerTls.allowed(x509(true)), disk.withTlsOnly(), new Export("open", new Gate(new MemoryDevice(4096))));
         String tls = x509Uri();
         String plain = tls.replace("nbds+unix", "nbd+unix").replaceAll("&tls.*", "");

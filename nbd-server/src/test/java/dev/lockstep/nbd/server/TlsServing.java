@@ -28,14 +28,14 @@ import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.ResourceLock;
 
-/// A server that speaks TLS, with certificates or with keys, and clients of it. The classes that
-/// extend it share its fields, so they take turns.
+/// Base class that provides a TLS server, with certificates or pre-shared keys, and its clients. Subclasses share
+/// its fields, so they run one at a time.
 @ResourceLock("TlsServing")
 @NeedsPeers
 abstract class TlsServing {
     static final int SIZE = 4 << 20;
 
-    /// For clients that do nothing wrong, on a machine with other things to do.
+    /// A timeout long enough for well-behaved clients on a busy machine.
     static final Duration LONG = Duration.ofSeconds(60);
 
     @TempDir
@@ -86,7 +86,7 @@ abstract class TlsServing {
         return RawClient.encrypted(address, credentials(withKeys, Endpoint.CLIENT));
     }
 
-    /// A client that has the server's consent and could begin with TLS now.
+    /// Returns a client whose STARTTLS has been acknowledged but which has not started the TLS handshake.
     RawClient consented() throws IOException {
         RawClient client = RawClient.connect(address).flags(3);
         assertInstanceOf(

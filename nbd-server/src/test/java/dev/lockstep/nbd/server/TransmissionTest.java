@@ -32,7 +32,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// What a server answers to clients that are right.
+/// Tests the server's replies to valid requests in the transmission phase.
 class TransmissionTest {
     private static final int SIZE = 4 << 20;
 
@@ -41,7 +41,7 @@ class TransmissionTest {
 
     private final MemoryDevice memory = new MemoryDevice("disk", SIZE);
 
-    /// The same size without a fast path, so that every request takes the slow one.
+    /// A device of the same size without a fast path, so that every request takes the slow path.
     private final HeldDevice held = new HeldDevice(SIZE);
 
     private final NbdServer server =
@@ -65,7 +65,7 @@ class TransmissionTest {
 
     @Test
     @Shows({"write.first", "size.default-minimum"})
-    void what_was_written_in_any_size_and_way_reads_back() throws Exception {
+    void writes_of_any_size_and_kind_read_back() throws Exception {
         long seed = Seeds.get();
         System.out.println("seed " + seed);
         for (String export : List.of("disk", "held")) {
@@ -98,7 +98,7 @@ class TransmissionTest {
 
     @Test
     @Shows("cookie.echo")
-    void many_requests_in_one_piece_are_all_answered() throws IOException {
+    void many_requests_sent_together_are_all_answered() throws IOException {
         for (String export : List.of("disk", "held")) {
             try (RawClient client = RawClient.simple(address, export)) {
                 int count = 500;
@@ -183,7 +183,7 @@ class TransmissionTest {
 
     @Test
     @Shows("chunk.error-offset")
-    void an_error_tells_up_to_where_the_request_was_done() throws IOException {
+    void an_error_reports_the_offset_of_the_failure() throws IOException {
         int damaged = 1 << 20;
         Gate gate = new Gate(new DamagedDevice(SIZE, damaged));
         try (NbdServer broken = NbdServer.start(Exports.of(new Export("broken", gate)));
@@ -228,7 +228,7 @@ class TransmissionTest {
         "chunk.status-size",
         "allocation.flags"
     })
-    void block_status_tells_holes_from_data() throws Exception {
+    void block_status_distinguishes_holes_from_data() throws Exception {
         memory.write(1 << 20, ByteBuffer.allocateDirect(1 << 20), WriteFlag.NONE);
         try (RawClient client = RawClient.structured(address, "disk")) {
             client.request(NbdProtocol.CMD_BLOCK_STATUS, 4, 0, SIZE);
@@ -269,7 +269,7 @@ class TransmissionTest {
 
     @Test
     @Shows({"read.zero", "write.zero", "chunk.none"})
-    void a_request_of_no_bytes_succeeds() throws IOException {
+    void a_zero_length_request_succeeds() throws IOException {
         try (RawClient client = RawClient.simple(address, "disk")) {
             for (int type : List.of(NbdProtocol.CMD_READ, NbdProtocol.CMD_WRITE)) {
                 client.request(type, type, SIZE, 0);
@@ -296,7 +296,7 @@ class TransmissionTest {
 
     @Test
     @Shows("disc.answers")
-    void an_end_of_the_stream_lets_what_was_asked_be_answered() throws IOException {
+    void pending_requests_are_answered_after_eof() throws IOException {
         BlockDevice device = new HeldDevice(SIZE);
         try (NbdServer slow = NbdServer.start(Exports.of(new Export("slow", new Gate(device))));
                 RawClient client = RawClient.simple(slow.listen(new Address.Tcp("127.0.0.1", 0)), "slow")) {
@@ -314,10 +314,10 @@ class TransmissionTest {
         }
     }
 
-    /// More than the socket takes at once, and more requests than are taken at a time.
+    /// More data than the socket accepts at once, and more requests than the server processes at a time.
     @Test
     @Shows("disc.answers")
-    void an_end_of_the_stream_cuts_nothing_off() throws IOException {
+    void eof_does_not_truncate_replies() throws IOException {
         HeldDevice device = new HeldDevice(SIZE);
         int length = SIZE - (int) HeldDevice.HELD_FROM;
         int writes = Allowance.CONNECTION_REQUESTS_MAX + 300;
@@ -354,7 +354,7 @@ class TransmissionTest {
 
     @Test
     @Shows("disc.answers")
-    void a_disconnect_lets_what_was_asked_be_answered() throws IOException {
+    void pending_requests_are_answered_after_a_disconnect_request() throws IOException {
         try (RawClient client = RawClient.simple(address, "held")) {
             client.request(NbdProtocol.CMD_READ, 1, 0, 3 << 20);
             client.request(NbdProtocol.CMD_DISC, 2, 0, 0);

@@ -1,4 +1,4 @@
-/// The server, seen by clients that behave, by clients that do not, and by real peers.
+/// Tests of the NBD server with conforming clients, misbehaving clients and third-party clients.
 @NullMarked
 package dev.lockstep.nbd.server;
 

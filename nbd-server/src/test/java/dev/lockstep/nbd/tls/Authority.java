@@ -9,10 +9,10 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 
-/// A certificate authority of the tests, in a folder of its own. GnuTLS' certtool does the work, so
-/// what it makes is what users of QEMU and nbdkit have.
+/// A certificate authority for tests, stored in its own directory. It uses GnuTLS certtool, so its files match
+/// those of QEMU and nbdkit users.
 public final class Authority {
-    /// What a server on this host is called.
+    /// The names of a server on this host.
     private static final List<String> LOCALHOST =
             List.of("cn = \"localhost\"", "dns_name = \"localhost\"", "ip_address = \"127.0.0.1\"");
 
@@ -22,7 +22,7 @@ public final class Authority {
         this.folder = folder;
     }
 
-    /// A new authority.
+    /// Creates an authority in `folder`.
     public static Authority in(Path folder) throws Exception {
         Authority made = new Authority(Files.createDirectories(folder));
         made.newKey("ca", "ecdsa");
@@ -36,26 +36,26 @@ public final class Authority {
         return made;
     }
 
-    /// Where the authority's own files are.
+    /// Returns the directory of the authority's own files.
     public Path folder() {
         return folder;
     }
 
-    /// A folder with the authority's certificate and a server's for this host.
+    /// Writes the CA certificate and a server certificate for this host to a directory.
     public Path server(Path to) throws Exception {
         return issue(to, "server", "ecdsa", LOCALHOST.toArray(String[]::new));
     }
 
-    /// Adds a client's certificate to a folder.
+    /// Adds a client certificate to a directory.
     public Path client(Path to, String name) throws Exception {
         return issue(to, "client", "ecdsa", "cn = \"%s\"".formatted(name));
     }
 
-    /// Issues a certificate, in the files that QEMU reads.
+    /// Issues a certificate under the file names that QEMU expects.
     ///
     /// @param end `server` or `client`
-    /// @param keyType of certtool
-    /// @param lines of certtool's template
+    /// @param keyType the key type for certtool
+    /// @param lines the lines of the certtool template
     public Path issue(Path to, String end, String keyType, String... lines) throws Exception {
         Files.createDirectories(to);
         newKey(end, keyType);
@@ -81,7 +81,7 @@ public final class Authority {
         return to;
     }
 
-    /// Writes `ca-crl.pem` to a folder: a list with that folder's client on it, or with nobody.
+    /// Writes `ca-crl.pem` to a directory. The list either revokes that directory's client certificate or is empty.
     public void revoke(Path to, boolean client) throws Exception {
         List<String> command = new ArrayList<>(List.of(
                 "--generate-crl",
@@ -98,7 +98,7 @@ public final class Authority {
         certtool(template("crl", "crl_next_update = 30", "crl_number = 5"), command.toArray(String[]::new));
     }
 
-    /// The name in a certificate, as servers of ours know it.
+    /// Returns a certificate's subject in the form that Lockstep's server uses.
     public static String subject(Path certificate) throws IOException {
         return DistinguishedName.format(Pem.certificates(certificate).getFirst().getSubjectX500Principal());
     }

@@ -34,7 +34,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Credentials from their files to a conversation between both ends.
+/// Tests TLS credentials, from loading their files to exchanging data between client and server.
 @NeedsPeers
 class TlsCredentialsTest {
     private static final String KEY = "00112233445566778899aabbccddeeff";
@@ -82,7 +82,7 @@ class TlsCredentialsTest {
         return connect(server, client, "localhost");
     }
 
-    /// @throws IOException what the server says, or else the client
+    /// @throws IOException the server's error if there is one, otherwise the client's
     private static Ends connect(TlsCredentials server, TlsCredentials client, String host) throws Exception {
         try (ServerSocketChannel listener = ServerSocketChannel.open();
                 ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
@@ -117,7 +117,7 @@ class TlsCredentialsTest {
     }
 
     @Test
-    void both_ends_talk_and_the_server_knows_the_clients_name() throws Exception {
+    void both_ends_exchange_data_and_the_server_knows_the_client_name() throws Exception {
         try (Ends ends = connect(server(), client())) {
             assertEquals("CN=client", ends.server().identity());
             assertEquals("CN=localhost", ends.client().identity());
@@ -127,7 +127,7 @@ class TlsCredentialsTest {
     }
 
     @Test
-    void pre_shared_keys_do_the_same() throws Exception {
+    void pre_shared_keys_work_like_certificates() throws Exception {
         Files.writeString(folder.resolve("keys.psk"), "alice:%s\nqemu:%s\n".formatted(KEY, KEY));
         TlsCredentials server = TlsCredentials.psk(folder, Endpoint.SERVER, "");
         try (Ends ends = connect(server, TlsCredentials.psk(folder, Endpoint.CLIENT, "alice"))) {
@@ -210,7 +210,7 @@ class TlsCredentialsTest {
     }
 
     @Test
-    void a_client_without_a_certificate_is_refused_unless_nobody_looks() throws Exception {
+    void a_client_without_a_certificate_is_rejected_unless_verification_is_off() throws Exception {
         Path bare = Files.createDirectory(folder.resolve("bare"));
         Files.copy(dir.resolve("ca-cert.pem"), bare.resolve("ca-cert.pem"));
         TlsCredentials client = TlsCredentials.x509(bare, Endpoint.CLIENT, true);
@@ -244,7 +244,7 @@ class TlsCredentialsTest {
     }
 
     @Test
-    void who_hangs_up_in_the_handshake_may_want_other_credentials() throws Exception {
+    void a_disconnect_during_the_handshake_suggests_different_credentials() throws Exception {
         try (ServerSocketChannel listener = ServerSocketChannel.open()) {
             listener.bind(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0));
             try (SocketChannel near = SocketChannel.open(listener.getLocalAddress())) {
@@ -274,7 +274,7 @@ class TlsCredentialsTest {
     }
 
     @Test
-    void what_cannot_be_read_is_told_in_a_sentence_that_names_the_file() throws Exception {
+    void the_error_for_an_unreadable_file_names_the_file() throws Exception {
         Files.writeString(dir.resolve("ca-cert.pem"), "rubbish");
         assertComplains("ca-cert.pem", server());
         Files.delete(dir.resolve("ca-cert.pem"));
@@ -339,7 +339,7 @@ class TlsCredentialsTest {
     }
 
     @Test
-    void what_a_stranger_sent_instead_of_tls_is_not_repeated_in_the_log() {
+    void bytes_received_instead_of_tls_are_not_logged() {
         String hex = "00".repeat(600);
         assertEquals(
                 TlsFailure.NOT_TLS,
@@ -353,7 +353,7 @@ class TlsCredentialsTest {
     }
 
     @Test
-    void a_list_of_rules_is_decided_by_the_first_that_matches() {
+    void the_first_matching_rule_of_a_list_applies() {
         TlsAuthorization list = TlsAuthorization.list(
                 List.of(
                         new TlsAuthorization.Rule("CN=bob,O=a", false, false),

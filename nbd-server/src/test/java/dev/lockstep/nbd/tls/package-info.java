@@ -1,4 +1,4 @@
-/// Tests of TLS, and the authority that makes their certificates.
+/// Tests of TLS, and the certificate authority that issues their certificates.
 @NullMarked
 package dev.lockstep.nbd.tls;
 

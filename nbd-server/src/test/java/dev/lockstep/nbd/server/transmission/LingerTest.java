@@ -5,12 +5,12 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import org.junit.jupiter.api.Test;
 
-/// A server ends at a moment when it has answered everything.
+/// Tests how long a closing server waits for a client after answering all of its requests.
 class LingerTest {
     private final Linger linger = new Linger();
 
     @Test
-    void a_client_that_was_busy_a_moment_ago_is_waited_for() {
+    void the_server_waits_for_a_recently_active_client() {
         long before = System.nanoTime();
         linger.answered(1);
         linger.answered(0);
@@ -19,7 +19,7 @@ class LingerTest {
     }
 
     @Test
-    void one_that_has_rested_since_is_not() {
+    void the_server_does_not_wait_for_an_idle_client() {
         linger.answered(1);
         linger.answered(0);
         linger.interrupt(0, System.nanoTime() + Linger.BUSY_NANOS);

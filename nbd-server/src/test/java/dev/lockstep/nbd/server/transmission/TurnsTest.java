@@ -13,7 +13,7 @@ import java.util.concurrent.ConcurrentLinkedQueue;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 
-/// Who goes on when.
+/// Tests fair scheduling between connections.
 class TurnsTest {
     private static final int LONG = 256 << 10;
 
@@ -53,7 +53,7 @@ class TurnsTest {
     }
 
     @Test
-    void a_connection_that_is_alone_has_long_turns_even_if_it_rests_now_and_then() {
+    void a_single_connection_gets_long_turns_even_if_it_is_sometimes_idle() {
         assertLong(greedy);
         turns.ended(greedy, false);
         turns.ended(greedy, true);
@@ -61,7 +61,7 @@ class TurnsTest {
     }
 
     @Test
-    void turns_are_short_while_another_connection_is_about_that_asks_for_little() {
+    void turns_are_short_while_a_lightly_loaded_connection_is_active() {
         turns.ended(modest, true);
         assertShort(greedy);
         turns.ended(greedy, true);
@@ -70,7 +70,7 @@ class TurnsTest {
     }
 
     @Test
-    void greedy_connections_among_themselves_have_long_turns() {
+    void turns_are_long_if_all_connections_are_busy() {
         turns.ended(greedy, false);
         turns.ended(modest, false);
         assertLong(greedy);
@@ -78,7 +78,7 @@ class TurnsTest {
     }
 
     @Test
-    void who_was_not_seen_for_many_turns_is_forgotten() {
+    void a_connection_that_is_idle_for_many_turns_is_no_longer_tracked() {
         turns.ended(modest, true);
         int remembered = 0;
         while (turns.isSpent(greedy, LONG - 1)) {
@@ -89,7 +89,7 @@ class TurnsTest {
     }
 
     @Test
-    void connections_go_on_in_the_order_in_which_they_queued_up() {
+    void connections_resume_in_fifo_order() {
         loop.execute(() -> {
             turns.await(greedy, loop);
             turns.await(modest, loop);
@@ -99,7 +99,7 @@ class TurnsTest {
     }
 
     @Test
-    void a_turn_that_fails_does_not_keep_the_others_from_theirs() {
+    void a_failed_turn_does_not_block_other_connections() {
         loop.execute(() -> {
             turns.await(
                     () -> {
