@@ -28,7 +28,7 @@ import java.util.function.Consumer;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 
-/// What the actor does beside what every test of a side shows.
+/// Tests how the actor terminates, which the tests of whole nodes do not cover.
 class ActorTest {
     private final List<Action> carriedOut = new CopyOnWriteArrayList<>();
     private final BlockingQueue<Boolean> endedAtExit = new LinkedBlockingQueue<>();
@@ -45,7 +45,7 @@ class ActorTest {
     }
 
     @Test
-    void a_side_that_can_decide_nothing_any_more_ends() throws Exception {
+    void a_node_terminates_when_its_state_machine_fails() throws Exception {
         start(_ -> {
             throw new IllegalStateException("broken");
         });
@@ -57,7 +57,7 @@ class ActorTest {
     }
 
     @Test
-    void a_side_has_ended_when_its_process_hears_of_it_and_leaves_nobody_waiting() throws Exception {
+    void a_node_has_terminated_before_its_process_is_notified_and_no_caller_is_left_waiting() throws Exception {
         start(node -> {
             if (steps.getAndIncrement() == 1) {
                 actor.post(new Event.Refused(1, Refusal.of("no")));

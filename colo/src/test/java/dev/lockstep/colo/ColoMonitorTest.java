@@ -63,7 +63,7 @@ class ColoMonitorTest {
     }
 
     @Test
-    void the_status_has_every_promised_member() throws Exception {
+    void the_status_has_every_documented_field() throws Exception {
         assertEquals(
                 "{\"name\":\"vm1\",\"role\":\"secondary\",\"state\":\"failing-over\",\"epoch\":7,"
                         + "\"generation\":\"ab\",\"inSync\":true,\"holdsWrites\":false,\"bufferedBytes\":30,"
@@ -86,7 +86,7 @@ class ColoMonitorTest {
     }
 
     @Test
-    void each_command_does_its_thing_to_the_side() throws Exception {
+    void each_command_invokes_its_operation_on_the_node() throws Exception {
         run("xen-colo-do-checkpoint", "{}");
         assertEquals("{\"epoch\":8}", run("colo-checkpoint-now", "{}"));
         run("x-colo-lost-heartbeat", "{}");
@@ -117,7 +117,7 @@ class ColoMonitorTest {
     }
 
     @Test
-    void what_makes_no_sense_is_refused() {
+    void invalid_commands_are_rejected() {
         for (String[] wrong : new String[][] {
             {"xen-set-replication", "{'enable':false,'primary':true}"},
             {"xen-set-replication", "{'enable':false,'primary':false}"},
@@ -139,7 +139,7 @@ class ColoMonitorTest {
     }
 
     @Test
-    void nodes_have_the_names_that_programs_know_on_a_side_that_follows_and_one_that_leads() throws Exception {
+    void block_nodes_have_the_expected_names_on_a_secondary_and_a_primary() throws Exception {
         Path file = Files.write(folder.resolve("d.raw"), new byte[1 << 20]);
         NullDevice inside = new NullDevice(1 << 20, Duration.ZERO, true);
         try (PairNodes pair = new PairNodes(monitor.daemon(), "vm1", Disks.lone(file, "raw"))) {

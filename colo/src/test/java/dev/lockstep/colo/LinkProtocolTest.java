@@ -37,7 +37,7 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
-/// Every message over a real monitor, there and back.
+/// Sends every link protocol message and its reply through a real monitor.
 class LinkProtocolTest {
     private static final Duration PATIENCE = Duration.ofMinutes(1);
     private static final Nonce A = new Nonce(0x1234, -5);
@@ -134,7 +134,7 @@ class LinkProtocolTest {
     }
 
     @Test
-    void a_refusal_arrives_with_its_reason_and_a_heartbeat_is_heard() throws Exception {
+    void a_rejection_carries_its_reason_and_a_heartbeat_is_received() throws Exception {
         LinkProtocol.Call command = LinkProtocol.encode(new Message.Leave(A, B, 9));
         QmpException refusal =
                 assertThrows(QmpException.class, () -> client.execute(command.name(), command.arguments(), PATIENCE));
@@ -159,7 +159,7 @@ class LinkProtocolTest {
     }
 
     @Test
-    void nonsense_is_refused() {
+    void malformed_messages_are_rejected() {
         for (String arguments : List.of(
                 "{'identity': {}}",
                 "{'identity': {'pair': 'x', 'generation': 'y', 'ancestors': [], 'epoch': 1}}",

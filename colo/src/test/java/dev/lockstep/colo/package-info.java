@@ -1,4 +1,4 @@
-/// Tests of what both sides of a pair share.
+/// Tests of the code that the primary and the secondary share.
 @NullMarked
 package dev.lockstep.colo;
 

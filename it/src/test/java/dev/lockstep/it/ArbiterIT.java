@@ -29,7 +29,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// A pair whose failover an etcd decides. [PairSituationsIT] has the faults of hosts and cables.
+/// Tests a pair that uses etcd as its failover arbiter. [PairSituationsIT] covers host and network faults.
 @NeedsRoot
 class ArbiterIT {
     private static final long SEED = Seeds.get();
@@ -116,7 +116,7 @@ class ArbiterIT {
     }
 
     @Test
-    void an_etcd_that_asks_for_a_certificate_and_a_password_gets_them() throws Exception {
+    void the_arbiter_authenticates_to_etcd_with_a_certificate_and_a_password() throws Exception {
         etcd.close();
         etcd = Etcd.secured(Files.createDirectory(folder.resolve("secured")));
         try (Host a = new Host("a");
@@ -150,7 +150,7 @@ class ArbiterIT {
     }
 
     @Test
-    void of_two_claims_at_once_one_is_granted() throws Exception {
+    void only_one_of_two_concurrent_claims_is_granted() throws Exception {
         Identity history = Identity.first(new Nonce(SEED, 0));
         try (Arbiter one = arbiter();
                 Arbiter other = arbiter();

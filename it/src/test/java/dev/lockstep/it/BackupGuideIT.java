@@ -22,8 +22,8 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// The backup that another program pulls in `docs/backup.md`, while a guest writes and across a
-/// restart of the daemon. [ManualIT] runs the whole page.
+/// Tests the pull-mode backup in `docs/backup.md` while a guest writes and across a daemon restart. [ManualIT] runs the
+/// whole page.
 @NeedsPeers
 class BackupGuideIT {
     private static final Path PAGE = Lockstep.ROOT.resolve("docs/backup.md");
@@ -94,7 +94,7 @@ class BackupGuideIT {
 
     @ParameterizedTest
     @ValueSource(strings = {"raw", "qcow2"})
-    void increments_that_another_program_pulls_make_the_disk_of_their_moment(String format) throws Exception {
+    void pulled_incremental_backups_restore_the_disk_at_their_point_in_time(String format) throws Exception {
         long seed = Seeds.get();
         System.out.println("BackupGuideIT: seed " + seed);
         NumberedBlocks guest = new NumberedBlocks(new Random(seed));

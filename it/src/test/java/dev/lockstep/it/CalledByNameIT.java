@@ -15,8 +15,8 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The program through links named qemu-img, qemu-nbd and qemu-io, in the hands of scripts that
-/// were written for those: the same shell command is run with QEMU's programs and with ours.
+/// Tests Lockstep through links named qemu-img, qemu-nbd and qemu-io. Each script written for those tools runs with
+/// both QEMU's programs and Lockstep.
 @NeedsPeers
 class CalledByNameIT {
     private static final List<String> NAMES = List.of("qemu-img", "qemu-nbd", "qemu-io");
@@ -74,7 +74,7 @@ class CalledByNameIT {
     /// As OpenStack, vagrant-mutate, OpenNebula and virtnbdbackup call them, and what they look
     /// for.
     @Test
-    void scripts_find_what_they_find_with_qemu() throws IOException {
+    void scripts_get_the_same_results_as_with_qemu() throws IOException {
         for (String script : List.of(
                 "qemu-img --version | grep -oE '^qemu-img version [0-9]+\\.[0-9]+'",
                 "qemu-img --help | grep -oE '^qemu-img version [0-9]+\\.[0-9]+'",
@@ -102,7 +102,7 @@ class CalledByNameIT {
     }
 
     @Test
-    void what_fails_is_said_by_the_same_name_on_the_same_stream() throws IOException {
+    void errors_use_the_same_program_name_and_stream_as_qemu() throws IOException {
         for (String script : List.of(
                 "qemu-img",
                 "qemu-img nonsense",
@@ -128,7 +128,7 @@ class CalledByNameIT {
 
     /// OpenNebula ends its server so, waits for it, and removes the socket, which has to be there.
     @Test
-    void a_server_is_silent_and_leaves_its_socket_to_who_ends_it_with_sigquit() throws IOException {
+    void a_server_prints_nothing_and_leaves_its_socket_after_sigquit() throws IOException {
         Peer.Result result = ours("setsid qemu-nbd -t -f qcow2 -k $PWD/s d.qcow2 & until [ -S s ]; do sleep 0.1;"
                 + " done; qemu-io -f raw -c 'write -q -P 7 0 4k'"
                 + " nbd+unix:///?socket=$PWD/s; kill -QUIT $!; wait $! && rm s &&"
@@ -138,7 +138,7 @@ class CalledByNameIT {
     }
 
     @Test
-    void signals_end_a_server_that_end_qemu_nbd_and_no_others() throws IOException {
+    void the_same_signals_stop_the_server_as_stop_qemu_nbd() throws IOException {
         for (String start : List.of("", "nohup ")) {
             for (String signals : List.of(
                     "kill -TERM $!",

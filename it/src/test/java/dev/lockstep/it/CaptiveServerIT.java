@@ -14,15 +14,14 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Servers that are there for somebody else's sake, as nbdkit has them: `--run` and
-/// `--exit-with-parent`.
+/// Tests nbdkit-style captive servers: `--run` and `--exit-with-parent`.
 @NeedsPeers
 class CaptiveServerIT {
     @TempDir
     Path folder;
 
     @Test
-    void a_command_finds_its_server_and_gives_it_its_status() {
+    void the_server_exits_with_the_status_of_its_run_command() {
         String command = "test -S \"$unixsocket\" && test \"$uri\" = \"$nbd\" && echo \"$exportname:$port\""
                 + " && nbdinfo --size \"$uri\" && nbdcopy \"$uri\" \"$uri\"";
         for (String end : List.of("exit 0", "exit 7", "kill -9 $$")) {
@@ -37,7 +36,7 @@ class CaptiveServerIT {
     }
 
     @Test
-    void a_command_is_told_the_port_and_can_be_interrupted() {
+    void the_run_command_receives_the_port_and_can_be_interrupted() {
         Peer.Result result = Lockstep.run(
                 "nbd",
                 "-f",
@@ -54,7 +53,7 @@ class CaptiveServerIT {
     }
 
     @Test
-    void a_server_ends_with_the_process_that_has_started_it() throws IOException {
+    void a_server_exits_with_its_parent() throws IOException {
         Path pidFile = folder.resolve("pid");
         Path socket = folder.resolve("socket");
         List<String> server = Stream.of(

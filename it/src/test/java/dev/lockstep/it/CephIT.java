@@ -14,8 +14,7 @@ import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.TestMethodOrder;
 
-/// Disks in a real Ceph cluster of one monitor and two OSDs, of which the last test kills one after
-/// the other.
+/// Tests disks in a real Ceph cluster with one monitor and two OSDs. The last test kills the OSDs in turn.
 @TestMethodOrder(MethodOrderer.OrderAnnotation.class)
 @NeedsRoot
 class CephIT extends StoredDisks {
@@ -96,7 +95,7 @@ class CephIT extends StoredDisks {
     }
 
     @Test
-    void what_cannot_be_opened_is_said_in_a_sentence() {
+    void open_failures_give_a_one_line_error() {
         assertEquals(
                 "lockstep img info: rbd:rbd/none: cannot open the image: No such file or directory",
                 Peer.run(net.lockstep("img", "info", name("none"))).expectOneSentence());
@@ -109,7 +108,7 @@ class CephIT extends StoredDisks {
 
     @Test
     @Order(Integer.MAX_VALUE)
-    void one_osd_can_die_while_a_guest_writes_and_without_any_requests_fail_in_time() throws IOException {
+    void writes_survive_the_loss_of_one_osd_and_time_out_after_the_loss_of_all() throws IOException {
         ours("img", "create", "-q", "-f", "raw", name("guest"), "" + SIZE);
         try (PeerServer server = serve(name("guest") + ":rados_osd_op_timeout=3")) {
             writeThroughLossOf("ceph-osd -i 1 -f", server);

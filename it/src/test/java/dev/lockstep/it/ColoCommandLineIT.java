@@ -24,7 +24,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Execution;
 import org.junit.jupiter.api.parallel.ExecutionMode;
 
-/// What the commands of a pair promise their operator: options, refusals, statuses, signals.
+/// Tests the options, errors, exit statuses and signal handling of the `colo` commands.
 @Execution(ExecutionMode.CONCURRENT)
 @NeedsPeers
 class ColoCommandLineIT {
@@ -47,7 +47,7 @@ class ColoCommandLineIT {
     }
 
     @Test
-    void options_that_break_a_rule_are_refused_and_leave_nothing_behind() throws Exception {
+    void invalid_options_are_rejected_and_leave_no_files() throws Exception {
         for (String name : List.of("1vm", "", "a/b", "a".repeat(32))) {
             assertRefused("letters", pair.secondaryCommand("--name", name));
         }
@@ -68,7 +68,7 @@ class ColoCommandLineIT {
     }
 
     @Test
-    void sigterm_before_the_ready_line_is_a_clean_end() throws Exception {
+    void sigterm_before_the_ready_line_exits_cleanly() throws Exception {
         try (ServerSocket silent = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
             Path output = folder.resolve("output");
             Process primary = Lockstep.launch(
@@ -87,7 +87,7 @@ class ColoCommandLineIT {
     }
 
     @Test
-    void a_secondary_takes_free_ports_and_makes_its_folder() throws Exception {
+    void a_secondary_picks_free_ports_and_creates_its_directory() throws Exception {
         Path buffers = folder.resolve("deep/buffers");
         try (Lockstep secondary = Lockstep.start(pair.secondaryCommand(
                 "--listen",
@@ -149,7 +149,7 @@ class ColoCommandLineIT {
     }
 
     @Test
-    void a_running_pair_refuses_what_would_break_it() {
+    void a_running_pair_rejects_commands_that_would_break_it() {
         pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "full", "--checkpoint-every", "0.2");
         Pair.awaitState(pair.primaryMonitor(), "running");
@@ -188,7 +188,7 @@ class ColoCommandLineIT {
     }
 
     @Test
-    void disks_that_cannot_be_a_pair_are_refused_with_one_sentence() throws Exception {
+    void incompatible_disks_are_rejected_with_a_one_line_error() throws Exception {
         Path large = Files.write(folder.resolve("large.raw"), new byte[2 << 20]);
         pair.startSecondary();
         assertRefused(
@@ -228,7 +228,7 @@ class ColoCommandLineIT {
     }
 
     @Test
-    void a_record_that_was_kept_for_another_disk_proves_nothing() throws Exception {
+    void the_state_file_of_another_disk_is_not_trusted() throws Exception {
         try (Lockstep secondary = pair.startSecondary();
                 Lockstep primary = pair.startPrimary("--sync", "none")) {
             assertEquals(0, primary.terminate(), primary::errors);
@@ -278,7 +278,7 @@ class ColoCommandLineIT {
     }
 
     @Test
-    void a_lost_heartbeat_told_to_both_sides_ends_the_pair_as_qemu_does() {
+    void a_lost_heartbeat_command_on_both_nodes_ends_replication_as_in_qemu() {
         Lockstep secondary = pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "none");
         Guest.run(primary.uri(), "write -P 1 0 4k");
@@ -317,7 +317,7 @@ class ColoCommandLineIT {
     }
 
     @Test
-    void a_primary_told_to_go_alone_tells_its_secondary() {
+    void a_primary_ordered_to_run_alone_notifies_its_secondary() {
         pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "none");
         try (Monitor monitor = new Monitor(pair.primaryMonitor())) {

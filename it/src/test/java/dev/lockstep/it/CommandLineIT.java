@@ -16,7 +16,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The program as a shell sees it: exit statuses, what goes to which stream.
+/// Tests the command line's exit statuses and its use of standard output and standard error.
 @NeedsPeers
 class CommandLineIT {
     private static final int SIZE = 1 << 20;
@@ -45,7 +45,7 @@ class CommandLineIT {
     }
 
     @Test
-    void options_tell_what_they_take() {
+    void options_describe_their_values() {
         String places =
                 Lockstep.run("daemon", "--chardev", "help").expectSuccess().output();
         assertEquals("Available chardev backend types:\n  socket\n  stdio\n", places);
@@ -55,7 +55,7 @@ class CommandLineIT {
     }
 
     @Test
-    void a_wrong_command_line_is_one_sentence_that_points_at_the_help() {
+    void a_usage_error_is_one_line_that_refers_to_the_help() {
         assertRefused("unknown option '--persistant'", "nbd", "--persistant", "x");
         assertRefused("did you mean", "nbd", "--persistant", "x");
         assertRefused("lockstep nbd --help", "nbd", "--persistant", "x");
@@ -69,7 +69,7 @@ class CommandLineIT {
     }
 
     @Test
-    void what_cannot_be_opened_or_reached_is_one_sentence() throws IOException {
+    void open_and_connection_failures_give_a_one_line_error() throws IOException {
         assertRefused("No such file", "nbd", "-f", "raw", folder.resolve("none").toString());
         assertRefused("directory", "nbd", "-f", "raw", folder.toString());
         assertRefused("cannot connect to unix:", "colo", "status", "--monitor", "unix:" + folder.resolve("none"));
@@ -93,7 +93,7 @@ class CommandLineIT {
     }
 
     @Test
-    void a_monitor_that_others_reach_needs_to_be_called_insecure() {
+    void a_remotely_reachable_monitor_requires_the_insecure_option() {
         assertRefused(
                 "--insecure",
                 "colo",
@@ -152,7 +152,7 @@ class CommandLineIT {
     }
 
     @Test
-    void a_guessed_format_is_warned_of_and_the_first_sector_guarded() throws IOException {
+    void a_probed_format_causes_a_warning_and_protects_the_first_sector() throws IOException {
         Path mark = Files.write(folder.resolve("mark"), new byte[] {'Q', 'F', 'I', (byte) 0xfb});
         try (Lockstep server = Lockstep.start("nbd", "-t", "-k", socket(), disk.toString())) {
             assertTrue(server.errors().contains("probing guessed raw"), server.errors());
@@ -164,7 +164,7 @@ class CommandLineIT {
     }
 
     @Test
-    void it_ends_with_status_0_by_sigint_too() {
+    void sigint_also_exits_with_status_0() {
         try (Lockstep server = Lockstep.start("nbd", "-f", "raw", "-t", "-k", socket(), disk.toString())) {
             server.signal("INT");
             assertEquals(0, server.await(), server::errors);

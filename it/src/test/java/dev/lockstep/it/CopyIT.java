@@ -18,7 +18,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// `lockstep copy` beside nbdcopy and qemu-img, between everything that it copies between.
+/// Compares `lockstep copy` with nbdcopy and qemu-img, for every kind of source and destination.
 @NeedsPeers
 class CopyIT {
     private static final int SIZE = 32 << 20;
@@ -64,7 +64,7 @@ class CopyIT {
     }
 
     @Test
-    void a_longer_destination_keeps_what_lies_beyond_unless_it_is_a_file() throws IOException {
+    void a_larger_destination_keeps_its_tail_unless_it_is_a_file() throws IOException {
         Path longer = folder.resolve("longer.raw");
         byte[] before = new byte[SIZE + DATA];
         new Random(2).nextBytes(before);
@@ -94,7 +94,7 @@ class CopyIT {
     }
 
     @Test
-    void allocated_takes_space_everywhere() throws IOException {
+    void the_allocated_option_allocates_the_whole_destination() throws IOException {
         Path result = folder.resolve("result.raw");
         copy("--allocated", source.toString(), result.toString());
         assertArrayEquals(Files.readAllBytes(source), Files.readAllBytes(result));
@@ -102,7 +102,7 @@ class CopyIT {
     }
 
     @Test
-    void progress_is_told_to_programs_and_people() throws IOException {
+    void progress_is_reported_in_machine_and_human_readable_form() throws IOException {
         Path told = folder.resolve("told");
         Files.createFile(told);
         shell("$lockstep copy --progress=3 %s null: 3>>%s".formatted(source, told));
@@ -113,14 +113,14 @@ class CopyIT {
     }
 
     @Test
-    void a_wrong_option_costs_the_destination_nothing() throws IOException {
+    void an_invalid_option_leaves_the_destination_unchanged() throws IOException {
         Path precious = Files.writeString(folder.resolve("precious.raw"), "precious");
         assertRefused("not an open file", "--progress=99", source.toString(), precious.toString());
         assertEquals("precious", Files.readString(precious));
     }
 
     @Test
-    void more_connections_than_there_can_be_are_as_many_as_there_can_be() throws IOException {
+    void the_connection_count_is_capped_at_the_maximum() throws IOException {
         Path result = folder.resolve("result.raw");
         try (ToolServer from = serve(source)) {
             copy("--conn=64", from.uri(), result.toString());
@@ -129,7 +129,7 @@ class CopyIT {
     }
 
     @Test
-    void what_cannot_be_copied_is_one_sentence() {
+    void copy_failures_give_a_one_line_error() {
         try (ToolServer small = ToolServer.start(folder, "", "nbdkit", "-f", "-U", "SOCKET", "memory", "1M")) {
             assertRefused("must not be smaller", source.toString(), small.uri());
         }
@@ -143,7 +143,7 @@ class CopyIT {
     }
 
     @Test
-    void verify_finds_a_server_that_forgets() {
+    void verify_detects_a_server_that_drops_writes() {
         try (ToolServer forgetful = ToolServer.start(folder, "", "nbdkit", "-f", "-U", "SOCKET", "null", "32M")) {
             assertRefused(
                     "differs from %s at offset %d".formatted(source, 4 << 20),
@@ -154,7 +154,7 @@ class CopyIT {
     }
 
     @Test
-    void a_server_that_refuses_some_requests_is_no_half_success() {
+    void a_copy_fails_if_the_server_rejects_some_requests() {
         try (ToolServer from = ToolServer.start(
                 folder,
                 "",
@@ -174,7 +174,7 @@ class CopyIT {
     }
 
     @Test
-    void a_server_that_dies_midway_is_one_sentence() throws Exception {
+    void a_server_crash_during_a_copy_gives_a_one_line_error() throws Exception {
         Path result = folder.resolve("result.raw");
         try (ToolServer from = ToolServer.start(
                 folder, "", "nbdkit", "-f", "-U", "SOCKET", "--filter=delay", "file", source.toString(), "rdelay=1")) {

@@ -17,8 +17,8 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Peers that speak extended headers: libnbd 1.22 and qemu 10 on our server, qemu-nbd 10 and nbdkit
-/// 1.42 beneath our client. The disk is larger than 4 GiB, which is what those headers are for.
+/// Tests interoperability with peers that support extended headers. libnbd 1.22 and QEMU 10 use our server, and our
+/// client uses qemu-nbd 10 and nbdkit 1.42. The disk exceeds 4 GiB, so that requests need those headers.
 @NeedsPeers
 class Debian13IT {
     private static final long GIB = 1L << 30;

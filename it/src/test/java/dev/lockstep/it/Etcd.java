@@ -11,7 +11,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 
-/// A cluster of one member on loopback, with its data in a folder.
+/// A single-member etcd cluster on loopback, with its data in a given directory.
 final class Etcd implements AutoCloseable {
     private static final String USER = "vm1";
     private static final String PASSWORD = "correct";

@@ -28,7 +28,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The arbiters of two nodes against a real etcd that is restarted, restored, emptied or full.
+/// Tests the arbiters of two nodes against a real etcd that is restarted, restored, emptied or full.
 @NeedsPeers
 class EtcdFaultsIT {
     private static final Identity SHARED = Identity.first(new Nonce(1, 2)).at(3);

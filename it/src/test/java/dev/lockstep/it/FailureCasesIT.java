@@ -16,9 +16,8 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The seven failures of block replication, each made to happen in a running pair, with the outcome
-/// that block-replication.txt gives it: 1 and 5 are the guest's, 2, 3, 4 and 6 are the manager's, 7
-/// fails what the promoted side writes.
+/// Injects the seven failure cases of QEMU's block-replication.txt into a running pair. Cases 1 and 5 are reported to
+/// the guest, and cases 2, 3, 4 and 6 to the management layer. Case 7 fails the promoted node's writes.
 @NeedsPeers
 class FailureCasesIT {
     private static final long SIZE = 16 << 20;
@@ -55,7 +54,7 @@ class FailureCasesIT {
     }
 
     @Test
-    void case_2_a_failed_forward_is_reported_and_the_guest_goes_on() {
+    void case_2_a_failed_forward_is_reported_and_the_guest_continues() {
         assertReported(pair.primaryMonitor(), false);
         pair.targetLink.sever();
         Guest.run(primary.uri(), "write -P 2 0 64k", "flush", "read -P 2 0 64k");
@@ -80,7 +79,7 @@ class FailureCasesIT {
     }
 
     @Test
-    void case_4_an_error_on_the_secondary_disk_is_reported_and_the_guest_goes_on() {
+    void case_4_a_secondary_disk_error_is_reported_and_the_guest_continues() {
         try (Fault _ = Fault.inject(secondary.pid(), pair.secondaryDisk, Fault.WRITES, "error=EIO")) {
             Guest.run(primary.uri(), "write -P 2 0 64k", "flush", "read -P 2 0 64k");
             assertReported(pair.secondaryMonitor(), true);
@@ -130,7 +129,7 @@ class FailureCasesIT {
     }
 
     @Test
-    void case_7_a_failed_commit_fails_over_all_the_same_and_is_retried() {
+    void case_7_a_failover_succeeds_despite_a_failed_commit_which_is_retried() {
         Guest.run(primary.uri(), "write -P 2 0 1M");
         pair.checkpoint();
         Guest.run(primary.uri(), "write -P 3 0 1M");
@@ -167,7 +166,7 @@ class FailureCasesIT {
     }
 
     @Test
-    void durable_buffers_that_cannot_be_flushed_keep_no_failover_from_its_end() throws IOException {
+    void a_failover_completes_even_if_durable_buffers_cannot_be_flushed() throws IOException {
         secondary.close();
         primary.close();
         Path buffers = folder.resolve("durable");

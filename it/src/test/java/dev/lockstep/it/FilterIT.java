@@ -16,7 +16,7 @@ import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Filters from the command line: by options, and by the names of files that mean some of them.
+/// Tests filters that are selected on the command line, by options or by special file names.
 @NeedsPeers
 class FilterIT {
     private static final int SECTOR = 512;
@@ -43,7 +43,7 @@ class FilterIT {
     }
 
     @Test
-    void a_stack_of_filters_is_served_and_leaves_a_sound_image_and_a_log() throws IOException {
+    void a_filter_stack_is_served_and_leaves_a_valid_image_and_a_log() throws IOException {
         Path image = image();
         Path log = Files.createFile(folder.resolve("log"));
         String below = "file.file.image.file";
@@ -84,7 +84,7 @@ class FilterIT {
     }
 
     @Test
-    void a_history_that_a_killed_server_has_logged_is_an_image_at_each_flush() throws IOException {
+    void the_write_log_of_a_killed_server_replays_to_an_image_at_each_flush() throws IOException {
         Path image = image();
         byte[] disk = Files.readAllBytes(image);
         Path log = Files.createFile(folder.resolve("log"));
@@ -141,7 +141,7 @@ class FilterIT {
     }
 
     @Test
-    void the_names_of_files_that_mean_filters_are_read_as_qemu_reads_them() throws IOException {
+    void filter_file_names_are_parsed_as_in_qemu() throws IOException {
         Path rules = folder.resolve("rules");
         Files.writeString(rules, """
             [inject-error]

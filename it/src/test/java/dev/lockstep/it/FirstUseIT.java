@@ -21,9 +21,8 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// What the launcher sees to before there is anything to run: a JDK, Maven, a build. The sources
-/// are without sources here, the JVM does nothing, and everything that would install something is a
-/// script of ours.
+/// Tests how the launcher obtains a JDK, Maven and a build on first use. The source tree is empty, the JVM is a stub,
+/// and test scripts replace every installer.
 @NeedsPeers
 class FirstUseIT {
     private static final String TOOLCHAIN = "cli/src/build/toolchain.sh";
@@ -74,7 +73,7 @@ class FirstUseIT {
     }
 
     @Test
-    void two_at_once_build_once() throws IOException, InterruptedException {
+    void two_concurrent_launchers_build_once() throws IOException, InterruptedException {
         // The build goes on once its pipe is written to.
         program("mvn", MAVEN + "3.9.9; timeout 30 cat go; " + BUILD);
         Peer.run("mkfifo", home.resolve("go").toString()).expectSuccess();
@@ -110,7 +109,7 @@ class FirstUseIT {
     }
 
     @Test
-    void the_jdk_is_the_distributions() throws IOException {
+    void the_jdk_is_installed_from_the_distribution() throws IOException {
         needNewJdk();
         jdk(home.resolve("new"), 250);
         program(
@@ -124,7 +123,7 @@ class FirstUseIT {
 
     @ParameterizedTest
     @CsvSource({"x86_64, jdk_x64_linux", "aarch64, jdk_aarch64_linux"})
-    void or_else_the_vendors(String machine, String archive) throws IOException {
+    void the_vendor_jdk_is_the_fallback(String machine, String archive) throws IOException {
         needNewJdk();
         program("uname", "echo " + machine);
         trust(TOOLCHAIN, "sum=[0-9a-f]{64}", "sum=" + archiveOfJdk());
@@ -136,7 +135,7 @@ class FirstUseIT {
 
     @ParameterizedTest
     @ValueSource(strings = {"", "exit 18"})
-    void a_jdk_that_is_not_what_was_published_is_not_kept(String end) throws IOException {
+    void a_jdk_with_a_wrong_checksum_is_discarded(String end) throws IOException {
         needNewJdk();
         archiveOfJdk();
         program("curl", DOWNLOAD + end);

@@ -19,7 +19,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 
-/// Disks of other hypervisors, which QEMU's tools make, read and judge as well.
+/// Tests the image formats of other hypervisors, using QEMU's tools to create, read and check images as well.
 @NeedsPeers
 class ForeignDisksIT {
     private static final int DISK_BYTES = 9 << 20;
@@ -68,7 +68,7 @@ class ForeignDisksIT {
 
     @ParameterizedTest
     @CsvSource({"vpc, fixed", "vmdk, monolithicFlat", "vmdk, twoGbMaxExtentFlat", "vmdk, twoGbMaxExtentSparse"})
-    void a_map_names_the_file_and_the_place_of_data(String format, String kind) {
+    void a_map_gives_the_file_and_offset_of_data(String format, String kind) {
         tool("qemu-img", List.of("create", "-f", format, "-o", "subformat=" + kind, "disk"), "3G");
         tool("qemu-io", List.of("-f", format, "-c", "write 1M 64k", "-c", "write 2047M 2M"), "disk");
         assertEquals(

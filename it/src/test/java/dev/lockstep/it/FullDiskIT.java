@@ -13,7 +13,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// A file system of a pair runs out of room: nobody crashes, and nobody claims what is not so.
+/// Tests that a pair neither crashes nor reports a false state when one of its file systems is full.
 @NeedsRoot
 class FullDiskIT {
     private static final long SIZE = 8 << 20;
@@ -39,7 +39,7 @@ class FullDiskIT {
     }
 
     @Test
-    void a_full_secondary_disk_costs_the_secondary_and_not_the_guest() throws IOException {
+    void a_full_secondary_disk_fails_the_secondary_but_not_the_guest() throws IOException {
         moveToSmall(pair.secondaryDisk);
         pair.startSecondary("--state", folder.resolve("S.state").toString());
         Lockstep primary = pair.startPrimary("--sync", "none");
@@ -50,7 +50,7 @@ class FullDiskIT {
     }
 
     @Test
-    void full_buffers_cost_the_secondary_and_not_the_guest() {
+    void full_buffers_fail_the_secondary_but_not_the_guest() {
         Lockstep secondary = pair.startSecondary("--buffers", small.toString());
         Lockstep primary = pair.startPrimary("--sync", "none");
         Guest.run(primary.uri(), "write -P 1 0 4M", "flush", "read -P 1 0 4M");
@@ -62,7 +62,7 @@ class FullDiskIT {
     }
 
     @Test
-    void a_pair_that_takes_checkpoints_has_room_for_whatever_is_overwritten() throws IOException {
+    void checkpoints_keep_the_buffers_from_filling_up() throws IOException {
         long size = 256 << 20;
         try (Pair large = new Pair(Files.createDirectory(folder.resolve("large")), size)) {
             Guest.run(large.primaryDisk.toString(), "write -P 1 0 256M");
@@ -79,7 +79,7 @@ class FullDiskIT {
     }
 
     @Test
-    void a_copy_that_has_no_room_breaks_off_and_the_command_says_so() throws IOException {
+    void a_resync_that_runs_out_of_space_aborts_with_an_error() throws IOException {
         Lockstep secondary = pair.startSecondary();
         Guest.run(pair.primaryDisk.toString(), "write -P 1 0 8M");
         pair.startPrimary("--sync", "full");
@@ -96,7 +96,7 @@ class FullDiskIT {
     }
 
     @Test
-    void a_full_primary_disk_is_the_guests_to_hear_and_the_disks_are_equal_after_a_checkpoint() throws IOException {
+    void a_full_primary_disk_is_reported_to_the_guest_and_the_disks_are_equal_after_a_checkpoint() throws IOException {
         moveToSmall(pair.primaryDisk);
         pair.startSecondary();
         Lockstep primary = pair.startPrimary(
@@ -124,7 +124,7 @@ class FullDiskIT {
     }
 
     @Test
-    void a_secondary_whose_durable_buffers_are_full_can_be_taken_back() {
+    void a_secondary_with_full_durable_buffers_can_rejoin() {
         // Before-images of holes would take no space.
         Guest.run(pair.primaryDisk.toString(), "write -P 9 0 4M");
         Guest.run(pair.secondaryDisk.toString(), "write -P 9 0 4M");
@@ -138,7 +138,7 @@ class FullDiskIT {
     }
 
     @Test
-    void a_primary_on_a_full_file_system_goes_on_alone_when_it_loses_its_secondary() {
+    void a_primary_on_a_full_file_system_continues_degraded_after_losing_its_secondary() {
         pair.startSecondary();
         Lockstep primary = pair.startPrimary(
                 "--sync", "none", "--state", small.resolve("P.st").toString());
@@ -149,7 +149,7 @@ class FullDiskIT {
     }
 
     @Test
-    void a_state_that_cannot_be_stored_fails_the_side_and_acknowledges_nothing() throws Exception {
+    void a_failure_to_store_the_state_fails_the_node_and_acknowledges_nothing() throws Exception {
         pair.startSecondary();
         Lockstep primary = pair.startPrimary(
                 "--sync", "none", "--state", small.resolve("P.st").toString());

@@ -25,7 +25,7 @@ import java.util.stream.IntStream;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 
-/// Disks on a real GlusterFS, with a volume of one brick and one of three replicas.
+/// Tests disks on a real GlusterFS, with a single-brick volume and a three-replica volume.
 @NeedsRoot
 class GlusterIT extends StoredDisks {
     private static final String ADDRESS = "10.99.0.1";
@@ -101,7 +101,7 @@ class GlusterIT extends StoredDisks {
     }
 
     @Test
-    void what_was_just_written_is_no_hole() throws IOException {
+    void newly_written_data_is_not_reported_as_a_hole() throws IOException {
         String disk = uri("v1", "sparse.raw");
         ours("img", "create", "-q", "-f", "raw", disk, "64M");
         try (PeerServer server = serve(disk);
@@ -176,7 +176,7 @@ class GlusterIT extends StoredDisks {
     }
 
     @Test
-    void the_loss_of_a_volume_fails_requests_and_a_server_still_ends() throws IOException {
+    void the_loss_of_a_volume_fails_requests_and_the_server_can_still_exit() throws IOException {
         String disk = uri("lost", "disk.raw");
         ours("img", "create", "-q", "-f", "raw", disk, "8M");
         PeerServer server = serve(disk);
@@ -190,7 +190,7 @@ class GlusterIT extends StoredDisks {
     }
 
     @Test
-    void what_cannot_be_opened_is_said_in_a_sentence() {
+    void open_failures_give_a_one_line_error() {
         String none = Peer.run(net.lockstep("img", "info", uri("v1", "none")))
                 .errors()
                 .strip();

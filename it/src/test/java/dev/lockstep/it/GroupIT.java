@@ -28,9 +28,8 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// A pair with three disks of different formats and sizes, the last of which is no multiple of
-/// anything. Its guest writes each number to one disk after the other, so a moment shows in how far
-/// each of them is.
+/// Tests a pair with three disks of different formats and sizes; the last size is unaligned. The guest writes each
+/// number to every disk in turn, so the last number on a disk identifies its point in time.
 @NeedsPeers
 class GroupIT {
     private static final long SEED = Seeds.get();
@@ -53,7 +52,7 @@ class GroupIT {
 
     @ParameterizedTest
     @ValueSource(strings = {"checkpoint", "latest"})
-    void after_a_failover_all_disks_are_at_the_same_moment(String to) throws Exception {
+    void after_a_failover_all_disks_are_at_the_same_point_in_time(String to) throws Exception {
         System.out.printf("-Dlockstep.seed=%d%n", SEED);
         Lockstep secondary = startSecondary(disks("s"), "--buffers", "ram");
         Lockstep primary = startPrimary(disks("p"), "--sync", "full", "--checkpoint-every", "0.4");
@@ -84,7 +83,7 @@ class GroupIT {
     }
 
     @Test
-    void disks_that_were_made_longer_on_both_sides_go_on_without_a_copy() throws Exception {
+    void disks_grown_on_both_nodes_resume_without_a_resync() throws Exception {
         List<String> near = disks("p");
         List<String> far = disks("s");
         String[] durable = {"--buffers", folder.resolve("buffers").toString(), "--durable"};

@@ -14,7 +14,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Servers that did not make their sockets: their clients did, or systemd.
+/// Tests servers that inherit their sockets from a client or from systemd.
 @NeedsPeers
 class HandedInSocketsIT {
     private static final String SERVER = Lockstep.ROOT.resolve("lockstep").toString();
@@ -30,7 +30,7 @@ class HandedInSocketsIT {
     }
 
     @Test
-    void a_client_that_starts_its_server_hands_it_the_socket_to_listen_on() {
+    void a_client_can_pass_a_listening_socket_to_the_server_it_starts() {
         Peer.Result size = Peer.run("nbdinfo", "--size", "--", "[", SERVER, "nbd", "-f", "raw", "" + disk, "]")
                 .expectSuccess();
         assertEquals("1048576\n", size.output());
@@ -77,7 +77,7 @@ class HandedInSocketsIT {
     }
 
     @Test
-    void systemd_hands_in_several_sockets_and_keeps_their_files() throws Exception {
+    void systemd_can_pass_several_sockets_and_their_files_are_kept() throws Exception {
         Path socket = folder.resolve("sock");
         Path log = folder.resolve("log");
         Process systemd = Peer.start(
@@ -122,7 +122,7 @@ class HandedInSocketsIT {
     }
 
     @Test
-    void a_socket_that_cannot_be_served_is_one_sentence() {
+    void an_unusable_socket_gives_a_one_line_error() {
         String vsock = handIn("""
             socket.socket(socket.AF_VSOCK)
             s.bind((socket.VMADDR_CID_ANY, socket.VMADDR_PORT_ANY))
@@ -159,7 +159,7 @@ class HandedInSocketsIT {
     }
 
     @Test
-    void handed_in_sockets_leave_no_room_for_others() {
+    void inherited_sockets_cannot_be_combined_with_other_listeners() {
         for (List<String> extra : List.of(List.of("--fork"), List.of("-p", "0"))) {
             ProcessBuilder builder = new ProcessBuilder(
                     "/bin/bash",

@@ -11,7 +11,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Predicate;
 
-/// What one guest wrote, and when, so that a disk can be judged afterwards sector by sector.
+/// Records a guest's writes and their times, so that a disk can be verified sector by sector afterwards.
 ///
 /// Every write has a tag of its own, and fills each of its sectors with it. Writes may overlap and
 /// run at the same time. A value is legal in a sector unless a write that was acknowledged, and

@@ -7,7 +7,7 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 
-/// The judge must convict: each test shows it a right disk and a wrong one.
+/// Tests that the history checker accepts correct disks and rejects incorrect ones.
 class HistoryTest {
     private final History primary = new History();
     private final History secondary = new History();

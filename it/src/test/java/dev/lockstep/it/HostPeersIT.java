@@ -14,7 +14,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The peers of this host's own release, as users combine them with the program.
+/// Tests Lockstep with the NBD tools of the host's own distribution release.
 @NeedsPeers
 class HostPeersIT {
     private static final int SIZE = 32 << 20;
@@ -59,7 +59,7 @@ class HostPeersIT {
     }
 
     @Test
-    void what_goes_through_nbdkit_as_a_proxy_arrives() throws IOException {
+    void data_passes_through_an_nbdkit_proxy() throws IOException {
         Path socket = folder.resolve("proxy");
         try (PeerServer proxy =
                 PeerServer.start(socket, "nbdkit", "-f", "-U", socket.toString(), "nbd", server.uri())) {

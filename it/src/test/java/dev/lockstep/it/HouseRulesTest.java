@@ -63,7 +63,7 @@ class HouseRulesTest {
     }
 
     @Test
-    void the_monitor_knows_no_command() {
+    void the_monitor_does_not_depend_on_commands() {
         noClasses()
                 .that()
                 .resideInAPackage("dev.lockstep.qmp..")
@@ -82,7 +82,7 @@ class HouseRulesTest {
     }
 
     @Test
-    void a_request_knows_nothing_of_listening_and_handshakes() {
+    void transmission_code_does_not_depend_on_listeners_or_handshakes() {
         noClasses()
                 .that()
                 .resideInAPackage("dev.lockstep.nbd.server.transmission")
@@ -93,7 +93,7 @@ class HouseRulesTest {
     }
 
     @Test
-    void the_rules_of_a_pair_do_no_input_or_output() {
+    void the_replication_state_machine_does_no_io() {
         noClasses()
                 .that()
                 .resideInAPackage("dev.lockstep.colo.machine..")
@@ -122,7 +122,7 @@ class HouseRulesTest {
     }
 
     @Test
-    void what_is_random_can_be_repeated() {
+    void random_generators_are_seeded() {
         for (JavaClasses all : List.of(PRODUCT, TESTS)) {
             noClasses().should().callConstructor(Random.class).check(all);
         }

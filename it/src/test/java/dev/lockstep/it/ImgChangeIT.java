@@ -17,7 +17,7 @@ import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// `lockstep img bitmap`, `amend` and `resize`, beside qemu-img on an image that was made alike.
+/// Compares `lockstep img bitmap`, `amend` and `resize` with qemu-img on identically created images.
 @NeedsPeers
 class ImgChangeIT {
     private static final ObjectMapper JSON = new ObjectMapper();
@@ -132,7 +132,7 @@ class ImgChangeIT {
     }
 
     @Test
-    void the_space_of_a_longer_disk_is_taken_and_of_a_shorter_one_is_given_back() throws IOException {
+    void growing_allocates_space_and_shrinking_releases_it() throws IOException {
         for (String mode : List.of("off", "metadata", "falloc", "full")) {
             both("create -q -f qcow2 IMAGE 1M");
             for (String name : List.of("ours.qcow2", "theirs.qcow2")) {
@@ -164,7 +164,7 @@ class ImgChangeIT {
     }
 
     @Test
-    void every_format_with_backing_files_tells_what_it_has_itself() {
+    void every_format_with_backing_files_reports_its_own_allocation() {
         for (String format : List.of("qcow", "qed", "vmdk")) {
             qemuImg("create -q -f %s image 4M".formatted(format));
             io(format, "image", "write 2M 64k");
@@ -176,7 +176,7 @@ class ImgChangeIT {
     }
 
     @Test
-    void an_external_data_file_becomes_shorter_with_its_disk() throws IOException {
+    void an_external_data_file_shrinks_with_its_disk() throws IOException {
         qemuImg("create -q -f qcow2 -o data_file=data ours.qcow2 8M");
         img("resize -q --shrink ours.qcow2 3M").expectSuccess();
         assertEquals(3 << 20, Files.size(folder.resolve("data")));
@@ -184,7 +184,7 @@ class ImgChangeIT {
     }
 
     @Test
-    void what_becomes_part_of_a_disk_is_mapped_as_by_qemu_img() throws IOException {
+    void a_grown_range_is_mapped_as_by_qemu_img() throws IOException {
         qemuImg("create -q -f raw long 3M");
         qemuImg("create -q -f raw short 512k");
         io("raw", "long", "write -P 7 0 3M");
@@ -205,7 +205,7 @@ class ImgChangeIT {
     }
 
     @Test
-    void a_longer_disk_shows_what_its_raw_data_file_has_and_nothing_that_another_had() throws IOException {
+    void a_grown_disk_exposes_old_data_only_from_a_raw_data_file() throws IOException {
         for (String raw : List.of("off", "on")) {
             for (String mode : List.of("off", "metadata")) {
                 qemuImg("create -q -f qcow2 -o data_file=d,data_file_raw=%s i 1M".formatted(raw));
@@ -241,7 +241,7 @@ class ImgChangeIT {
     }
 
     @Test
-    void commit_takes_a_name_as_the_chain_has_it() throws IOException {
+    void commit_accepts_a_name_as_it_appears_in_the_chain() throws IOException {
         Files.createDirectory(folder.resolve("below"));
         for (String name : List.of("base", "below/base")) {
             qemuImg("create -q -f qcow2 " + name + " 2M");

@@ -23,8 +23,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// What copies images, and what tells of copies beforehand, beside qemu-img: `convert` with its
-/// rarer options, `dd`, `measure` and `bench`.
+/// Compares `lockstep img dd`, `measure`, `bench` and the less common options of `convert` with qemu-img.
 @NeedsPeers
 class ImgCopyIT {
     private static final int SIZE = 6 << 20;
@@ -43,7 +42,7 @@ class ImgCopyIT {
     }
 
     @Test
-    void measure_has_qemu_imgs_numbers() throws IOException {
+    void measure_matches_qemu_img() throws IOException {
         makeSource("base", "cluster_size=" + (512 << random.nextInt(8)));
         qemuImg("bitmap --add -g 512 base one");
         qemuImg("bitmap --add base other");
@@ -70,7 +69,7 @@ class ImgCopyIT {
     }
 
     @Test
-    void dd_copies_what_its_operands_say() throws IOException {
+    void dd_honours_its_operands() throws IOException {
         makeSource("source", "cluster_size=4096");
         for (int round = 0; round < ROUNDS; round++) {
             int block = 1 + random.nextInt(100_000);
@@ -93,7 +92,7 @@ class ImgCopyIT {
     }
 
     @Test
-    void letters_have_the_long_names_of_newer_qemu_imgs() {
+    void short_options_have_the_long_names_of_newer_qemu_img_versions() {
         makeSource("source", "cluster_size=4096");
         img("create --quiet --format qcow2 --options cluster_size=8k ours 6M");
         img("convert --no-create --source-format=qcow2 --target-format qcow2 source ours");
@@ -170,7 +169,7 @@ class ImgCopyIT {
 
     /// A server of a disk that has a byte which cannot be read.
     @Test
-    void what_cannot_be_read_is_salvaged() throws IOException {
+    void salvage_mode_skips_unreadable_data() throws IOException {
         byte[] disk = new byte[64 << 10];
         random.nextBytes(disk);
         Files.write(path("disk"), disk);
@@ -196,7 +195,7 @@ class ImgCopyIT {
                 "-c 40 -w -d 4 --flush-interval=10 --pattern=7 IMAGE",
                 "-c 30 -w -d 3 --flush-interval=3 --no-drain -o 1M -S 100k IMAGE"
             })
-    void bench_does_and_says_what_qemu_imgs_does(String arguments) throws IOException {
+    void bench_matches_qemu_img(String arguments) throws IOException {
         makeSource("theirs", "cluster_size=65536");
         Files.copy(path("theirs"), path("ours"));
         String theirs = qemuImg("bench " + arguments.replace("IMAGE", "theirs"));
@@ -207,7 +206,7 @@ class ImgCopyIT {
 
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
-    void an_interrupted_conversion_leaves_a_target_that_was_there(boolean there) throws Exception {
+    void an_interrupted_conversion_keeps_an_existing_target(boolean there) throws Exception {
         if (there) {
             Files.createFile(path("ours"));
         }

@@ -23,8 +23,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// `lockstep img` beside qemu-img: what one makes the other understands, and both say the same of
-/// the same images.
+/// Compares `lockstep img` with qemu-img. Each must read the other's images and print the same output for them.
 @NeedsPeers
 class ImgIT {
     private static final int SIZE = 8 << 20;
@@ -111,7 +110,7 @@ class ImgIT {
 
     @ParameterizedTest
     @ValueSource(strings = {"-S 1000", "-m 17", "-c -O raw", "-t nonsense", "-r 0"})
-    void a_mistyped_option_costs_no_image(String mistake) throws IOException {
+    void a_mistyped_option_destroys_no_image(String mistake) throws IOException {
         makeBase();
         Files.writeString(folder.resolve("precious"), "data");
         img("convert " + mistake + " base.raw precious").expectOneSentence();
@@ -119,7 +118,7 @@ class ImgIT {
     }
 
     @Test
-    void what_is_told_of_cut_off_dirty_and_oddly_named_images_is_what_qemu_img_tells() throws IOException {
+    void output_for_truncated_dirty_and_oddly_named_images_matches_qemu_img() throws IOException {
         qemuImg("create -q -f qcow2 -o lazy_refcounts=on top.qcow2 4M").expectSuccess();
         Peer.run(
                 "qemu-io",
@@ -146,7 +145,7 @@ class ImgIT {
     }
 
     @Test
-    void everything_that_is_told_of_a_chain_is_what_qemu_img_tells() throws IOException {
+    void output_for_a_backing_chain_matches_qemu_img() throws IOException {
         makeBase();
         qemuImg("create -q -f qcow2 -b base.raw -F raw middle.qcow2").expectSuccess();
         qemuImg("create -q -f qcow2 -b middle.qcow2 -F qcow2 -o extended_l2=on,cluster_size=128k top.qcow2 20M")
@@ -169,7 +168,7 @@ class ImgIT {
     }
 
     @Test
-    void a_damaged_image_is_judged_and_repaired_as_qemu_img_does() throws IOException {
+    void a_damaged_image_is_checked_and_repaired_as_by_qemu_img() throws IOException {
         makeBase();
         qemuImg("convert -f raw -O qcow2 base.raw sound.qcow2").expectSuccess();
         Files.copy(folder.resolve("sound.qcow2"), folder.resolve("leak.qcow2"));
@@ -224,7 +223,7 @@ class ImgIT {
     }
 
     @Test
-    void compare_has_qemu_imgs_sentences_and_statuses() throws IOException {
+    void compare_matches_the_messages_and_exit_statuses_of_qemu_img() throws IOException {
         makeBase();
         byte[] base = Files.readAllBytes(folder.resolve("base.raw"));
         Files.write(folder.resolve("same"), base);
@@ -325,7 +324,7 @@ class ImgIT {
     }
 
     @Test
-    void a_sparse_tebibyte_costs_what_its_data_costs() throws IOException {
+    void the_cost_of_a_sparse_tebibyte_depends_only_on_its_data() throws IOException {
         try (RandomAccessFile file = new RandomAccessFile(path("huge").toFile(), "rw")) {
             file.setLength(1L << 40);
             file.seek((1L << 40) - 4096);
@@ -393,7 +392,7 @@ class ImgIT {
     }
 
     @Test
-    void a_refusal_tells_the_reason_and_no_more() {
+    void an_error_gives_only_the_reason() {
         assertEquals(
                 "lockstep img create: cannot make /sys/image: Permission denied",
                 img("create -q -f raw /sys/image 1M").expectOneSentence());

@@ -16,15 +16,15 @@ import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// What the programs around virtual machines do with image tools: snapshots of disks in use,
-/// backups of what is dirty, links to where images lie, limits on memory.
+/// Tests how VM management software uses the image tools: snapshots of disks in use, incremental backups, symbolic
+/// links to images and memory limits.
 @NeedsPeers
 class ImgWorkflowIT {
     @TempDir
     private Path folder;
 
     @Test
-    void a_disk_in_use_gets_a_snapshot_outside() {
+    void a_disk_in_use_gets_an_external_snapshot() {
         img("create -f qcow2 disk 1M").expectSuccess();
         String socket = folder.resolve("socket").toString();
         String disk = folder.resolve("disk").toString();
@@ -38,7 +38,7 @@ class ImgWorkflowIT {
     }
 
     @Test
-    void a_disk_without_a_backing_file_becomes_one_over_another() {
+    void a_standalone_image_is_rebased_onto_a_backing_file() {
         run("qemu-img", "create -q -f raw base 1M").expectSuccess();
         write("raw", "base", "write -P 7 0 1M");
         for (String format : List.of("qcow2", "qed", "raw")) {
@@ -53,7 +53,7 @@ class ImgWorkflowIT {
     }
 
     @Test
-    void an_image_of_no_length_grows_and_has_snapshots() {
+    void a_zero_size_image_can_grow_and_have_snapshots() {
         for (String maker : List.of("qemu-img", "lockstep")) {
             tool(maker, "create -q -f qcow2 empty 0").expectSuccess();
             run("qemu-img", "check -q empty").expectSuccess();
@@ -70,7 +70,7 @@ class ImgWorkflowIT {
     }
 
     @Test
-    void a_backup_program_finds_what_is_dirty() {
+    void a_backup_program_finds_the_dirty_ranges() {
         run("qemu-img", "create -q -f qcow2 disk 10M").expectSuccess();
         write("qcow2", "disk", "write 0 1M");
         run("qemu-img", "bitmap --add disk b").expectSuccess();
@@ -89,7 +89,7 @@ class ImgWorkflowIT {
     }
 
     @Test
-    void a_link_to_an_image_stays_whatever_becomes_of_the_image() throws IOException {
+    void a_symbolic_link_to_an_image_is_always_preserved() throws IOException {
         Path real = folder.resolve("real");
         Path link = folder.resolve("link");
         Files.createSymbolicLink(link, Path.of("real"));
@@ -105,7 +105,7 @@ class ImgWorkflowIT {
     }
 
     @Test
-    void a_repair_says_what_it_could_not_save_and_shows_nothing_older() throws IOException {
+    void a_repair_reports_lost_data_and_exposes_no_stale_data() throws IOException {
         run("qemu-img", "create -q -f raw base 1M").expectSuccess();
         write("raw", "base", "write -P 7 0 1M");
         run("qemu-img", "create -q -f qcow2 -b base -F raw disk").expectSuccess();
@@ -138,7 +138,7 @@ class ImgWorkflowIT {
     }
 
     @Test
-    void sigusr1_asks_how_far_a_copy_is() throws Exception {
+    void sigusr1_prints_the_progress_of_a_copy() throws Exception {
         run("qemu-img", "create -q -f raw source 8M").expectSuccess();
         write("raw", "source", "write -P 5 0 8M");
         Process copying = Lockstep.launch(

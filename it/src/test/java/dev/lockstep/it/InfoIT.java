@@ -16,7 +16,7 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// `lockstep info` and nbdinfo 1.22, side by side on the same servers.
+/// Compares `lockstep info` with nbdinfo 1.22 on the same servers.
 @NeedsPeers
 class InfoIT {
     private static final ObjectMapper JSON = new ObjectMapper();
@@ -25,7 +25,7 @@ class InfoIT {
     Path folder;
 
     @Test
-    void it_tells_of_our_server_what_nbdinfo_tells() throws IOException {
+    void output_matches_nbdinfo_for_our_server() throws IOException {
         Path disk = image("raw");
         try (Lockstep server = Lockstep.start(
                 "nbd",
@@ -46,7 +46,7 @@ class InfoIT {
     }
 
     @Test
-    void it_tells_of_qemu_nbd_what_nbdinfo_tells() throws IOException {
+    void output_matches_nbdinfo_for_qemu_nbd() throws IOException {
         Path disk = image("qcow2");
         Peer.run("qemu-img", "bitmap", "--add", disk.toString(), "b").expectSuccess();
         try (ToolServer server = ToolServer.start(
@@ -74,7 +74,7 @@ class InfoIT {
     }
 
     @Test
-    void it_tells_of_an_old_read_only_server_what_nbdinfo_tells() throws IOException {
+    void output_matches_nbdinfo_for_an_old_read_only_server() throws IOException {
         try (Lockstep server = Lockstep.start(
                 "nbd",
                 "-f",
@@ -92,7 +92,7 @@ class InfoIT {
     }
 
     @Test
-    void it_tells_of_nbdkit_what_nbdinfo_tells() throws IOException {
+    void output_matches_nbdinfo_for_nbdkit() throws IOException {
         String[] empty = {"--", "[", "nbdkit", "memory", "0", "]"};
         assertEquals(Debian13.run("nbdinfo", empty).expectSuccess().output(), info(empty), "no bytes");
         try (ToolServer server = ToolServer.start(folder, "", "nbdkit", "-f", "-U", "SOCKET", "memory", "1025")) {
@@ -101,7 +101,7 @@ class InfoIT {
     }
 
     @Test
-    void it_tells_of_servers_that_cannot_be_asked_what_nbdinfo_tells() throws IOException {
+    void output_matches_nbdinfo_for_servers_that_cannot_be_queried() throws IOException {
         for (String old : List.of("--mask-handshake=0", "--oldstyle")) {
             try (ToolServer server =
                     ToolServer.start(folder, "", "nbdkit", old, "-f", "-U", "SOCKET", "memory", "1M")) {
@@ -112,7 +112,7 @@ class InfoIT {
     }
 
     @Test
-    void every_address_of_a_host_is_tried_unless_options_say_otherwise() throws IOException {
+    void every_address_of_a_host_is_tried_unless_options_restrict_them() throws IOException {
         Path hosts = folder.resolve("hosts");
         Files.writeString(hosts, "127.0.0.1 both\n::1 both\n");
         try (Lockstep server = Lockstep.start(
@@ -142,7 +142,7 @@ class InfoIT {
     }
 
     @Test
-    void what_is_wrong_is_one_sentence() {
+    void failures_give_a_one_line_error() {
         try (ToolServer server = ToolServer.start(folder, "", "nbdkit", "-f", "-U", "SOCKET", "memory", "1M")) {
             String uri = server.uri();
             assertRefused("no metadata context 'a:b'", "--map=a:b", uri);
@@ -155,7 +155,7 @@ class InfoIT {
     }
 
     @Test
-    void a_format_is_known_by_its_first_bytes() throws IOException {
+    void a_format_is_detected_from_its_first_bytes() throws IOException {
         Path disk = image("qcow2");
         try (ToolServer server =
                 ToolServer.start(folder, "", "nbdkit", "-f", "-U", "SOCKET", "file", disk.toString())) {
@@ -165,7 +165,7 @@ class InfoIT {
     }
 
     @Test
-    void a_map_without_end_is_told_until_nobody_reads_it() {
+    void an_endless_map_is_printed_until_the_reader_closes_the_pipe() {
         String told = Peer.run(
                         "/bin/bash",
                         "-c",
@@ -178,7 +178,7 @@ class InfoIT {
     }
 
     @Test
-    void scripts_find_the_map_and_the_facts_on_the_lines_they_know() throws IOException {
+    void the_map_and_properties_are_on_the_lines_that_scripts_expect() throws IOException {
         String[] half = {"[", "nbdkit", "data", "data=1", "size=512k", "]"};
         for (String[] options : new String[][] {{"--map", "--totals"}, {"--map", "--json"}, {"--map"}}) {
             String[] all = Stream.concat(Stream.of(options), Stream.of(half)).toArray(String[]::new);

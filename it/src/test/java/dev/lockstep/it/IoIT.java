@@ -20,8 +20,8 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// `lockstep io` beside qemu-io: the same scripts on equal disks print the same, but for times and
-/// rates, end with the same status, and leave equal disks.
+/// Compares `lockstep io` with qemu-io. The same scripts on identical disks must produce the same output (apart from
+/// times and rates), exit status and disk contents.
 @NeedsPeers
 class IoIT {
     private static final int SIZE = 1 << 20;
@@ -62,7 +62,7 @@ class IoIT {
     }
 
     @Test
-    void what_was_written_is_there_whatever_ends_the_script() throws IOException {
+    void writes_persist_however_the_script_ends() throws IOException {
         for (String how : List.of("write -P 7 0 1M", "write -c -P 7 64k 64k")) {
             String image = folder.resolve("killed.qcow2").toString();
             Peer.run("qemu-img", "create", "-q", "-f", "qcow2", image, "2M").expectSuccess();
@@ -100,7 +100,7 @@ class IoIT {
     }
 
     @Test
-    void what_is_read_is_copied_and_told_as_by_qemu_io() throws IOException {
+    void read_data_is_copied_and_printed_as_by_qemu_io() throws IOException {
         makeDisks("raw");
         for (String top : List.of("theirs.qcow2", "ours.qcow2")) {
             Peer.run(
@@ -167,7 +167,7 @@ class IoIT {
     }
 
     @Test
-    void a_guessed_format_is_warned_of_and_a_snapshot_leaves_the_disk_alone() throws IOException {
+    void a_probed_format_causes_a_warning_and_snapshot_mode_leaves_the_disk_unchanged() throws IOException {
         makeDisks("raw");
         byte[] before = Files.readAllBytes(Path.of(ours()));
         Peer.Result result = Lockstep.run("io", "-s", "-c", "write -P 9 4k 4k", "-c", "read -P 9 4k 4k", ours());
@@ -178,7 +178,7 @@ class IoIT {
     }
 
     @Test
-    void native_requests_go_past_the_page_cache_or_are_refused() throws IOException {
+    void native_requests_use_direct_io_or_are_rejected() throws IOException {
         makeDisks("raw");
         for (String command : List.of("io -f raw -c length", "img bench -q -f raw -c 1")) {
             for (String mode : List.of("-i native", "-i threads -t none", "-i native -t none")) {

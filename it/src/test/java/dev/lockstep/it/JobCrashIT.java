@@ -17,8 +17,8 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// A daemon is killed while a job changes a chain of images: whenever that is, the chain opens, and
-/// holds what the guest had flushed.
+/// Kills a daemon at arbitrary points while a job modifies a backing chain. The chain must still open and contain the
+/// guest's flushed writes.
 @NeedsPeers
 class JobCrashIT {
     private static final int KILLS = 3;
@@ -31,7 +31,7 @@ class JobCrashIT {
 
     @ParameterizedTest
     @ValueSource(strings = {"block-stream", "block-commit", "drive-mirror", "drive-backup"})
-    void a_chain_survives_a_kill_at_any_moment(String command) throws Exception {
+    void a_chain_survives_a_kill_at_any_time(String command) throws Exception {
         String more = switch (command) {
             case "block-stream" -> "";
             case "block-commit" -> ", 'top': '%s'".formatted(folder.resolve("middle.qcow2"));

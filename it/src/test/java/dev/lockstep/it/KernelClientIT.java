@@ -14,8 +14,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The Linux kernel's client: ext4 on `/dev/nbd0` of an emulated guest, and what the server's file
-/// holds afterwards.
+/// Tests the Linux kernel's NBD client with ext4 on `/dev/nbd0` of an emulated guest, then checks the served file.
 @NeedsRoot
 class KernelClientIT {
     private static final int SIZE = 64 << 20;
@@ -45,7 +44,7 @@ class KernelClientIT {
     }
 
     @Test
-    void a_file_system_over_several_connections_is_written_synced_trimmed_and_found_whole() throws IOException {
+    void a_file_system_over_several_connections_is_intact_after_write_sync_and_trim() throws IOException {
         guest.run("nbd-client -N disk -b 4096 -C 4 %s %d /dev/nbd0".formatted(HOST, port()));
         assertEquals(
                 4,
@@ -74,7 +73,7 @@ class KernelClientIT {
     }
 
     @Test
-    void the_guest_goes_on_when_the_server_was_killed_or_stopped_and_started_again() throws IOException {
+    void the_guest_continues_after_the_server_is_killed_or_stopped_and_restarted() throws IOException {
         guest.run("nbd-attach connect %s %d disk 2 60".formatted(HOST, port()));
         guest.run("mkfs.ext4 -q /dev/nbd0");
         guest.run("mount -t ext4 /dev/nbd0 /mnt");

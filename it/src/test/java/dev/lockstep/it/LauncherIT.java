@@ -19,7 +19,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// The shell script that everybody meets first.
+/// Tests the launcher shell script.
 @NeedsPeers
 class LauncherIT {
     private static final Path LAUNCHER = Lockstep.ROOT.resolve("lockstep");
@@ -28,7 +28,7 @@ class LauncherIT {
     Path folder;
 
     @Test
-    void it_runs_from_any_folder_and_through_links() throws IOException {
+    void the_launcher_runs_from_any_directory_and_through_links() throws IOException {
         Path link = Files.createSymbolicLink(folder.resolve("link"), LAUNCHER);
         Path second = Files.createSymbolicLink(folder.resolve("second"), Path.of("link"));
         assertRuns(run(folder, Map.of(), link.toString(), "--version"));
@@ -47,7 +47,7 @@ class LauncherIT {
     }
 
     @Test
-    void a_wrong_java_home_is_passed_over() {
+    void an_invalid_java_home_is_ignored() {
         Map<String, String> nowhere = Map.of("JAVA_HOME", "/nonexistent");
         assertRuns(run(folder, nowhere, LAUNCHER.toString(), "--version"));
         Map<String, String> file = Map.of("JAVA_HOME", "/etc/passwd");
@@ -71,7 +71,7 @@ class LauncherIT {
 
     /// A JVM that crashes has its last words on standard output, where the ready line comes.
     @Test
-    void a_server_in_the_background_is_not_ready_because_its_jvm_says_something() {
+    void jvm_output_is_not_mistaken_for_the_ready_line_of_a_background_server() {
         Peer.Result result = run(
                 folder,
                 Map.of("LOCKSTEP_JAVA_OPTS", "-Xlog:gc+init"),
@@ -90,7 +90,7 @@ class LauncherIT {
     /// The JVM's log of the classes it loads tells when the command line is about to be read, and
     /// interpreting alone makes that last.
     @Test
-    void a_server_that_is_asked_to_end_while_it_reads_its_command_line_exits_0() throws Exception {
+    void a_server_stopped_while_parsing_its_command_line_exits_0() throws Exception {
         Path output = folder.resolve("output");
         Path classes = folder.resolve("classes.log");
         String socket = folder.resolve("socket").toString();
@@ -118,7 +118,7 @@ class LauncherIT {
     }
 
     @Test
-    void a_server_that_a_script_has_in_the_background_heeds_an_interrupt() {
+    void a_server_in_the_background_of_a_script_handles_sigint() {
         String script = LAUNCHER
                 + " nbd -t -f raw -k \"$PWD/socket\" null-co:// >ready &"
                 + " until grep -q ready: ready; do sleep 0.1; done; kill -INT $!; wait $! && ! [ -e socket ]";
@@ -132,7 +132,7 @@ class LauncherIT {
     }
 
     @Test
-    void without_a_jdk_one_sentence_says_what_to_install() throws IOException {
+    void a_missing_jdk_gives_a_one_line_installation_hint() throws IOException {
         Path copy = Files.copy(LAUNCHER, folder.resolve("lockstep"));
         Path toolchain = Path.of("cli/src/build/toolchain.sh");
         Files.createDirectories(folder.resolve(toolchain).getParent());
@@ -163,7 +163,7 @@ class LauncherIT {
     }
 
     @Test
-    void a_link_by_the_name_of_one_of_qemus_programs_is_that_program() throws IOException {
+    void a_link_named_after_a_qemu_program_acts_as_that_program() throws IOException {
         Path link = Files.createSymbolicLink(folder.resolve("qemu-img"), LAUNCHER);
         List<String> words = commandLine(link.toString(), "check", "disk.raw");
         assertTrue(words.contains("-Dlockstep.name=qemu-img"), words::toString);
@@ -180,13 +180,13 @@ class LauncherIT {
 
     @ParameterizedTest
     @ValueSource(strings = {"<&-", ">&-", "2>&-", "<&- >&-", "<&- >&- 2>&-"})
-    void what_it_says_lands_in_no_disk(String closed) throws IOException {
+    void messages_are_never_written_to_a_disk_image(String closed) throws IOException {
         serveWithClosed(closed, List.of(LAUNCHER.toString()));
     }
 
     /// With its cache of classes the JVM itself has hardly any file open when the program begins.
     @Test
-    void nor_where_the_jvm_is_started_without_the_launcher() throws IOException {
+    void messages_are_never_written_to_a_disk_image_without_the_launcher() throws IOException {
         List<String> words = new ArrayList<>(commandLine(LAUNCHER.toString(), "nbd"));
         words.removeLast();
         words.removeIf(word -> word.startsWith("-Dlockstep.") || word.equals("-Xrs"));

@@ -22,8 +22,8 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// A raw disk gets an overlay while a guest writes to it, which then takes over all that the disk
-/// has. Whenever the daemon is killed on the way, every write that was answered is there.
+/// Adds an overlay to a raw disk while a guest writes, then copies the disk's data into the overlay. No acknowledged
+/// write may be lost, whenever the daemon is killed.
 @NeedsPeers
 class LiveOverlayIT {
     private static final Duration SOON = Duration.ofMinutes(1);
@@ -47,7 +47,7 @@ class LiveOverlayIT {
 
     @ParameterizedTest
     @ValueSource(strings = {"overlay", "qcow2"})
-    void no_kill_loses_a_write_that_was_answered(String kind) throws Exception {
+    void no_kill_loses_an_acknowledged_write(String kind) throws Exception {
         format = kind;
         long seed = Seeds.get();
         System.out.println("LiveOverlayIT: seed " + seed);

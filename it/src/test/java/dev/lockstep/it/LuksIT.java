@@ -18,7 +18,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 
-/// Encrypted images, made and written by ours and by QEMU's tools in turn.
+/// Tests LUKS images that Lockstep and QEMU's tools create and write in turn.
 @NeedsPeers
 class LuksIT {
     private static final int DISK_BYTES = 5 << 20;
@@ -39,7 +39,7 @@ class LuksIT {
         "qemu, qcow2, 'encrypt.format=luks,encrypt.key-secret=s,encrypt.iter-time=10,cluster_size=4k'",
         "lockstep, qcow2, 'encrypt.format=luks,encrypt.key-secret=s,encrypt.iter-time=10,cluster_size=512'"
     })
-    void both_find_what_either_wrote(String maker, String format, String options) throws IOException {
+    void lockstep_and_qemu_read_each_others_writes(String maker, String format, String options) throws IOException {
         long seed = Seeds.get();
         Random random = new Random(seed);
         byte[] disk = new byte[DISK_BYTES];
@@ -87,7 +87,7 @@ class LuksIT {
 
     /// What is said of an image needs no password.
     @Test
-    void ours_tells_of_an_encrypted_image_what_qemu_does() {
+    void info_on_an_encrypted_image_matches_qemu() {
         for (String format : List.of("luks", "qcow2")) {
             String prefix = format.equals("qcow2") ? "encrypt.format=luks,encrypt." : "";
             String options = prefix + "key-secret=s," + prefix.replaceFirst(".*,", "") + "iter-time=10";
@@ -99,7 +99,7 @@ class LuksIT {
     }
 
     @Test
-    void a_password_takes_the_place_of_another() {
+    void a_password_can_be_replaced() {
         for (String format : List.of("luks", "qcow2")) {
             String prefix = format.equals("qcow2") ? "encrypt." : "";
             String file = folder.resolve(format).toString();

@@ -29,8 +29,8 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Isolated;
 
-/// Many clients at once, and some that mean no good: what each gets, and what they cost. The
-/// figures are printed, for BENCHMARKS.md.
+/// Measures throughput and memory use with many concurrent clients, some of which misbehave. The figures are printed
+/// for BENCHMARKS.md.
 @Isolated
 @NeedsPeers
 class ManyConnectionsIT {
@@ -114,7 +114,7 @@ class ManyConnectionsIT {
     }
 
     @Test
-    void who_stalls_trickles_or_floods_does_not_starve_the_others() throws Exception {
+    void stalling_trickling_and_flooding_clients_do_not_starve_others() throws Exception {
         List<RawNbd> honest = connect(20);
         share(honest);
         long alone = Arrays.stream(share(honest)).sum() / honest.size();
@@ -133,7 +133,7 @@ class ManyConnectionsIT {
     }
 
     @Test
-    void replies_that_nobody_reads_hold_no_more_than_the_server_allows() throws Exception {
+    void unread_replies_stay_within_the_memory_limit() throws Exception {
         share(connect(8));
         long before = residentKib();
         int stalled = 40;

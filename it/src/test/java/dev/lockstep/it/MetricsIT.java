@@ -22,7 +22,7 @@ import java.util.stream.Collectors;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The metrics of real servers, and the alert rules.
+/// Tests the metrics of real servers, and the alert rules.
 @NeedsPeers
 class MetricsIT {
     private static final Pattern PLACE = Pattern.compile("--metrics \\S+ is (\\S+)/metrics");

@@ -20,7 +20,7 @@ import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.List;
 
-/// A QMP client that shares no code with ours: a line out, lines in.
+/// A line-based QMP client that shares no code with Lockstep's.
 final class Monitor implements AutoCloseable {
     private static final ObjectMapper JSON = new ObjectMapper();
 

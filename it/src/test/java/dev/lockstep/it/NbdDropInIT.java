@@ -16,7 +16,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// `lockstep nbd` in the place of qemu-nbd: the same options do the same, side by side.
+/// Compares `lockstep nbd` with qemu-nbd, which must behave the same for the same options.
 @NeedsPeers
 class NbdDropInIT {
     private static final int SIZE = 1 << 20;
@@ -34,7 +34,7 @@ class NbdDropInIT {
     }
 
     @Test
-    void the_listing_of_a_server_reads_as_qemu_nbd_writes_it() throws Exception {
+    void the_export_list_matches_qemu_nbd() throws Exception {
         Path qemuSocket = folder.resolve("qemu");
         Process qemu = Peer.start(
                 folder.resolve("log"),
@@ -75,7 +75,7 @@ class NbdDropInIT {
     }
 
     @Test
-    void a_forked_server_is_ready_and_silent_and_known_by_its_pid_file() throws IOException {
+    void a_forked_server_is_ready_prints_nothing_and_writes_its_pid_file() throws IOException {
         Path pidFile = folder.resolve("pid");
         Peer.Result launched = Lockstep.run(
                 "nbd",
@@ -103,7 +103,7 @@ class NbdDropInIT {
     }
 
     @Test
-    void a_pid_file_stays_with_the_server_that_runs() throws IOException {
+    void the_running_server_keeps_its_pid_file() throws IOException {
         String pidFile = folder.resolve("pid").toString();
         String[] another = {"-r", "-f", "raw", "-k", socket() + "2", "--pid-file", pidFile, disk.toString()};
         try (Lockstep first = Lockstep.start(
@@ -121,7 +121,7 @@ class NbdDropInIT {
     }
 
     @Test
-    void a_socket_may_take_the_place_of_the_empty_file_that_mktemp_makes() throws IOException {
+    void a_socket_can_replace_an_empty_file_from_mktemp() throws IOException {
         Files.createFile(Path.of(socket()));
         try (Lockstep _ = Lockstep.start("nbd", "-t", "-f", "raw", "-k", socket(), disk.toString())) {
             Guest.run(uri(), "read -P 2 64k 64k");
@@ -129,7 +129,7 @@ class NbdDropInIT {
     }
 
     @Test
-    void a_server_that_cannot_start_in_the_background_says_why_in_front() {
+    void a_background_startup_failure_is_reported_in_the_foreground() {
         for (String[] wrong : new String[][] {
             {"-f", "raw", folder.resolve("none").toString()},
             {"-f", "raw", "--pid-file", "/nowhere/pid", disk.toString()}
@@ -142,7 +142,7 @@ class NbdDropInIT {
     }
 
     @Test
-    void what_qemu_nbd_refuses_is_refused_with_the_same_status() {
+    void options_that_qemu_nbd_rejects_fail_with_the_same_status() {
         String image = disk.toString();
         List<List<String>> wrong = List.of(
                 List.of(),
@@ -187,7 +187,7 @@ class NbdDropInIT {
     }
 
     @Test
-    void a_guessed_format_is_warned_of_in_the_same_words_and_only_where_one_may_write() throws Exception {
+    void the_probed_format_warning_matches_qemu_nbd_and_appears_only_for_writable_exports() throws Exception {
         Path log = folder.resolve("log");
         Path qemuSocket = folder.resolve("qemu");
         Process qemu = Peer.start(log, "qemu-nbd", "-k", qemuSocket.toString(), disk.toString());
@@ -202,7 +202,7 @@ class NbdDropInIT {
     }
 
     @Test
-    void every_way_of_writing_a_window_of_a_disk_serves_that_window() {
+    void every_syntax_for_a_range_of_a_disk_serves_that_range() {
         String options = "driver=raw,offset=64K,size=65536,file.driver=file,file.filename=" + disk;
         String json = "json:{'driver': 'raw', 'offset': 65536, 'size': '64K', 'file.filename': '%s'}".formatted(disk);
         for (List<String> form : List.of(List.of("--image-opts", options), List.of(json))) {
@@ -220,7 +220,7 @@ class NbdDropInIT {
     }
 
     @Test
-    void an_export_of_another_server_and_a_disk_without_a_medium_are_disks_too() {
+    void a_remote_export_and_a_disk_without_a_medium_can_be_served() {
         try (Lockstep below = Lockstep.start("nbd", "-f", "raw", "-t", "-k", socket(), disk.toString());
                 Lockstep above = Lockstep.start("nbd", "-f", "raw", "-t", "-b", "::1", "-p", "0", below.uri())) {
             assertTrue(above.uri().startsWith("nbd://[::1]:"), above.uri());
@@ -240,7 +240,7 @@ class NbdDropInIT {
     }
 
     @Test
-    void what_is_written_to_a_snapshot_is_gone_with_it() {
+    void writes_in_snapshot_mode_are_discarded_on_exit() {
         try (Lockstep server = Lockstep.start("nbd", "-f", "raw", "-s", "-t", "-k", socket(), disk.toString())) {
             Guest.run(server.uri(), "write -P 9 1k 4k", "flush");
             Guest.run(server.uri(), "read -P 1 0 1k", "read -P 9 1k 4k", "read -P 1 5k 1k");
@@ -261,7 +261,7 @@ class NbdDropInIT {
     }
 
     @Test
-    void a_write_through_server_answers_writes_that_are_durable() {
+    void a_write_through_server_acknowledges_only_durable_writes() {
         for (String mode : List.of("writethrough", "directsync", "none", "unsafe")) {
             try (Lockstep server = Lockstep.start(
                     "nbd", "-f", "raw", "--aio=io_uring", "--cache=" + mode, "-k", socket(), disk.toString())) {
@@ -272,7 +272,7 @@ class NbdDropInIT {
     }
 
     @Test
-    void discards_and_zeroes_release_what_they_release_with_qemu_nbd() throws Exception {
+    void discards_and_zeroes_release_the_same_space_as_qemu_nbd() throws Exception {
         for (String mode : List.of("ignore", "unmap")) {
             for (String request : List.of("discard 0 64k", "write -z 0 64k", "write -z -u 0 64k")) {
                 makeDisk();
@@ -306,7 +306,7 @@ class NbdDropInIT {
     }
 
     @Test
-    void tls_with_keys_lets_in_whom_the_list_allows() throws IOException {
+    void tls_with_keys_admits_only_listed_clients() throws IOException {
         Path keys = Files.createDirectory(folder.resolve("keys"));
         Files.writeString(keys.resolve("keys.psk"), "alice:" + "01".repeat(16) + "\nbob:" + "02".repeat(16) + "\n");
         try (Lockstep server = Lockstep.start(
@@ -352,7 +352,7 @@ class NbdDropInIT {
     }
 
     @Test
-    void an_address_that_cannot_be_listened_on_is_one_sentence() {
+    void a_listen_failure_gives_a_one_line_error() {
         try (Lockstep first = Lockstep.start("nbd", "-t", "-f", "raw", "-b", "127.0.0.1", "-p", "0", "null-co://")) {
             String port = first.uri().replaceAll(".*:([0-9]+)/.*", "$1");
             assertNotListening("Address already in use", "-b", "127.0.0.1", "-p", port);
@@ -394,7 +394,7 @@ class NbdDropInIT {
     }
 
     @Test
-    void the_last_of_repeated_options_counts_short_ones_may_be_joined_and_long_ones_cut_short() {
+    void options_can_be_repeated_combined_and_abbreviated() {
         try (Lockstep server =
                 Lockstep.start("nbd", "-tfqcow2", "-fraw", "-e0", "--read", "-p0", "-b", "", "" + disk)) {
             Peer.run("nbdinfo", "--is", "read-only", server.uri()).expectSuccess();
@@ -403,7 +403,7 @@ class NbdDropInIT {
     }
 
     @Test
-    void a_missing_device_of_the_kernel_is_said_to_be_missing() {
+    void a_missing_kernel_device_is_reported() {
         for (List<String> options :
                 List.of(List.of("-c", "/dev/nbd-none", disk.toString()), List.of("-d", "/dev/nbd-none"))) {
             String[] command = Stream.concat(Stream.of("nbd"), options.stream()).toArray(String[]::new);

@@ -18,7 +18,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// `lockstep nbd` on qcow2 images and their chains, beside qemu-nbd on the same.
+/// Compares `lockstep nbd` with qemu-nbd on qcow2 images and backing chains.
 @NeedsPeers
 class NbdQcow2IT {
     private static final int CHAINS = 4;
@@ -79,7 +79,7 @@ class NbdQcow2IT {
 
     /// What lies beyond the end of a layer that is too short counts as that layer's.
     @Test
-    void layers_of_any_length_are_told_of_as_by_qemu_nbd_and_qemu_img_map() throws IOException {
+    void layers_of_any_size_are_mapped_as_by_qemu_nbd_and_qemu_img() throws IOException {
         long seed = Seeds.get();
         System.out.println("layers of any length: seed " + seed);
         Random random = new Random(seed);
@@ -89,7 +89,7 @@ class NbdQcow2IT {
     }
 
     @Test
-    void a_layer_that_ends_in_zeroes_is_told_of_as_by_qemu_nbd_and_qemu_img_map() throws IOException {
+    void a_layer_that_ends_in_zeroes_is_mapped_as_by_qemu_nbd_and_qemu_img() throws IOException {
         String shorter = folder.resolve("shorter").toString();
         String image = folder.resolve("longer").toString();
         qemuImg("create", "-f", "qcow2", "-b", base, "-F", "qcow2", shorter, "64k");
@@ -133,13 +133,13 @@ class NbdQcow2IT {
 
     /// qemu-nbd tells of a window of a chain as if there were nothing below its top.
     @Test
-    void a_window_of_a_chain_has_the_bytes_that_qemu_nbd_serves() throws IOException {
+    void a_range_of_a_chain_has_the_same_data_as_with_qemu_nbd() throws IOException {
         sameBytes("-r", "-o", "65536", "-f", "qcow2", top);
         sameBytes("-r", "--image-opts", "driver=raw,offset=64k,size=64k,file.driver=qcow2,file.file.filename=" + top);
     }
 
     @Test
-    void what_is_written_is_in_the_image_and_in_its_bitmap() throws IOException {
+    void writes_reach_the_image_and_its_bitmap() throws IOException {
         String mid = folder.resolve("sub/mid").toString();
         try (Lockstep ours = ours("-f", "qcow2", "-B", "b0", mid)) {
             Guest.run(ours.uri(), "write -P 9 1536k 1k", "write -z 0 64k", "flush");
@@ -172,7 +172,7 @@ class NbdQcow2IT {
     }
 
     @Test
-    void what_cannot_be_served_is_one_sentence_where_qemu_nbd_fails_too() throws IOException {
+    void images_that_qemu_nbd_cannot_serve_give_a_one_line_error() throws IOException {
         String missing = folder.resolve("missing").toString();
         qemuImg("create", "-u", "-f", "qcow2", "-b", "gone", "-F", "qcow2", missing, "1M");
         String bochs = folder.resolve("x.bochs").toString();

@@ -15,8 +15,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// This host's ext4 on an export of ours: nbdfuse makes a file of it, and a loop device a disk of
-/// the file.
+/// Tests the host's ext4 on a Lockstep export, attached through nbdfuse and a loop device.
 @NeedsRoot
 class NbdfuseIT {
     private static final int SIZE = 128 << 20;

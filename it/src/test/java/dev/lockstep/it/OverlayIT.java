@@ -10,7 +10,7 @@ import java.nio.file.Path;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The overlay format with every tool that opens images, and with a server that is killed.
+/// Tests the overlay format with every tool that opens images, and with a server that is killed.
 @NeedsPeers
 class OverlayIT {
     @TempDir

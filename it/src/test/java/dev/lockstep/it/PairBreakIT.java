@@ -25,8 +25,7 @@ import org.junit.jupiter.api.parallel.ExecutionMode;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Processes killed, stopped and cut off at the worst moments, and what each side says and holds
-/// afterwards.
+/// Kills, suspends and disconnects the nodes of a pair at critical points, then checks their status and data.
 @Execution(ExecutionMode.CONCURRENT)
 @NeedsPeers
 class PairBreakIT {
@@ -52,7 +51,7 @@ class PairBreakIT {
     }
 
     @Test
-    void a_secondary_killed_during_a_full_sync_holds_half_a_copy_until_the_next_one() throws IOException {
+    void a_secondary_killed_during_a_full_sync_is_inconsistent_until_the_next_one() throws IOException {
         Guest.run(pair.primaryDisk.toString(), "write -P 1 0 8M");
         Lockstep secondary = pair.startSecondary();
         Lockstep primary;
@@ -90,7 +89,7 @@ class PairBreakIT {
     }
 
     @Test
-    void a_primary_killed_in_the_middle_of_a_checkpoint_leaves_one_that_holds() throws Exception {
+    void a_primary_killed_during_a_checkpoint_leaves_a_valid_checkpoint() throws Exception {
         Lockstep secondary = pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "none");
         Guest.run(primary.uri(), "write -P 1 0 1M");
@@ -146,7 +145,7 @@ class PairBreakIT {
     }
 
     @Test
-    void a_cable_that_is_back_within_a_second_is_not_noticed_and_later_is_a_loss() throws IOException {
+    void a_link_outage_under_a_second_is_tolerated_and_a_longer_one_loses_the_peer() throws IOException {
         pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "none");
         Guest.run(primary.uri(), "write -P 1 0 1M");
@@ -195,7 +194,7 @@ class PairBreakIT {
     }
 
     @Test
-    void a_secondary_that_stood_still_is_told_that_it_is_stale() {
+    void a_suspended_secondary_is_marked_stale() {
         Lockstep secondary = pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "none");
         secondary.signal("STOP");
@@ -211,7 +210,7 @@ class PairBreakIT {
     }
 
     @Test
-    void a_primary_that_stood_still_finds_its_place_taken() {
+    void a_suspended_primary_detects_that_its_peer_was_promoted() {
         Lockstep secondary = pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "none", "--io-timeout", "5");
         Guest.run(primary.uri(), "write -P 1 0 1M");
@@ -237,7 +236,7 @@ class PairBreakIT {
     }
 
     @Test
-    void a_guest_whose_side_is_stopped_is_hung_up_on_and_hears_no_error() throws Exception {
+    void stopping_a_node_disconnects_its_guest_without_an_io_error() throws Exception {
         Lockstep secondary = pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "none");
         assertHungUp(primary);
@@ -282,7 +281,7 @@ class PairBreakIT {
     }
 
     @Test
-    void a_primary_that_stood_still_goes_on_when_nobody_took_its_place() throws IOException {
+    void a_suspended_primary_continues_if_its_peer_was_not_promoted() throws IOException {
         pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "none", "--io-timeout", "5");
         primary.signal("STOP");
@@ -298,7 +297,7 @@ class PairBreakIT {
     }
 
     @Test
-    void a_flush_that_failed_on_the_primary_is_never_claimed_later() {
+    void a_failed_flush_on_the_primary_is_never_reported_as_successful_later() {
         pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "none");
         try (Fault _ = Fault.inject(primary.pid(), pair.primaryDisk, Fault.SYNCS, "error=EIO")) {

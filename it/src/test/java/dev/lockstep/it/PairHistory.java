@@ -21,8 +21,8 @@ import java.util.Map;
 import java.util.Random;
 import java.util.stream.Stream;
 
-/// One random history of a real pair: guests on both sides write, checkpoints are taken, and at a
-/// random point a process is killed or the cable cut. Then the survivor is read whole and judged.
+/// Runs one random history on a real pair. Guests write on both nodes and checkpoints are taken, until a process is
+/// killed or the link is cut at a random point. The surviving node's entire disk is then verified.
 final class PairHistory implements AutoCloseable {
     /// Small, so that a few thousand writes overlap each other and touch every cluster.
     private static final int SIZE = 2 << 20;

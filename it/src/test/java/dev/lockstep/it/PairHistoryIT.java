@@ -11,9 +11,9 @@ import org.junit.jupiter.api.parallel.ExecutionMode;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
 
-/// Random histories of a real pair.
+/// Runs random histories on a real pair.
 ///
-/// `-Dlockstep.seed=N` begins with that seed; `-Dlockstep.rounds=N` runs so many (the soak).
+/// `-Dlockstep.seed=N` sets the first seed; `-Dlockstep.rounds=N` sets the number of histories, for soak tests.
 @Execution(ExecutionMode.CONCURRENT)
 @NeedsPeers
 class PairHistoryIT {
@@ -29,7 +29,7 @@ class PairHistoryIT {
 
     @ParameterizedTest
     @MethodSource("seeds")
-    void whatever_happens_the_survivor_holds_what_was_promised(long seed) throws Exception {
+    void the_surviving_node_has_the_guaranteed_data_after_any_history(long seed) throws Exception {
         PairHistory.Ending[] endings = PairHistory.Ending.values();
         PairHistory.Ending ending = endings[Math.floorMod(seed, endings.length)];
         System.out.printf("history: -Dlockstep.seed=%d -Dlockstep.rounds=1 %s%n", seed, ending);

@@ -26,7 +26,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Strangers on every port of a running pair: neither the pair nor its guests may notice them.
+/// Tests that misbehaving clients on any port of a running pair affect neither the pair nor its guests.
 @NeedsPeers
 class PairHostileIT {
     private static final int SIZE = 32 << 20;
@@ -67,7 +67,7 @@ class PairHostileIT {
     }
 
     @Test
-    void garbage_on_every_port_disturbs_nobody_while_the_guests_write() throws IOException {
+    void garbage_on_every_port_does_not_disturb_writing_guests() throws IOException {
         System.out.printf("garbage: -Dlockstep.seed=%d%n", SEED);
         Random random = new Random(SEED);
         try (Writers guest = new Writers(primary.uri(), random);
@@ -88,7 +88,7 @@ class PairHostileIT {
     }
 
     @Test
-    void two_hundred_idle_connections_to_each_port_keep_nobody_out() throws IOException {
+    void two_hundred_idle_connections_per_port_do_not_block_other_clients() throws IOException {
         List<SocketChannel> idle = new ArrayList<>();
         try {
             for (int number = 0; number < IDLE_CONNECTIONS; number++) {

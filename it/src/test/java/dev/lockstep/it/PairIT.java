@@ -16,7 +16,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The main job as an operator sees it.
+/// Tests replication, resync and failover through the operator's commands.
 @NeedsPeers
 class PairIT {
     private static final long SIZE = 16 << 20;
@@ -111,7 +111,7 @@ class PairIT {
     }
 
     @Test
-    void a_secondary_that_was_left_behind_learns_it_and_refuses_to_be_promoted() {
+    void an_outdated_secondary_is_notified_and_rejects_promotion() {
         pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "none");
         pair.cutLink();
@@ -127,7 +127,7 @@ class PairIT {
     }
 
     @Test
-    void a_pair_that_is_stopped_cleanly_in_any_order_goes_on_without_a_sync() {
+    void a_pair_stopped_cleanly_in_any_order_resumes_without_a_sync() {
         Lockstep secondary = pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "none");
         Guest.run(primary.uri(), "write -P 1 0 1M");
@@ -167,7 +167,7 @@ class PairIT {
     }
 
     @Test
-    void a_promoted_side_pairs_with_a_new_secondary_under_its_running_guest() throws Exception {
+    void a_promoted_node_pairs_with_a_new_secondary_while_its_guest_runs() throws Exception {
         Lockstep secondary = pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "none");
         Guest.run(primary.uri(), "write -P 1 0 1M");
@@ -201,7 +201,7 @@ class PairIT {
     }
 
     @Test
-    void a_failover_gives_the_promoted_side_a_generation_of_its_own() {
+    void a_failover_gives_the_promoted_node_a_new_generation() {
         pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "none");
         String before = pair.secondaryStatus().get("generation").asText();

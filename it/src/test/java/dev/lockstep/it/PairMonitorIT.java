@@ -15,7 +15,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// A pair's monitors have all commands of the storage daemon, and none of them breaks the pair.
+/// Tests that a pair's monitors offer all storage daemon commands, and that none of them breaks the pair.
 @NeedsPeers
 class PairMonitorIT {
     private static final long SIZE = 16 << 20;
@@ -58,7 +58,7 @@ class PairMonitorIT {
     }
 
     @Test
-    void the_storage_daemons_commands_work_on_both_sides_and_through_a_failover() {
+    void storage_daemon_commands_work_on_both_nodes_and_across_a_failover() {
         Lockstep secondary = pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "none");
         Guest.run(primary.uri(), "write -P 1 0 1M");

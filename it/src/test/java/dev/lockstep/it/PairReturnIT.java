@@ -22,8 +22,8 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Two sides with one command for good, of which either or both are killed at any moment, again
-/// while they copy. `-Dlockstep.seed=N` repeats a history, `-Dlockstep.rounds=N` makes it longer.
+/// Kills one or both nodes of a pair with automatic role selection at random times, including during a resync.
+/// `-Dlockstep.seed=N` repeats a history, and `-Dlockstep.rounds=N` makes it longer.
 @NeedsPeers
 class PairReturnIT {
     private static final long SEED = Seeds.get();
@@ -52,7 +52,7 @@ class PairReturnIT {
     }
 
     @Test
-    void whoever_is_killed_the_pair_is_whole_again_and_only_what_may_differ_is_copied() throws Exception {
+    void the_pair_recovers_with_a_partial_resync_whichever_node_is_killed() throws Exception {
         startPair();
         try (RandomAccessFile disk = disk("b")) {
             disk.seek(CANARY);
@@ -71,7 +71,7 @@ class PairReturnIT {
 
     /// One of the sides dies at any moment of it, and who asked asks again.
     @Test
-    void a_disk_gets_longer_on_both_sides_while_a_guest_writes_and_a_side_dies() throws Exception {
+    void a_disk_grows_on_both_nodes_while_a_guest_writes_and_a_node_is_killed() throws Exception {
         buffers = folder.resolve("SIDE.buffers") + " --durable";
         startPair();
         long longer = SIZE + (10 << 20);
@@ -99,7 +99,7 @@ class PairReturnIT {
     }
 
     @Test
-    void a_primary_that_crashed_is_started_with_the_same_command_and_copies_little() throws Exception {
+    void a_crashed_primary_restarts_with_the_same_command_and_a_partial_resync() throws Exception {
         try (Pair pair = new Pair(folder, SIZE)) {
             pair.startSecondary();
             Lockstep first = pair.startPrimary("--auto-resync", "--sync", "full");

@@ -12,7 +12,7 @@ import java.util.Random;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// From `colo init` to a running pair. Both hosts are loopback addresses in a network namespace.
+/// Sets up and runs a pair with `colo init`. Both hosts are loopback addresses in a network namespace.
 @NeedsRoot
 class PairSetupIT {
     @TempDir

@@ -27,11 +27,11 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.TestInstance;
 import org.junit.jupiter.api.io.TempDir;
 
-/// What happens to a pair, one situation after the other: two hosts with two disks each and an etcd,
-/// in networks of their own. Comments name the test of DRBD's suite that a situation corresponds to.
+/// Runs a pair through a sequence of failure and maintenance scenarios. Two hosts with two disks each and an etcd run
+/// in separate network namespaces. Comments name the corresponding tests in DRBD's suite.
 ///
-/// After each the pair is whole again without an operator, and both sides have every write that was
-/// acknowledged. `-Dlockstep.seed=N` repeats what the guest writes.
+/// After each scenario the pair must return to sync without an operator, and both nodes must have every acknowledged
+/// write. `-Dlockstep.seed=N` repeats the guest's writes.
 @TestInstance(TestInstance.Lifecycle.PER_CLASS)
 @SuppressWarnings("NullAway.Init")
 @NeedsRoot
@@ -152,7 +152,7 @@ class PairSituationsIT {
 
     /// `outdate`, `busy-resync`.
     @Test
-    void a_cut_link_leaves_the_lead_where_it_was() {
+    void a_cut_link_does_not_change_the_roles() {
         try (Writers guest = guest()) {
             leader.network.cut(LINK);
             follower.awaitStatus("state:stale");
@@ -166,7 +166,7 @@ class PairSituationsIT {
 
     /// `quorum-isolate-primary`, `quorum-multi-volume`.
     @Test
-    void a_leader_that_is_cut_off_acknowledges_nothing_and_follows() throws IOException {
+    void an_isolated_primary_acknowledges_nothing_and_becomes_the_secondary() throws IOException {
         try (Writers _ = guest()) {
             leader.network.cut(leader.number);
             leader.network.cut(LINK);
@@ -180,7 +180,7 @@ class PairSituationsIT {
 
     /// `quorum-failover-reconnect`.
     @Test
-    void a_leader_that_dies_is_replaced_and_follows() throws IOException {
+    void a_killed_primary_is_replaced_and_rejoins_as_the_secondary() throws IOException {
         try (Writers _ = guest()) {
             leader.side.kill9();
         }
@@ -191,7 +191,7 @@ class PairSituationsIT {
 
     /// `quorum`.
     @Test
-    void without_the_arbiter_a_pair_goes_on_and_a_lone_side_waits() {
+    void without_the_arbiter_a_pair_continues_and_a_single_node_waits() {
         try (Writers guest = guest()) {
             arbiter.cut(leader.number);
             arbiter.cut(follower.number);
@@ -207,14 +207,14 @@ class PairSituationsIT {
 
     /// `activity-log`.
     @Test
-    void both_die_at_once() {
+    void the_pair_recovers_after_both_nodes_are_killed() {
         try (Writers _ = guest()) {
             restartBoth("");
         }
     }
 
     @Test
-    void a_leader_that_is_told_to_wait_does_so_until_its_peer_is_back() throws IOException {
+    void a_primary_with_the_stop_policy_waits_for_its_peer_to_return() throws IOException {
         restartBoth("--on-peer-loss stop");
         awaitWhole();
         leader.awaitStatus("writes:stop");

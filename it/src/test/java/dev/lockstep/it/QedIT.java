@@ -12,14 +12,14 @@ import java.util.Random;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// QED images in our tools and in qemu's: what one makes, writes or serves, the other understands.
+/// Tests that Lockstep and QEMU can read the QED images that the other creates, writes or serves.
 @NeedsPeers
 class QedIT {
     @TempDir
     private Path folder;
 
     @Test
-    void what_ours_makes_serves_and_tells_is_what_qemu_makes_and_tells() throws IOException {
+    void creating_serving_and_describing_images_matches_qemu() throws IOException {
         byte[] bytes = new byte[3 << 20];
         new Random(5).nextBytes(bytes);
         Files.write(folder.resolve("base.raw"), bytes);

@@ -19,7 +19,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// What the released program stored opens whole, and the monitor still answers what it did.
+/// Tests that files written by a released version still open intact, and that the monitor's replies are compatible.
 ///
 /// `released-files.zip` was written by the program of commit e9fe883: an overlay, a pair that was
 /// stopped, and the secondary of a pair that was killed between two checkpoints.
@@ -78,7 +78,7 @@ class ReleasedFilesIT {
     }
 
     @Test
-    void an_overlay_shows_what_was_written_and_what_lies_below() {
+    void an_overlay_shows_its_own_data_and_its_backing_data() {
         String map = folder.resolve("overlay/disk.map").toString();
         String read = Lockstep.succeed(
                 "io",
@@ -99,7 +99,7 @@ class ReleasedFilesIT {
     }
 
     @Test
-    void a_pair_that_was_stopped_goes_on_without_a_copy() throws IOException {
+    void a_stopped_pair_resumes_without_a_resync() throws IOException {
         Path home = folder.resolve("stopped");
         for (String disk : List.of("P.raw", "S.raw")) {
             rename(home.resolve(disk));

@@ -25,8 +25,8 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Replication by hand, as QEMU's documents walk through it: the driver `replication` on both
-/// sides, driven by monitor commands.
+/// Tests manual replication as QEMU's documentation describes it, with the `replication` driver on both nodes
+/// controlled by monitor commands.
 @NeedsPeers
 class ReplicationIT {
     private static final int SIZE = 4 << 20;
@@ -152,7 +152,8 @@ class ReplicationIT {
 
     @ParameterizedTest
     @ValueSource(strings = {StorageDaemon.OURS, "7.2", "10"})
-    void the_secondary_goes_on_from_the_checkpoint_when_a_primary_is_killed(String primaryProgram) throws Exception {
+    void the_secondary_continues_from_the_checkpoint_when_the_primary_is_killed(String primaryProgram)
+            throws Exception {
         Random random = new Random(SEED);
         System.out.printf("replication: -Dlockstep.seed=%d%n", SEED);
         long joined = System.nanoTime();
@@ -206,7 +207,7 @@ class ReplicationIT {
     }
 
     @Test
-    void a_promoted_side_whose_disk_fails_has_everything_in_its_images() throws Exception {
+    void a_promoted_node_whose_disk_fails_keeps_all_data_in_its_images() throws Exception {
         Random random = new Random(SEED);
         try (StorageDaemon secondary = startSecondary();
                 Monitor monitor = secondary.monitor();
@@ -254,7 +255,7 @@ class ReplicationIT {
     }
 
     @Test
-    void a_copy_comes_and_goes_while_the_guest_writes() throws Exception {
+    void a_replica_is_added_and_removed_while_the_guest_writes() throws Exception {
         try (StorageDaemon secondary = startSecondary();
                 StorageDaemon primary = startPrimary(StorageDaemon.OURS);
                 Monitor monitor = primary.monitor();
@@ -289,7 +290,7 @@ class ReplicationIT {
 
     @ParameterizedTest
     @ValueSource(strings = {"7.2", "10"})
-    void the_copy_can_be_with_qemu(String version) throws Exception {
+    void the_replica_can_run_on_qemu(String version) throws Exception {
         try (StorageDaemon secondary = StorageDaemon.start(
                         secondaryFolder,
                         program(version),

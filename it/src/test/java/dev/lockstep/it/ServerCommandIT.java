@@ -17,7 +17,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// `[ COMMAND ]`: servers that our tools start and end, as nbdinfo and nbdcopy do.
+/// Tests the `[ COMMAND ]` syntax, with which Lockstep's tools start and stop a server as nbdinfo and nbdcopy do.
 @NeedsPeers
 class ServerCommandIT {
     private static final String LOCKSTEP = Lockstep.ROOT.resolve("lockstep").toString();
@@ -42,7 +42,7 @@ class ServerCommandIT {
     }
 
     @Test
-    void info_starts_nbdkit_and_tells_what_nbdinfo_tells() {
+    void info_starts_nbdkit_and_matches_nbdinfo() {
         String ours = lockstep("info", "[", "nbdkit", "memory", "1M", "]")
                 .expectSuccess()
                 .output();
@@ -56,7 +56,7 @@ class ServerCommandIT {
     }
 
     @Test
-    void a_server_that_takes_one_client_tells_everything_on_one_connection() throws IOException {
+    void a_single_client_server_is_queried_over_one_connection() throws IOException {
         Path image = folder.resolve("d.qcow2");
         Peer.run("qemu-img", "create", "-q", "-f", "qcow2", image.toString(), "1M")
                 .expectSuccess();
@@ -99,7 +99,7 @@ class ServerCommandIT {
     }
 
     @Test
-    void a_command_that_is_not_there_or_serves_nothing_is_told_apart() {
+    void a_missing_command_and_one_that_does_not_serve_give_different_errors() {
         assertTrue(lockstep("info", "[", "no-such-server", "]")
                 .expectOneSentence()
                 .contains("there is no command 'no-such-server'"));
@@ -152,7 +152,7 @@ class ServerCommandIT {
     }
 
     @Test
-    void output_that_finds_no_space_is_an_error() {
+    void output_to_a_full_device_is_an_error() {
         String server = " [ nbdkit memory 1M ] > /dev/full";
         for (String command : List.of(" info", " info --map", " info --json")) {
             Peer.run("sh", "-c", LOCKSTEP + command + server).expectOneSentence();

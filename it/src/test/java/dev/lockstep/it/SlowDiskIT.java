@@ -14,7 +14,7 @@ import java.util.concurrent.Future;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// A write that is stuck in the secondary's disk blocks neither the heartbeats, the monitors nor the other guest.
+/// Tests that a write stuck in the secondary's disk does not block heartbeats, monitors or the other guest.
 @NeedsPeers
 class SlowDiskIT {
     /// Longer than the heartbeat timeout.

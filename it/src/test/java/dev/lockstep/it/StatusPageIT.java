@@ -19,7 +19,7 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The status page in headless Chromium.
+/// Tests the status page in headless Chromium.
 @NeedsPeers
 class StatusPageIT {
     private static final String MARKUP = "<img src=x onerror=alert(1)>";

@@ -11,8 +11,8 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 
-/// A storage daemon in a folder, ours or QEMU's, with a monitor at `qmp.sock`. Closing kills it, as
-/// a crash does.
+/// A Lockstep or QEMU storage daemon that runs in a directory, with a monitor at `qmp.sock`. Closing it kills the
+/// process.
 record StorageDaemon(Path folder, Process process) implements AutoCloseable {
     /// The program of this project; every other is one of QEMU's.
     static final String OURS = "lockstep";

@@ -17,7 +17,7 @@ import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// `lockstep daemon` does what qemu-storage-daemon does, and lets its graph change under load.
+/// Compares `lockstep daemon` with qemu-storage-daemon, and changes its graph under load.
 @NeedsPeers
 class StorageDaemonIT {
     private static final String OURS = StorageDaemon.OURS;
@@ -85,7 +85,7 @@ class StorageDaemonIT {
     private Path folder;
 
     @Test
-    void a_script_for_the_storage_daemon_means_the_same() throws Exception {
+    void a_script_gives_the_same_results_as_with_qemu_storage_daemon() throws Exception {
         List<String> theirs = run(THEIRS);
         List<String> ours = run(OURS);
         for (int line = 0; line < theirs.size(); line++) {
@@ -95,7 +95,7 @@ class StorageDaemonIT {
     }
 
     @Test
-    void of_the_commands_of_qemu_10_only_those_for_a_guest_are_absent() throws Exception {
+    void only_the_guest_related_commands_of_qemu_10_are_absent() throws Exception {
         Set<String> absent = commands(Debian13.program(THEIRS));
         absent.removeAll(commands(OURS));
         assertEquals(
@@ -206,7 +206,7 @@ class StorageDaemonIT {
     }
 
     @Test
-    void what_cannot_be_started_is_told_in_one_sentence() {
+    void startup_failures_give_a_one_line_error() {
         for (List<String> wrong : List.of(
                 List.of("--blockdev", "driver=file,node-name=f,filename=none"),
                 List.of("--export", "type=nbd,id=e,node-name=f"),
@@ -223,7 +223,7 @@ class StorageDaemonIT {
     }
 
     @Test
-    void ctl_speaks_for_people_and_programs() throws Exception {
+    void ctl_prints_human_and_machine_readable_output() throws Exception {
         try (StorageDaemon _ = StorageDaemon.start(folder, OURS)) {
             String monitor = "--monitor=unix:" + folder.resolve("qmp.sock");
             Lockstep.runIn(

@@ -15,7 +15,7 @@ import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Disks in a storage system, whose servers run in a network of their own.
+/// Shared tests for disks in a storage system whose servers run in a separate network namespace.
 abstract class StoredDisks {
     static final int SIZE = NumberedBlocks.BLOCKS * NumberedBlocks.BLOCK;
 
@@ -61,7 +61,7 @@ abstract class StoredDisks {
     }
 
     @Test
-    void images_are_made_copied_and_judged_by_either_side() throws IOException {
+    void lockstep_and_qemu_both_create_copy_and_check_images() throws IOException {
         String disk = localDisk();
         for (String format : new String[] {"raw", "qcow2"}) {
             String image = name("disk." + format);
@@ -87,7 +87,7 @@ abstract class StoredDisks {
     }
 
     @Test
-    void of_a_copy_that_fails_nothing_stays() throws IOException {
+    void a_failed_copy_leaves_no_image() throws IOException {
         String source =
                 "driver=blkdebug,image.filename=%s,inject-error.0.event=none,inject-error.0.iotype=read,inject-error.0.sector=8192"
                         .formatted(localDisk());
@@ -120,7 +120,7 @@ abstract class StoredDisks {
 
     /// What stands on one side only shows whether everything was copied.
     @Test
-    void a_pair_has_its_disks_there_and_knows_them_again_after_a_crash() {
+    void a_pair_recognises_its_remote_disks_after_a_crash() {
         String near = name("near.qcow2");
         String far = name("far.raw");
         ours("img", "create", "-q", "-f", "qcow2", near, "32M");

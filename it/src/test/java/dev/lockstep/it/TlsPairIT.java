@@ -12,7 +12,7 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// A pair whose sides reach each other through TLS, on addresses that other hosts reach too.
+/// Tests a pair whose nodes connect over TLS, on addresses that other hosts can also reach.
 @NeedsPeers
 class TlsPairIT {
     @TempDir

@@ -11,11 +11,11 @@ import java.util.Random;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// A job has the drive write while it copies.
+/// Tests that a job starts writeback of its target while it is still copying.
 @NeedsPeers
 class WriteBehindIT {
     @Test
-    void the_file_below_a_target_is_written_out_early_where_that_can_be_done(@TempDir Path folder) throws Exception {
+    void the_target_file_is_written_back_early_where_supported(@TempDir Path folder) throws Exception {
         byte[] data = new byte[16 << 20];
         new Random(7).nextBytes(data);
         Path disk = Files.write(folder.resolve("disk"), data);

@@ -8,8 +8,7 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 
-/// One cell of a table of `docs/replication-states.md`: what is stored, what is done, what has to
-/// come of it.
+/// One cell of a table in `docs/replication-states.md`: a stored state, a command and the expected result.
 record Cell(String row, int number, String column, String outcome) {
     private static final Path DOCUMENT = Path.of("..", "docs", "replication-states.md");
     private static final String REFUSED = "refused: ";

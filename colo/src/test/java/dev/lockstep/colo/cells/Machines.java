@@ -38,9 +38,10 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.Optional;
 
-/// The two hosts of a pair in one folder: what they have stored, and the sides that run on them.
-/// The primary's disk is full of ones and the secondary's of twos, so that a copy shows; buffers
-/// that an earlier process left say that the checkpoint was full of threes.
+/// The two hosts of a pair in one directory, with their stored state and their running nodes.
+///
+/// The primary's disk is filled with ones and the secondary's with twos, so that a copy can be detected. Buffers left
+/// by an earlier process hold a checkpoint filled with threes.
 final class Machines {
     static final byte PRIMARY_BYTE = 1;
     static final byte SECONDARY_BYTE = 2;

@@ -39,8 +39,8 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.MethodSource;
 
-/// Every stored state under every command, on sides that really start, join and fail over. What has
-/// to come of it is what `docs/replication-states.md` says in the cell of the test's name.
+/// Runs every command on every stored state, with real nodes that start, join and fail over. The expected result is the
+/// cell of `docs/replication-states.md` that the test is named after.
 @Slow
 class StoredStateTest {
     private static final Duration SOON = Duration.ofMinutes(1);
@@ -127,7 +127,7 @@ class StoredStateTest {
 
     @ParameterizedTest(name = "{0}")
     @MethodSource("primaryStarts")
-    void a_primary_starts_whose_secondary_is_out_of_reach(Cell cell) throws Exception {
+    void a_primary_starts_with_an_unreachable_secondary(Cell cell) throws Exception {
         boolean force = cell.number() == 4;
         Optional<DurableRecord> before = store("P", OURS, cell.row());
         if (cell.isRefused()) {
@@ -150,7 +150,7 @@ class StoredStateTest {
 
     @ParameterizedTest(name = "{0}")
     @MethodSource("joins")
-    void a_pair_joins_without_a_word_about_the_disks(Cell cell) throws Exception {
+    void a_pair_joins_without_a_sync_option(Cell cell) throws Exception {
         store("P", OURS, cell.row());
         store("S", THEIRS, cell.column());
         try (Side secondary = machines.secondary("S", NO_SECONDARY.contains(cell.column()))) {
@@ -196,7 +196,7 @@ class StoredStateTest {
 
     @ParameterizedTest(name = "{0}, but --sync none")
     @MethodSource("copies")
-    void a_pair_joins_on_the_operators_word(Cell cell) throws Exception {
+    void a_pair_joins_when_the_operator_confirms_the_disks(Cell cell) throws Exception {
         store("P", OURS, cell.row());
         store("S", THEIRS, cell.column());
         boolean yields = NO_SECONDARY.contains(cell.column());
@@ -213,7 +213,7 @@ class StoredStateTest {
 
     @ParameterizedTest
     @EnumSource(SyncMode.class)
-    void a_promoted_side_that_serves_on_is_no_secondary_for_anybody(SyncMode sync) throws Exception {
+    void a_promoted_node_that_is_serving_rejects_every_join(SyncMode sync) throws Exception {
         Optional<DurableRecord> before = store("P", OURS, "primary, paired, clean");
         store("S", THEIRS, "promoted");
         try (Side promoted = machines.secondary("S", false)) {
@@ -226,7 +226,7 @@ class StoredStateTest {
 
     @ParameterizedTest(name = "{0}")
     @MethodSource("failovers")
-    void a_secondary_that_was_started_again_fails_over(Cell cell) throws Exception {
+    void a_restarted_secondary_fails_over(Cell cell) throws Exception {
         store("S", OURS, cell.row());
         FailoverTo to = cell.column().contains("latest") ? FailoverTo.LATEST : FailoverTo.CHECKPOINT;
         boolean force = cell.column().contains("--force");
@@ -250,7 +250,7 @@ class StoredStateTest {
 
     @ParameterizedTest
     @EnumSource(FailoverTo.class)
-    void a_record_of_buffers_on_disk_is_not_believed(FailoverTo to) throws Exception {
+    void a_record_of_durable_buffers_is_not_trusted(FailoverTo to) throws Exception {
         store("S", OURS, "secondary, open, buffers on disk");
         try (Side side = machines.secondary("S", false)) {
             assertThrows(BlockException.class, () -> Machines.guestReads(side));
@@ -264,7 +264,7 @@ class StoredStateTest {
     }
 
     @Test
-    void buffers_on_disk_that_are_not_found_are_not_believed_either() throws Exception {
+    void missing_durable_buffers_are_not_trusted() throws Exception {
         Optional<DurableRecord> record = store("S", OURS, "secondary, open, buffers on disk");
         machines.buffer(record.orElseThrow().at(record.get().epoch() + 1));
         try (Side side = machines.durableSecondary("S", false)) {

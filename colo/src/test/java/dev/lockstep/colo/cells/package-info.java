@@ -1,4 +1,4 @@
-/// The tables of `docs/replication-states.md`, shown cell by cell on running sides.
+/// Checks each cell of the tables in `docs/replication-states.md` against running nodes.
 @NullMarked
 package dev.lockstep.colo.cells;
 

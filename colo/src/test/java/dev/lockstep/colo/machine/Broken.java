@@ -5,7 +5,7 @@ import java.util.List;
 import java.util.Optional;
 import java.util.function.UnaryOperator;
 
-/// Daemons with one rule broken, each of which the simulation must catch.
+/// Faulty daemon variants that each violate one rule. The simulation must detect all of them.
 enum Broken implements Twist {
     ACKNOWLEDGES_BEFORE_STALE_IS_STORED {
         @Override

@@ -9,7 +9,7 @@ import java.util.Optional;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/// Clients on three hosts that use the volume through either node, and the check of what they see.
+/// Simulates clients on three hosts that use the volume through either node, and checks their results.
 ///
 /// Ownership and the read lease are the real state machine's. The forwarder is modelled: a request may be
 /// delayed for any time, its reply may be lost, and a client may give up its channel at any moment, acquire

@@ -53,7 +53,7 @@ class JoiningTest {
     }
 
     @Test
-    void only_a_crashed_primary_that_knows_what_it_wrote_alone_becomes_an_outdated_copy() {
+    void only_a_crashed_primary_that_tracked_its_degraded_writes_becomes_an_outdated_copy() {
         DurableRecord primary = new DurableRecord(Standing.PAIRED, Identity.first(THERE), true, true);
         assertEquals(Standing.STALE, notified(primary, Optional.of(THERE)));
         assertEquals(Standing.PAIRED, notified(primary, Optional.empty()));

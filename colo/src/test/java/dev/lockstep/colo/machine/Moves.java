@@ -6,7 +6,7 @@ import java.util.List;
 import java.util.Optional;
 import java.util.stream.Stream;
 
-/// What may happen next in a simulated world.
+/// Generates the possible next steps of a simulation: writes, commands, faults and restarts.
 final class Moves {
     private static final int PAIRING_MOVES_MAX = 200;
     private static final int CALM_MOVES = 25;

@@ -1,6 +1,6 @@
 package dev.lockstep.colo.machine;
 
-/// Rare situations that the histories must reach, or they prove less than they claim.
+/// Rare situations that the simulated histories must reach for their coverage to be sufficient.
 enum Probe {
     CHECKPOINT_ANSWERED,
     CHECKPOINT_ASKED_TWICE,

@@ -8,8 +8,8 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 
-/// What is true of the world, and the safety rules over it. Nothing here asks what a machine
-/// believes, but for whether it serves.
+/// Tracks the actual state of a simulation and checks the safety rules against it. The rules use a state machine's own
+/// state only to find out whether it is serving.
 final class Rules {
     private final World world;
     private final Map<Nonce, Host> writerOf = new HashMap<>();

@@ -17,7 +17,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
 
-/// Two machines in a hostile world, a hundred thousand times.
+/// Simulates two state machines under random faults, in 100,000 histories.
 ///
 /// `-Dlockstep.seed=N -Dlockstep.histories=1` replays one history and prints it;
 /// `-Dlockstep.histories=10000000` soaks.
@@ -114,7 +114,7 @@ class SimulationTest {
     }
 
     @Test
-    void a_pair_that_is_stopped_in_any_order_goes_on_without_a_copy() {
+    void a_pair_stopped_in_any_order_resumes_without_a_resync() {
         for (int history = 0; history < STOPS; history++) {
             long seed = SEED + history;
             World world = new World(seed, Twist.NONE, new EnumMap<>(Probe.class), null);
@@ -128,7 +128,7 @@ class SimulationTest {
     }
 
     @Test
-    void a_pair_that_takes_its_own_checkpoints_has_room_for_whatever_is_written() {
+    void automatic_checkpoints_keep_the_buffers_from_filling_up() {
         for (int history = 0; history < STOPS; history++) {
             outrun(SEED + history, Twist.NONE);
         }

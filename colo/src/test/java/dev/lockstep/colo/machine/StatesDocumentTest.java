@@ -10,9 +10,9 @@ import java.util.Map;
 import java.util.Optional;
 import org.junit.jupiter.api.Test;
 
-/// `docs/replication-states.md` says what the code does, cell by cell.
+/// Checks that each table cell in `docs/replication-states.md` matches the code.
 ///
-/// A difference is a decision: read it, then run with `-Dlockstep.write=true` to accept it.
+/// Review any difference, then run with `-Dlockstep.write=true` to accept it.
 class StatesDocumentTest {
     private static final Path DOCUMENT =
             Path.of("..", "docs", "replication-states.md").toAbsolutePath().normalize();

@@ -4,7 +4,7 @@ import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.Optional;
 
-/// The states that a disk's record can be in, as `docs/replication-states.md` names them.
+/// The possible contents of a disk's state file, named as in `docs/replication-states.md`.
 public final class StoredStates {
     private static final Nonce GENERATION = new Nonce(1, 1);
 

@@ -1,6 +1,6 @@
 package dev.lockstep.colo.machine;
 
-/// How a broken daemon differs from the real one. By default, not at all.
+/// Hooks that make a simulated daemon deviate from the real one. The defaults change nothing.
 interface Twist {
     /// The faithful daemon.
     Twist NONE = new Twist() {};

@@ -6,7 +6,7 @@ import java.util.List;
 import java.util.Optional;
 import java.util.stream.Stream;
 
-/// A pair whose nodes choose their roles, and that a service manager restarts.
+/// Simulates a pair whose nodes choose their roles automatically and are restarted by a service manager.
 record Unattended(World world, SimulatedRuntime runtime, Moves play) {
     private static final int TICK_MILLIS = 200;
 

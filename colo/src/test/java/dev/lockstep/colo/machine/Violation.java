@@ -1,6 +1,6 @@
 package dev.lockstep.colo.machine;
 
-/// A safety rule was broken in a simulated history.
+/// Thrown when a simulated history violates a safety rule.
 final class Violation extends RuntimeException {
     private static final long serialVersionUID = 1L;
 

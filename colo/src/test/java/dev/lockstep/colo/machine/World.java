@@ -11,12 +11,11 @@ import java.util.function.Consumer;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
-/// Two hosts, a network and a clock, all in one thread and all from one seed.
+/// A single-threaded simulation of two hosts, a network and a clock, determined by one seed.
 ///
-/// The link is a connection that keeps its order until it breaks. What was in flight then is lost,
-/// or arrives late, in any order, perhaps twice; an answer of a broken connection never arrives.
-/// Writes travel on connections of their own, and one that the target's host has received may land
-/// at any time until its session is fenced.
+/// The link delivers messages in order until it breaks. Messages in flight are then lost, or arrive late, in any order
+/// and possibly twice; replies on a broken connection never arrive. Writes use separate connections. A write that the
+/// target's host has received may be applied at any time until its session is fenced.
 final class World {
     private static final int INTERNAL = 0;
     private static final int LATE = -1;

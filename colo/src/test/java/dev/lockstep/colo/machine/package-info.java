@@ -1,4 +1,4 @@
-/// The machine in a simulated world, and its tables.
+/// Simulation tests of the replication state machine, and checks of its documented tables.
 @NullMarked
 package dev.lockstep.colo.machine;
 

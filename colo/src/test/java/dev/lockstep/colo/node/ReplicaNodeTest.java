@@ -51,7 +51,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// What the clients of a pair see when its nodes change roles, fail and return.
+/// Tests what the clients of a pair see when its nodes change roles, fail and restart.
 class ReplicaNodeTest {
     private static final int SIZE = 4 << 20;
     private static final Duration SOON = Duration.ofMinutes(1);

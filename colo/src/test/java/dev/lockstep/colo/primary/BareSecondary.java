@@ -39,8 +39,8 @@ import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 
-/// A secondary stripped to what a primary sees of it: the machine, the monitor and a target, over a
-/// disk and a record that outlive it. It keeps no old bytes, so it can be no one's failover.
+/// A minimal secondary for testing a primary: the state machine, the monitor and a replication target. Its disk and
+/// state record survive a restart. It keeps no before-images, so it does not support failover.
 final class BareSecondary implements AutoCloseable {
     private final MemoryDevice disk;
     private final QmpServer monitor = new QmpServer(new QmpServer.Version(0, 1, 0), InstantSource.system());

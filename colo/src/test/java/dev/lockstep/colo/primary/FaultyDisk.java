@@ -18,9 +18,10 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.locks.LockSupport;
 import org.jspecify.annotations.Nullable;
 
-/// A disk of bytes that dawdles at random, in the middle of requests too, fails when told to, and
-/// can begin a write in one call and do it in another, on any thread: so overlapping writes that
-/// nobody keeps apart do arrive in different orders on two of them.
+/// An in-memory disk with random delays, even within a request, and injectable failures.
+///
+/// A write can be started in one call and performed in another, on any thread. Overlapping writes that are not
+/// serialised therefore reach two such disks in different orders.
 final class FaultyDisk implements Startable, Abortable {
     private static final int BLOCK_BYTES = 512;
 

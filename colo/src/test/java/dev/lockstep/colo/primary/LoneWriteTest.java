@@ -27,7 +27,7 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
-/// Writes that a thread, as an event loop's, does on both sides itself.
+/// Tests inline writes, which the calling thread (such as an event loop) performs on both disks itself.
 class LoneWriteTest {
     private static final int SIZE = 1 << 20;
     private static final int LENGTH = 4096;

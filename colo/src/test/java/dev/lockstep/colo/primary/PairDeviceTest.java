@@ -133,7 +133,7 @@ class PairDeviceTest {
     }
 
     @Test
-    void the_peer_failing_at_random_never_shows_in_the_guest_and_nothing_is_acknowledged_before_the_decision()
+    void random_peer_failures_are_hidden_from_the_guest_and_no_write_is_acknowledged_before_the_decision()
             throws Exception {
         long seed = Seeds.get();
         System.out.println("seed " + seed);
@@ -245,7 +245,7 @@ class PairDeviceTest {
     }
 
     @Test
-    void a_failing_local_disk_is_told_to_the_guest_and_the_place_is_made_equal_again() throws BlockException {
+    void a_local_disk_error_reaches_the_guest_and_the_range_is_reconciled() throws BlockException {
         pairUp();
         near.badByte = 5000;
         BlockException failure =
@@ -298,7 +298,7 @@ class PairDeviceTest {
     }
 
     @Test
-    void under_stop_writes_are_held_until_a_new_peer_is_there_and_reads_go_on() throws BlockException {
+    void the_stop_policy_suspends_writes_but_not_reads_until_a_new_peer_connects() throws BlockException {
         pairUp();
         far.failure = new BlockException(Kind.GONE, "cut");
         Request inFlight = new Request(() -> guest.write(0, bytes(512, 1), WriteFlag.NONE));
@@ -331,7 +331,7 @@ class PairDeviceTest {
     }
 
     @Test
-    void the_copy_under_a_writing_guest_makes_the_peer_equal_and_reports_its_progress() throws Exception {
+    void a_resync_under_guest_writes_makes_the_disks_equal_and_reports_progress() throws Exception {
         long seed = Seeds.get();
         System.out.println("seed " + seed);
         FaultyDisk big = new FaultyDisk("near", 20 << 20, seed);
@@ -361,7 +361,7 @@ class PairDeviceTest {
     }
 
     @Test
-    void a_copy_ends_with_the_first_failure_and_when_it_is_cancelled() {
+    void a_resync_stops_on_the_first_failure_or_on_cancellation() {
         pair.attach(new Gate(far), false);
         pair.permit(Acknowledgement.BOTH);
         ResyncTask cancelled = new ResyncTask(pair, false);

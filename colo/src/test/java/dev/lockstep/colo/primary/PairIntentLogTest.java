@@ -22,7 +22,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// A log on a file whose flushes fail for good from some moment on.
+/// Tests the write-intent bitmap on a file whose flushes start to fail permanently.
 class PairIntentLogTest {
     private static final Optional<Nonce> WHOLE = Optional.of(new Nonce(1, 2));
     private static final long DISK_BYTES = 1L << 30;

@@ -53,7 +53,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// A primary as its operator and its guest see it, over loopback.
+/// Tests a primary over loopback, through the interfaces that its operator and its guest use.
 class PrimaryNodeTest {
     private static final int SIZE = 8 << 20;
     private static final Duration SOON = Duration.ofMinutes(1);
@@ -153,7 +153,7 @@ class PrimaryNodeTest {
     }
 
     @Test
-    void what_the_guest_writes_is_on_both_sides_and_a_checkpoint_counts_on_both() throws Exception {
+    void guest_writes_and_checkpoints_reach_both_nodes() throws Exception {
         BareSecondary secondary = secondary();
         PrimaryNode node = primary(secondary, SyncMode.NONE);
         RemoteDevice guest = guest(node);
@@ -186,14 +186,14 @@ class PrimaryNodeTest {
     }
 
     @Test
-    void two_disks_that_were_never_a_pair_are_not_joined_without_a_word() throws Exception {
+    void unrelated_disks_are_not_paired_without_confirmation() throws Exception {
         BareSecondary secondary = secondary();
         IOException refusal = assertThrows(IOException.class, () -> primary(secondary, SyncMode.UNSPECIFIED));
         assertTrue(String.valueOf(refusal.getMessage()).contains("--sync"), refusal::toString);
     }
 
     @Test
-    void a_join_that_the_secondary_refuses_changes_no_record_whatever_was_forced() throws Exception {
+    void a_rejected_join_changes_no_record_even_when_forced() throws Exception {
         BareSecondary secondary = secondary();
         PrimaryNode node = primary(secondary, SyncMode.NONE);
         Optional<DurableRecord> before = farRecord.get();
@@ -210,7 +210,7 @@ class PrimaryNodeTest {
     }
 
     @Test
-    void a_missing_key_is_no_matter_of_reaching_the_secondary() throws Exception {
+    void a_missing_key_is_not_reported_as_an_unreachable_secondary() throws Exception {
         Path keys = Files.writeString(folder.resolve("keys.psk"), "alice:00112233445566778899\n");
         Peer peer = secondary().address();
         PrimaryOptions options = options(
@@ -226,7 +226,7 @@ class PrimaryNodeTest {
 
     @Test
     @Slow
-    void a_monitor_that_takes_longer_to_greet_than_silence_may_last_is_no_obstacle() throws Exception {
+    void a_monitor_greeting_may_take_longer_than_the_heartbeat_timeout() throws Exception {
         BareSecondary secondary = secondary();
         Peer near = secondary.address();
         try (SlowToGreet slow = new SlowToGreet(near.monitor(), Duration.ofNanos(2 * Timing.HEARTBEAT_TIMEOUT_NANOS))) {
@@ -240,7 +240,7 @@ class PrimaryNodeTest {
     }
 
     @Test
-    void the_guest_never_notices_that_the_secondary_dies_and_a_resync_pairs_it_anew() throws Exception {
+    void the_loss_of_the_secondary_is_hidden_from_the_guest_and_a_resync_restores_the_pair() throws Exception {
         BareSecondary secondary = secondary();
         PrimaryNode node = primary(secondary, SyncMode.NONE);
         RemoteDevice guest = guest(node);
@@ -265,7 +265,7 @@ class PrimaryNodeTest {
     /// What stands on the secondary where the primary wrote nothing shows that it was left alone.
     @Test
     @Slow
-    void a_secondary_that_returns_is_given_what_it_lacks_unasked() throws Exception {
+    void a_returning_secondary_gets_a_partial_resync_automatically() throws Exception {
         autoResync = true;
         BareSecondary secondary = secondary();
         PrimaryNode node = primary(secondary, SyncMode.FULL);
@@ -285,7 +285,7 @@ class PrimaryNodeTest {
     }
 
     @Test
-    void where_the_disks_differ_is_found_and_repaired_under_the_guest() throws Exception {
+    void differences_are_found_and_repaired_while_the_guest_runs() throws Exception {
         BareSecondary secondary = secondary();
         PrimaryNode node = primary(secondary, SyncMode.FULL);
         awaitState(node, State.RUNNING);
@@ -305,7 +305,7 @@ class PrimaryNodeTest {
     /// As an operator does who breaks a resync off, which goes on, and asks again.
     @Test
     @Slow
-    void a_resync_that_is_asked_for_twice_at_once_pairs_the_sides_once() throws Exception {
+    void two_concurrent_resync_requests_pair_the_nodes_once() throws Exception {
         BareSecondary secondary = secondary();
         PrimaryNode node = primary(secondary, SyncMode.NONE);
         for (int round = 0; round < 20; round++) {
@@ -336,7 +336,7 @@ class PrimaryNodeTest {
     }
 
     @Test
-    void a_secondary_that_returns_is_told_that_it_is_stale_and_can_be_taken_back() throws Exception {
+    void a_returning_secondary_is_marked_stale_and_can_rejoin() throws Exception {
         BareSecondary secondary = secondary();
         PrimaryNode node = primary(secondary, SyncMode.NONE);
         RemoteDevice guest = guest(node);
@@ -352,7 +352,7 @@ class PrimaryNodeTest {
     }
 
     @Test
-    void after_a_resync_that_failed_the_lost_secondary_is_still_told_that_it_is_stale() throws Exception {
+    void a_lost_secondary_is_still_marked_stale_after_a_failed_resync() throws Exception {
         BareSecondary secondary = secondary();
         PrimaryNode node = primary(secondary, SyncMode.NONE);
         secondary.kill();
@@ -365,7 +365,7 @@ class PrimaryNodeTest {
     }
 
     @Test
-    void under_stop_the_guest_is_held_until_the_operator_says_go_on() throws Exception {
+    void the_stop_policy_suspends_the_guest_until_the_operator_resumes_it() throws Exception {
         BareSecondary secondary = secondary();
         PrimaryNode node = primary(secondary, SyncMode.NONE, OnPeerLoss.STOP, Optional.empty());
         RemoteDevice guest = guest(node);
@@ -405,7 +405,7 @@ class PrimaryNodeTest {
     }
 
     @Test
-    void checkpoints_are_taken_by_themselves_when_asked_to() throws Exception {
+    void checkpoints_are_taken_automatically_when_configured() throws Exception {
         PrimaryNode node =
                 primary(secondary(), SyncMode.NONE, OnPeerLoss.CONTINUE, Optional.of(Duration.ofMillis(100)));
         long first = node.status().epoch();

@@ -10,7 +10,7 @@ class ResyncThrottleTest {
     private final ResyncThrottle throttle = new ResyncThrottle();
 
     @Test
-    void a_guest_is_left_as_much_time_as_a_burst_took() {
+    void a_resync_pauses_for_as_long_as_its_last_burst_took() {
         throttle.enter();
         long began = System.nanoTime();
         await().until(() -> System.nanoTime() - began > TimeUnit.MILLISECONDS.toNanos(50));

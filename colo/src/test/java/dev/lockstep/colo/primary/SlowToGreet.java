@@ -9,7 +9,7 @@ import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 
-/// A very busy host: whoever connects is let through to the server behind it only after a while.
+/// A proxy that simulates an overloaded host by delaying each new connection to the server.
 final class SlowToGreet implements AutoCloseable {
     private final Address.Tcp server;
     private final Duration delay;

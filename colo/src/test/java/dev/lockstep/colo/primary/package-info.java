@@ -1,4 +1,4 @@
-/// Tests of the primary side: the write policy under faults, and the copy behind a running guest.
+/// Tests of the primary: the write policy under faults, and resync while a guest is running.
 @NullMarked
 package dev.lockstep.colo.primary;
 

@@ -25,8 +25,8 @@ import java.util.Optional;
 import java.util.Random;
 import java.util.concurrent.locks.LockSupport;
 
-/// A primary without a disk or a mind: it says what the test tells it to, over the real monitor and
-/// the real target. It ticks as long as it is alive.
+/// A scripted primary without a disk or a state machine, for testing a secondary. It uses the real monitor and
+/// replication target, and sends heartbeats while it is alive.
 final class BarePrimary implements AutoCloseable {
     private static final Duration PATIENCE = Duration.ofMinutes(1);
 

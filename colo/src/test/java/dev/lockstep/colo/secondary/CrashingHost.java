@@ -21,8 +21,8 @@ import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
 
-/// All that a secondary has on stable storage: its disk, its record and the files of its durable
-/// buffers. They lose power together, and each by itself loses what was not synced of it.
+/// Simulates a secondary's stable storage: its disk, its state record and its durable buffer files. They lose power
+/// together, and each loses its unsynced data independently.
 final class CrashingHost {
     private static final List<String> NAMES = List.of(
             "a.hidden.blocks", "a.active.map", "a.active.data", "b.hidden.blocks", "b.active.map", "b.active.data");

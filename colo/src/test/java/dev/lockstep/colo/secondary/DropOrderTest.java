@@ -24,8 +24,8 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// A commit drops clusters while a flush writes down what is held. A power cut may leave what the
-/// maps said when the active one was about to be written, and then it alone.
+/// Tests the order of map updates when a commit drops clusters during a flush. A power failure may leave the maps as
+/// they were just before the active map was written, with only that write applied.
 class DropOrderTest {
     /// Enough for a flush to fall into the dropping of them.
     private static final long CLUSTERS = 4 << 20;
@@ -47,7 +47,7 @@ class DropOrderTest {
     }
 
     @Test
-    void the_active_map_never_gives_up_what_the_hidden_one_still_shows() throws Exception {
+    void the_active_map_never_drops_a_cluster_that_the_hidden_map_still_has() throws Exception {
         Gate hiddenMap = new Gate(file("hidden.map"));
         Gate hiddenData = new Gate(file("hidden.data"));
         Gate activeMap = new Gate(file("active.map"));

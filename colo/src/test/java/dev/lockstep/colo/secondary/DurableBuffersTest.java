@@ -40,7 +40,7 @@ import java.util.zip.ZipInputStream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// A secondary's stack over durable buffers in real files.
+/// Tests a secondary's device stack with durable buffers in real files.
 class DurableBuffersTest implements SecondaryStack.Listener {
     private static final int KIB = 1024;
     private static final int MIB = 1 << 20;

@@ -41,8 +41,8 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The failures of block replication that happen on a secondary, 3 to 7, each with the outcome that
-/// QEMU's description of block replication gives it.
+/// Tests the secondary's failure cases (3 to 7) in QEMU's block replication document, with the outcomes specified
+/// there.
 class FailureCasesTest {
     private static final int SIZE = 4 << 20;
     private static final int CLUSTER = 64 << 10;
@@ -99,7 +99,7 @@ class FailureCasesTest {
     }
 
     @Test
-    void case_3_a_write_whose_old_bytes_cannot_be_saved_is_refused_and_reported() throws Exception {
+    void case_3_a_write_whose_before_image_cannot_be_saved_is_rejected_and_reported() throws Exception {
         assertThrows(BlockException.class, () -> primary.write(2, 0, 30 * CLUSTER));
         awaitError();
         assertGuestReads(1, 0, 4 * CLUSTER);
@@ -120,7 +120,7 @@ class FailureCasesTest {
     }
 
     @Test
-    void case_5_an_error_of_the_active_buffer_is_the_guests_alone() throws Exception {
+    void case_5_an_active_buffer_error_affects_only_the_guest() throws Exception {
         FaultDevice.Rule rule = actives.get(1).add(Fault.error(Kind.IO).on(Operation.WRITE));
         assertThrows(BlockException.class, () -> guest.write(0, BarePrimary.filled(3, 4096), WriteFlag.NONE));
         assertNull(node.status().error());
@@ -152,7 +152,7 @@ class FailureCasesTest {
     }
 
     @Test
-    void case_7_a_failed_commit_is_reported_and_tried_again_while_the_guest_reads_on() throws Exception {
+    void case_7_a_failed_commit_is_reported_and_retried_while_the_guest_keeps_reading() throws Exception {
         primary.write(2, 0, 2 * CLUSTER);
         guest.write(10 * CLUSTER, BarePrimary.filled(3, 4096), WriteFlag.NONE);
         primary.die();
@@ -178,7 +178,7 @@ class FailureCasesTest {
     }
 
     @Test
-    void a_disk_that_cannot_be_flushed_keeps_no_checkpoint_from_being_served() throws Exception {
+    void a_checkpoint_is_served_even_if_the_disk_cannot_be_flushed() throws Exception {
         primary.write(2, 0, 2 * CLUSTER);
         primary.die();
         await().until(() -> node.status().state() == State.DEGRADED);
@@ -194,7 +194,7 @@ class FailureCasesTest {
     }
 
     @Test
-    void a_failover_ends_on_a_disk_that_can_be_written_but_not_flushed_any_more() throws Exception {
+    void a_failover_completes_on_a_writable_disk_whose_flushes_fail() throws Exception {
         primary.write(2, 0, 2 * CLUSTER);
         primary.die();
         await().until(() -> node.status().state() == State.DEGRADED);

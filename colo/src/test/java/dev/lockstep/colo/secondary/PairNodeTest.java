@@ -41,7 +41,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Two hosts with the same command for good.
+/// Tests two nodes that run the same command and choose their roles automatically.
 class PairNodeTest {
     private static final int SIZE = 4 << 20;
 
@@ -137,7 +137,7 @@ class PairNodeTest {
     }
 
     @Test
-    void sides_change_places_and_whoever_led_last_leads_again() throws Exception {
+    void nodes_swap_roles_and_the_last_primary_resumes_its_role() throws Exception {
         PairNode a = start("a", "b");
         PairNode b = start("b", "a");
         assertEquals(State.WAITING, b.status().state());
@@ -170,7 +170,7 @@ class PairNodeTest {
     }
 
     @Test
-    void what_needs_a_pair_may_be_asked_at_once_of_a_side_that_has_come_to_lead() throws Exception {
+    void a_new_primary_immediately_accepts_commands_that_need_a_pair() throws Exception {
         PairNode a = start("a", "b");
         PairNode b = start("b", "a");
         a.failover(FailoverTo.LATEST, true);
@@ -188,7 +188,7 @@ class PairNodeTest {
     }
 
     @Test
-    void two_that_led_alone_are_not_merged() throws Exception {
+    void diverged_nodes_are_not_merged_after_split_brain() throws Exception {
         PairNode a = start("a", "b");
         PairNode b = start("b", "a");
         a.failover(FailoverTo.LATEST, true);

@@ -44,7 +44,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// The whole secondary in this process, driven over its real listeners.
+/// Tests a complete in-process secondary through its real listeners.
 class SecondaryNodeTest {
     private static final int SIZE = 4 << 20;
     private static final int CLUSTER = 64 << 10;
@@ -74,7 +74,7 @@ class SecondaryNodeTest {
     }
 
     @Test
-    void until_a_primary_has_joined_the_guest_gets_errors_and_nobody_can_promote() throws Exception {
+    void guest_io_and_promotion_fail_until_a_primary_has_joined() throws Exception {
         assertEquals(State.WAITING, node.status().state());
         assertNull(node.status().peer());
         try (RemoteDevice guest = guest()) {
@@ -107,7 +107,7 @@ class SecondaryNodeTest {
     }
 
     @Test
-    void a_checkpoint_asked_twice_is_answered_twice_and_taken_once() throws Exception {
+    void a_duplicate_checkpoint_request_is_answered_twice_and_applied_once() throws Exception {
         primary.join(SyncMode.NONE, false);
         Message.Checkpoint next = primary.next();
         assertEquals(new Message.Checkpointed(next.epoch()), primary.ask(next));
@@ -118,7 +118,7 @@ class SecondaryNodeTest {
     }
 
     @Test
-    void a_full_sync_makes_the_copy_worthless_until_the_checkpoint_that_ends_it() throws Exception {
+    void a_full_sync_leaves_the_copy_inconsistent_until_its_final_checkpoint() throws Exception {
         primary.join(SyncMode.FULL, false);
         assertEquals(State.SYNCING, node.status().state());
         primary.write(5, 0, SIZE);
@@ -134,7 +134,7 @@ class SecondaryNodeTest {
     }
 
     @Test
-    void a_full_sync_that_breaks_leaves_an_inconsistent_copy_that_nobody_promotes() throws Exception {
+    void an_interrupted_full_sync_leaves_an_inconsistent_copy_that_cannot_be_promoted() throws Exception {
         primary.join(SyncMode.FULL, false);
         primary.write(5, 0, 4096);
         primary.die();
@@ -183,7 +183,7 @@ class SecondaryNodeTest {
 
     @ParameterizedTest
     @ValueSource(ints = {0, SIZE / 4 - CLUSTER})
-    void a_full_sync_goes_on_without_the_state_before_it_that_there_is_no_room_for(int buffered) throws Exception {
+    void a_full_sync_drops_the_previous_state_when_there_is_no_space_for_it(int buffered) throws Exception {
         limitBytes = SIZE / 4;
         restart(false);
         primary.close();
@@ -256,7 +256,7 @@ class SecondaryNodeTest {
     }
 
     @Test
-    void a_new_session_fences_the_old_one_for_good() throws Exception {
+    void a_new_session_fences_the_old_one_permanently() throws Exception {
         primary.join(SyncMode.NONE, false);
         Gate old = primary.remote();
         Nonce oldSession = primary.session();
@@ -275,7 +275,7 @@ class SecondaryNodeTest {
     }
 
     @Test
-    void a_side_that_was_told_it_is_stale_is_promoted_by_force_only() throws Exception {
+    void a_stale_node_is_promoted_only_by_force() throws Exception {
         primary.join(SyncMode.NONE, false);
         primary.die();
         awaitState(State.DEGRADED);
@@ -289,7 +289,7 @@ class SecondaryNodeTest {
     }
 
     @Test
-    void a_stranger_cannot_make_it_stale() throws Exception {
+    void an_unrelated_primary_cannot_mark_the_secondary_stale() throws Exception {
         primary.join(SyncMode.NONE, false);
         assertThrows(IOException.class, () -> primary.ask(new Message.PeerStale(Identity.first(primary.nonce()))));
         assertEquals(State.RUNNING, node.status().state());
@@ -313,7 +313,7 @@ class SecondaryNodeTest {
     }
 
     @Test
-    void a_restart_in_an_open_session_has_lost_its_checkpoint_and_says_so() throws Exception {
+    void a_restart_after_an_unclean_session_reports_the_lost_checkpoint() throws Exception {
         primary.join(SyncMode.NONE, false);
         primary.write(6, 0, 4096);
         primary.die();
@@ -352,7 +352,7 @@ class SecondaryNodeTest {
     }
 
     @Test
-    void a_promoted_side_serves_on_after_a_restart_and_is_overwritten_by_force_only() throws Exception {
+    void a_promoted_node_serves_after_a_restart_and_is_overwritten_only_by_force() throws Exception {
         primary.join(SyncMode.NONE, false);
         primary.die();
         awaitState(State.DEGRADED);
@@ -372,7 +372,7 @@ class SecondaryNodeTest {
     }
 
     @Test
-    void a_promoted_side_pairs_with_a_new_secondary_under_its_running_guest() throws Exception {
+    void a_promoted_node_pairs_with_a_new_secondary_while_its_guest_runs() throws Exception {
         primary.join(SyncMode.NONE, false);
         primary.write(1, 0, 1 << 20);
         primary.checkpoint();
@@ -401,7 +401,7 @@ class SecondaryNodeTest {
     }
 
     @Test
-    void a_checkpoint_without_a_session_is_local_and_in_one_is_refused() throws Exception {
+    void a_checkpoint_command_is_local_without_a_session_and_rejected_during_one() throws Exception {
         primary.join(SyncMode.NONE, false);
         assertThrows(IOException.class, () -> node.checkpoint());
         try (RemoteDevice guest = guest()) {
@@ -416,7 +416,7 @@ class SecondaryNodeTest {
     }
 
     @Test
-    void two_processes_cannot_use_one_disk_or_one_folder_of_buffers() throws Exception {
+    void two_processes_cannot_share_a_disk_or_a_buffer_directory() throws Exception {
         IOException refused = assertThrows(IOException.class, () -> SecondaryNode.start(options("S", false)));
         assertTrue(String.valueOf(refused.getMessage()).length() > 20, refused::toString);
     }

@@ -62,7 +62,7 @@ class SecondaryStackTest {
     }
 
     @Test
-    void a_disk_that_fails_now_and_then_delays_the_failover_and_loses_nothing() throws Exception {
+    void intermittent_disk_errors_delay_the_failover_without_data_loss() throws Exception {
         long seed = Seeds.next("stack with faults");
         for (int history = 0; history < 8; history++) {
             MemoryDevice memory = new MemoryDevice(StackHistory.SIZE);
@@ -198,7 +198,7 @@ class SecondaryStackTest {
     }
 
     @Test
-    void a_drain_ends_when_the_guest_is_let_through_again() throws Exception {
+    void a_drain_ends_when_the_guest_is_resumed() throws Exception {
         FaultDevice disk = new FaultDevice(new Gate(new MemoryDevice(StackHistory.SIZE)));
         StackHistory run = new StackHistory(disk, BufferStore.inMemory(), NO_LIMIT, 1);
         FaultDevice.Rule hold = disk.add(Fault.hold().on(Operation.READ));
@@ -221,7 +221,7 @@ class SecondaryStackTest {
     }
 
     @Test
-    void fresh_buffers_that_cannot_be_made_leave_the_old_ones_in_place() throws Exception {
+    void the_old_buffers_are_kept_if_new_ones_cannot_be_created() throws Exception {
         Path place = folder.resolve("buffers");
         MemoryDevice disk = new MemoryDevice(StackHistory.SIZE);
         StackHistory run = new StackHistory(disk, BufferStore.inFolder(place), NO_LIMIT, Seeds.next("no swap"));
@@ -238,7 +238,7 @@ class SecondaryStackTest {
     }
 
     @Test
-    void in_the_steady_state_nothing_waits_on_the_way_to_the_disk() throws Exception {
+    void writes_do_not_block_in_the_steady_state() throws Exception {
         MemoryDevice disk = new MemoryDevice(StackHistory.SIZE);
         StackHistory run = new StackHistory(disk, MemoryDevice::new, NO_LIMIT, 1);
         ByteBuffer page = ByteBuffer.wrap(new byte[4096]);

@@ -29,9 +29,8 @@ import java.util.concurrent.Future;
 import java.util.function.IntPredicate;
 import org.junit.jupiter.api.Test;
 
-/// A secondary with durable buffers loses power at any moment, disk, record and buffers together.
-/// Started again it holds exactly the last checkpoint, and of its own guest's writes those that
-/// were flushed; and so it does in the middle of a failover.
+/// Cuts the power to a secondary's disk, state record and durable buffers at arbitrary points, including during a
+/// failover. After a restart it must hold exactly the last checkpoint plus its own guest's flushed writes.
 @Slow
 class StackCrashTest implements SecondaryStack.Listener {
     private static final int SECTOR = RecordingDevice.SECTOR_BYTES;

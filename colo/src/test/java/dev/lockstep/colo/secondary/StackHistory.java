@@ -24,9 +24,9 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicBoolean;
 
-/// A stack, the bytes that its guest and its primary must see, and writers that go on at the same
-/// time. Every writer has blocks of its own, smaller than a cluster, so that it knows what each
-/// byte must be although its neighbours in the cluster change.
+/// Runs concurrent writers on a secondary's device stack and tracks the data that its guest and its primary must see.
+/// Each writer owns blocks smaller than a cluster, so it can predict their contents while the rest of the cluster
+/// changes.
 final class StackHistory implements SecondaryStack.Listener {
     static final int SIZE = 40 * Layers.CLUSTER_BYTES + 512;
     private static final int BLOCK = 4096;

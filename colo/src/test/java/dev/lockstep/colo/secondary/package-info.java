@@ -1,5 +1,4 @@
-/// Tests of the secondary: its devices under concurrent histories, and its runtime driven by a
-/// primary of the test's own.
+/// Tests of the secondary: its devices under concurrent histories, and its runtime under a scripted primary.
 @NullMarked
 package dev.lockstep.colo.secondary;
 

@@ -48,7 +48,7 @@ class StateFileTest {
     }
 
     @Test
-    void every_standing_is_found_again() throws IOException {
+    void every_disk_state_is_read_back() throws IOException {
         long epoch = 0;
         for (Standing standing : Standing.values()) {
             for (boolean flag : new boolean[] {false, true}) {
@@ -61,7 +61,7 @@ class StateFileTest {
     }
 
     @Test
-    void the_longest_line_of_ancestors_fits() throws IOException {
+    void the_longest_ancestor_list_fits() throws IOException {
         Identity identity = FIRST;
         for (int index = 0; index < Identity.ANCESTORS_MAX * 2; index++) {
             identity = identity.branch(new Nonce(-1, -1 - index));
@@ -73,7 +73,7 @@ class StateFileTest {
     }
 
     @Test
-    void a_slot_torn_at_any_byte_gives_way_to_the_other_which_counts_as_open() throws IOException {
+    void a_torn_slot_falls_back_to_the_other_slot_which_counts_as_unclean() throws IOException {
         store(following(1));
         store(following(2));
         Path newer = StateFile.slot(state(), 0);
@@ -101,7 +101,7 @@ class StateFileTest {
     }
 
     @Test
-    void a_missing_slot_makes_the_other_count_as_open() throws IOException {
+    void a_missing_slot_makes_the_other_count_as_unclean() throws IOException {
         store(following(1));
         store(following(2));
         store(following(3));
@@ -110,7 +110,7 @@ class StateFileTest {
     }
 
     @Test
-    void two_damaged_slots_are_refused_with_what_to_do() throws IOException {
+    void two_damaged_slots_are_rejected_with_a_remedy() throws IOException {
         store(following(1));
         store(following(2));
         for (int slot = 0; slot < 2; slot++) {
@@ -122,7 +122,7 @@ class StateFileTest {
     }
 
     @Test
-    void a_crash_before_the_first_record_is_whole_leaves_none() throws IOException {
+    void a_crash_while_writing_the_first_record_leaves_no_record() throws IOException {
         Files.write(folder.resolve("disk.lockstep.tmp"), new byte[] {'l', 'o'});
         assertEquals(Optional.empty(), load());
         store(following(1));
@@ -130,7 +130,7 @@ class StateFileTest {
     }
 
     @Test
-    void a_store_changes_no_slot_but_the_older_and_no_length() throws IOException {
+    void a_store_changes_only_the_older_slot_and_keeps_the_file_size() throws IOException {
         try (StateFile file = StateFile.open(state(), DISK)) {
             file.store(following(1));
             for (int epoch = 2; epoch < 10; epoch++) {
@@ -182,7 +182,7 @@ class StateFileTest {
 
     @Test
     @NeedsRoot
-    void a_full_file_system_takes_every_record_after_the_first() throws IOException, InterruptedException {
+    void records_after_the_first_can_be_stored_on_a_full_file_system() throws IOException, InterruptedException {
         Path small = mountSmall();
         try (StateFile file = StateFile.open(small.resolve("disk.lockstep"), DISK)) {
             file.store(following(1));
@@ -200,7 +200,8 @@ class StateFileTest {
 
     @Test
     @NeedsRoot
-    void a_full_file_system_is_reported_before_the_first_record_or_takes_it() throws IOException, InterruptedException {
+    void the_first_record_on_a_full_file_system_is_stored_or_fails_with_an_error()
+            throws IOException, InterruptedException {
         Path small = mountSmall();
         Path path = small.resolve("disk.lockstep");
         fill(small.resolve("filler"));
@@ -228,14 +229,14 @@ class StateFileTest {
     }
 
     @Test
-    void a_folder_that_does_not_exist_is_named() {
+    void the_error_names_a_missing_directory() {
         Path path = folder.resolve("nowhere").resolve("disk.lockstep");
         IOException refused = assertThrows(IOException.class, () -> StateFile.open(path, DISK));
         assertTrue(refused.toString().contains(path.toString()), refused.toString());
     }
 
     @Test
-    void with_another_disk_nothing_counts_as_clean_and_with_the_same_one_renamed_it_does() throws IOException {
+    void a_replaced_disk_counts_as_unclean_but_a_renamed_disk_stays_clean() throws IOException {
         Path disk = Files.createFile(folder.resolve("disk.raw"));
         DurableRecord clean = following(3);
         store(disk, clean);

@@ -1,4 +1,4 @@
-/// State files, whole and damaged.
+/// Tests of intact and damaged state files.
 @NullMarked
 package dev.lockstep.colo.store;
 
