@@ -193,7 +193,7 @@ class ColoMonitorTest {
         return client.execute(command, parsed, SOON).toString();
     }
 
-    /// A side that writes down what it is asked.
+    /// A node stub that records the calls it receives.
     private static final class Recorder implements Side {
         private final List<String> calls = new CopyOnWriteArrayList<>();
         private volatile Role role = Role.SECONDARY;

@@ -39,7 +39,7 @@ import org.junit.jupiter.api.Test;
 
 /// Sends every link protocol message and its reply through a real monitor.
 class LinkProtocolTest {
-    private static final Duration PATIENCE = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
     private static final Nonce A = new Nonce(0x1234, -5);
     private static final Nonce B = new Nonce(Long.MIN_VALUE, 7);
     private static final Identity IDENTITY = new Identity(A, B, List.of(A, B), 42);
@@ -84,7 +84,7 @@ class LinkProtocolTest {
                 })
                 .forEach(command -> command.register(server));
         Address address = server.listen(Address.parse("127.0.0.1:0"));
-        client = QmpClient.connect(address, PATIENCE, new QmpClient.Listener() {});
+        client = QmpClient.connect(address, TIMEOUT, new QmpClient.Listener() {});
     }
 
     @AfterEach
@@ -125,7 +125,7 @@ class LinkProtocolTest {
     private void check(Message.Request request, Message.Reply reply) throws Exception {
         replies.add(reply);
         LinkProtocol.Call command = LinkProtocol.encode(request);
-        var value = client.execute(command.name(), command.arguments(), PATIENCE);
+        var value = client.execute(command.name(), command.arguments(), TIMEOUT);
         assertEquals(request, asked.remove());
         assertEquals(reply, LinkProtocol.decodeReply(request, value));
         if (request instanceof Message.Query) {
@@ -137,9 +137,9 @@ class LinkProtocolTest {
     void a_rejection_carries_its_reason_and_a_heartbeat_is_received() throws Exception {
         LinkProtocol.Call command = LinkProtocol.encode(new Message.Leave(A, B, 9));
         QmpException refusal =
-                assertThrows(QmpException.class, () -> client.execute(command.name(), command.arguments(), PATIENCE));
+                assertThrows(QmpException.class, () -> client.execute(command.name(), command.arguments(), TIMEOUT));
         assertEquals("not today", refusal.description());
-        JsonNode told = client.execute(LinkProtocol.TICK, LinkProtocol.tick(B), PATIENCE);
+        JsonNode told = client.execute(LinkProtocol.TICK, LinkProtocol.tick(B), TIMEOUT);
         assertEquals(Optional.of(USE), LinkProtocol.bufferUse(told));
         assertEquals(Optional.empty(), LinkProtocol.bufferUse(Json.object()));
         assertEquals(B, heard.get());
@@ -166,7 +166,7 @@ class LinkProtocolTest {
                 "{'identity': {'pair': 1, 'generation': 2, 'epoch': -1}}")) {
             assertThrows(
                     QmpException.class,
-                    () -> client.execute("colo-peer-stale", (ObjectNode) Json.parse(arguments), PATIENCE));
+                    () -> client.execute("colo-peer-stale", (ObjectNode) Json.parse(arguments), TIMEOUT));
         }
         assertEquals(0, asked.size());
     }

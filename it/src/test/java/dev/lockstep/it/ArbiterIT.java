@@ -54,7 +54,7 @@ class ArbiterIT {
         etcd.close();
     }
 
-    /// One side.
+    /// One node of the pair.
     private final class Host implements AutoCloseable {
         final String name;
         final int targetPort = Pair.freePort();
@@ -111,8 +111,8 @@ class ArbiterIT {
         }
     }
 
-    private static void awaitPair(Host leader, Host follower) {
-        await().atMost(SOON).until(() -> leader.is("primary", "running") && follower.is("secondary", "running"));
+    private static void awaitPair(Host primary, Host secondary) {
+        await().atMost(SOON).until(() -> primary.is("primary", "running") && secondary.is("secondary", "running"));
     }
 
     @Test

@@ -35,7 +35,7 @@ class BackupGuideIT {
 
     private volatile boolean ends;
 
-    /// What a section has people paste, a block after the other.
+    /// Returns the command blocks of a section, in order.
     private static List<String> blocks(String section) throws IOException {
         String page = Files.readString(PAGE);
         int begin = page.indexOf("## " + section + "\n");
@@ -49,7 +49,7 @@ class BackupGuideIT {
                 .toList();
     }
 
-    /// Disks are smaller here.
+    /// Runs the commands with smaller disks than the page uses.
     private void paste(String commands) {
         ProcessBuilder shell = new ProcessBuilder("sh", "-euc", commands.replace(" 64M\n", " %d\n".formatted(SIZE)))
                 .directory(folder.toFile());
@@ -116,7 +116,7 @@ class BackupGuideIT {
             }
             daemon.process().onExit().join();
         }
-        // The bitmap goes on in another daemon.
+        // The bitmap persists into the next daemon.
         try (StorageDaemon daemon = serve(format)) {
             Thread writer = write(daemon, guest);
             paste(steps.get(2));

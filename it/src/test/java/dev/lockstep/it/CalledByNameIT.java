@@ -34,7 +34,7 @@ class CalledByNameIT {
         }
     }
 
-    /// JUnit warns of links that lead out of its folder.
+    /// JUnit warns about links that point outside its temporary directory.
     @AfterEach
     void unlinkNames() throws IOException {
         for (String name : NAMES) {
@@ -50,7 +50,7 @@ class CalledByNameIT {
         return run(script, "ours", links + ":" + System.getenv("PATH"));
     }
 
-    /// In a folder with a raw and a qcow2 image.
+    /// Runs a script in a directory that contains a raw and a qcow2 image.
     private Peer.Result run(String script, String name, String path) throws IOException {
         Path home = Files.createTempDirectory(folder, name);
         Peer.run("truncate", "-s", "2M", home.resolve("d.raw").toString()).expectSuccess();
@@ -71,8 +71,7 @@ class CalledByNameIT {
         return Peer.run(builder, Duration.ofMinutes(2));
     }
 
-    /// As OpenStack, vagrant-mutate, OpenNebula and virtnbdbackup call them, and what they look
-    /// for.
+    /// Uses the invocations of OpenStack, vagrant-mutate, OpenNebula and virtnbdbackup, and the output that they parse.
     @Test
     void scripts_get_the_same_results_as_with_qemu() throws IOException {
         for (String script : List.of(
@@ -126,7 +125,7 @@ class CalledByNameIT {
         }
     }
 
-    /// OpenNebula ends its server so, waits for it, and removes the socket, which has to be there.
+    /// OpenNebula stops its server with SIGQUIT, waits for it, and then removes the socket, which must still exist.
     @Test
     void a_server_prints_nothing_and_leaves_its_socket_after_sigquit() throws IOException {
         Peer.Result result = ours("setsid qemu-nbd -t -f qcow2 -k $PWD/s d.qcow2 & until [ -S s ]; do sleep 0.1;"

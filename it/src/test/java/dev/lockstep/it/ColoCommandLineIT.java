@@ -124,7 +124,7 @@ class ColoCommandLineIT {
         }
     }
 
-    /// A primary whose own monitor is on a free port too.
+    /// Starts a primary whose monitor also uses a free port.
     private void startOn(String listen, String secondaryMonitor) {
         try (Lockstep primary = Lockstep.start(pair.primaryCommand(
                 "--sync",
@@ -141,7 +141,7 @@ class ColoCommandLineIT {
         }
     }
 
-    /// What standard error says of the free port that an option took.
+    /// Returns the free port chosen for an option, as logged on standard error.
     private static String taken(String option, Lockstep side) {
         Matcher line = Pattern.compile(option + " \\S+ is (\\S+)").matcher(side.errors());
         assertTrue(line.find(), side::errors);

@@ -29,7 +29,7 @@ class CopyIT {
 
     private Path source;
 
-    /// Two stretches of data in a file of holes.
+    /// Creates a sparse file with two data ranges.
     @BeforeEach
     void makeSource() throws IOException {
         source = folder.resolve("source.raw");

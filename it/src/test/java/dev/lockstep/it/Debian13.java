@@ -8,17 +8,17 @@ import java.time.Duration;
 final class Debian13 {
     static final Path RIGS = Lockstep.ROOT.resolve("it").resolve("rigs");
 
-    /// Downloading and unpacking takes half a minute, and another test may be at it already.
+    /// Downloading and unpacking takes 30 s, and another test may already be doing it.
     private static final Duration UNPACKING_LIMIT = Duration.ofMinutes(5);
 
     private Debian13() {}
 
-    /// The path of one of them, which [Peer] runs as it runs any other program.
+    /// Returns the path of a Debian 13 program, which [Peer] can run like any other.
     static String program(String name) {
         return Folder.PATH.resolve("bin").resolve(name).toString();
     }
 
-    /// Runs one of them to its end.
+    /// Runs a Debian 13 program to completion.
     static Peer.Result run(String name, String... arguments) {
         String[] command = new String[arguments.length + 1];
         command[0] = program(name);

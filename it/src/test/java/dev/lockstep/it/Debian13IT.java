@@ -156,7 +156,7 @@ class Debian13IT {
         assertSparse(file);
     }
 
-    /// A few MiB at each end, and nothing between.
+    /// Creates a file with a few MiB of data at each end and a hole between.
     private static void make(Path file, long size) throws IOException {
         byte[] bytes = new byte[DATA_BYTES];
         try (RandomAccessFile made = new RandomAccessFile(file.toFile(), "rw")) {

@@ -99,7 +99,7 @@ final class Etcd implements AutoCloseable {
         return port;
     }
 
-    /// Ends it as a crash does.
+    /// Kills the member.
     @Override
     public void close() {
         process.destroyForcibly();

@@ -73,7 +73,7 @@ class FailureCasesIT {
         assertReported(pair.secondaryMonitor(), true);
         assertEquals("degraded", pair.primaryStatus().get("state").asText());
         primary.kill9();
-        // It may have been told that it is stale; then only force promotes it.
+        // The secondary may have been marked stale, in which case promotion needs force.
         pair.failover("--force").expectSuccess();
         Guest.run(secondary.uri(), "read -P 1 0 16M");
     }
@@ -110,7 +110,7 @@ class FailureCasesIT {
         Peer.Result taken = askForCheckpoint();
         int pattern = 1;
         if (taken.exit() == 0) {
-            // With buffers that were made ahead. There are no others.
+            // This uses the buffers that were prepared in advance. No more can be created.
             epoch++;
             pattern = 2;
             Guest.run(primary.uri(), "write -P 3 0 64k");
@@ -193,7 +193,7 @@ class FailureCasesIT {
         });
     }
 
-    /// A buffer is a file without a name: the secondary's open files show what it was called.
+    /// Finds a buffer file, which is unlinked, by its former name among the secondary's open files.
     private Path bufferFile(String kind) throws IOException {
         Path buffers = folder.resolve("buffers");
         try (var files = Files.list(Path.of("/proc/%d/fd".formatted(secondary.pid())))) {

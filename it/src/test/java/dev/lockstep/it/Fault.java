@@ -26,7 +26,7 @@ final class Fault implements AutoCloseable {
         this.log = log;
     }
 
-    /// Makes the calls fail or wait; `what` is strace's: `error=EIO`, `delay_enter=2000000` (us).
+    /// Makes the calls fail or wait. `what` uses strace's syntax: `error=EIO`, `delay_enter=2000000` (microseconds).
     static Fault inject(long pid, Path file, String calls, String what) {
         return inject(pid, List.of(file), calls, what);
     }
@@ -54,7 +54,7 @@ final class Fault implements AutoCloseable {
         }
     }
 
-    /// Returns once a call was hit.
+    /// Waits until the fault has affected a call.
     void awaitHit() {
         await().atMost(Duration.ofMinutes(1))
                 .pollInterval(5, TimeUnit.MILLISECONDS)

@@ -127,7 +127,7 @@ class FilterIT {
         assertEquals(5, found, "each flush made what came before it durable");
     }
 
-    /// Does an entry of the log to a disk, whose data comes next.
+    /// Applies a log entry to a disk. The entry's data comes next in the log.
     private static byte[] apply(byte[] disk, long[] head, ByteBuffer data) {
         int at = (int) head[0] * SECTOR;
         int length = (int) head[1] * SECTOR;

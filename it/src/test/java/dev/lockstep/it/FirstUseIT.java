@@ -29,13 +29,13 @@ class FirstUseIT {
     private static final String WRAPPER = ".mvn/wrapper/maven-wrapper.properties";
     private static final String BUILDS = "builds.log";
 
-    /// Leaves what a build leaves.
+    /// A script that creates the outputs of a build.
     private static final String BUILD =
             "echo build >>" + BUILDS + "; mkdir -p cli/target; touch cli/target/built.stamp";
 
     private static final String MAVEN = "[ \"$1\" != --version ] || exec echo Apache Maven ";
 
-    /// Both wget and curl: says where it was sent, and gives what there is.
+    /// A stub for wget and curl that logs the URL and returns the prepared file.
     private static final String DOWNLOAD = """
         for word; do
           case $word in http*) echo "$word" >>"$HOME/urls" ;; esac
@@ -74,7 +74,7 @@ class FirstUseIT {
 
     @Test
     void two_concurrent_launchers_build_once() throws IOException, InterruptedException {
-        // The build goes on once its pipe is written to.
+        // The build continues once its pipe is written to.
         program("mvn", MAVEN + "3.9.9; timeout 30 cat go; " + BUILD);
         Peer.run("mkfifo", home.resolve("go").toString()).expectSuccess();
         Process one = builder().redirectErrorStream(true).start();
@@ -102,7 +102,7 @@ class FirstUseIT {
         jdk(home.resolve("jdk"), 250);
         Files.delete(home.resolve("jdk/bin/javac"));
         assertTrue(run().errors().contains("installing openjdk-250-jdk-headless"));
-        // But it runs what is built.
+        // The runtime can still run an existing build.
         Files.createDirectories(home.resolve("cli/target"));
         Files.createFile(home.resolve("cli/target/built.stamp"));
         run().expectSuccess();
@@ -154,7 +154,7 @@ class FirstUseIT {
         assertFalse(Files.exists(home.resolve(BUILDS)));
     }
 
-    /// Also where there is nothing that unpacks the archive but the JDK.
+    /// This must also work when only the JDK can unpack the archive.
     @Test
     void an_old_maven_is_replaced_from_the_mirror_that_the_settings_name() throws IOException {
         program("mvn", MAVEN + "3.6.3; exit 1");
@@ -184,7 +184,7 @@ class FirstUseIT {
         assertEquals(1, builds());
     }
 
-    /// No machine has it: what is installed here must not count.
+    /// Requires a JDK version that no machine has, so that the installed ones do not qualify.
     private void needNewJdk() throws IOException {
         trust(TOOLCHAIN, "needed=25", "needed=250");
     }
@@ -194,7 +194,7 @@ class FirstUseIT {
         Files.writeString(path, Files.readString(path).replaceAll(old, replacement));
     }
 
-    /// @return its checksum
+    /// Creates a JDK archive and returns its checksum.
     private String archiveOfJdk() throws IOException {
         jdk(folder.resolve("jdk-250"), 250);
         Path archive = user.resolve("archive");

@@ -80,7 +80,7 @@ class ForeignDisksIT {
                         .output());
     }
 
-    /// Some noise, and a hole.
+    /// Creates a raw image with random data and a hole.
     private void makeRaw() throws IOException {
         Random random = new Random(5);
         byte[] noise = new byte[700_000];

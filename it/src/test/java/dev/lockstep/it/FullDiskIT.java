@@ -54,7 +54,7 @@ class FullDiskIT {
         Lockstep secondary = pair.startSecondary("--buffers", small.toString());
         Lockstep primary = pair.startPrimary("--sync", "none");
         Guest.run(primary.uri(), "write -P 1 0 4M", "flush", "read -P 1 0 4M");
-        // Zeroes need no room: nothing was overwritten that had to be kept.
+        // Zeroes need no space, because no overwritten data had to be preserved.
         Guest.run(primary.uri(), "write -P 2 0 4M", "flush", "read -P 2 0 4M");
         assertTrue(secondary.isAlive() && primary.isAlive());
         String said = Guest.runFailing(secondary.uri(), "write -P 3 4M 4M");

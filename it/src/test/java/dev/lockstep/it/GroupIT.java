@@ -151,7 +151,7 @@ class GroupIT {
         return ByteBuffer.wrap(bytes).putInt(0, number);
     }
 
-    /// The last number on a disk, which has all before it too.
+    /// Returns the last number on a disk, which must also hold all earlier ones.
     private static int reached(RemoteDevice disk) throws BlockException {
         ByteBuffer content = ByteBuffer.allocate(BLOCKS * BLOCK);
         disk.read(0, content);
@@ -180,7 +180,7 @@ class GroupIT {
         return disks;
     }
 
-    /// The options that name the disks of a side, which are made.
+    /// Creates a node's disks and returns the options that name them.
     private List<String> disks(String side) throws IOException {
         List<String> options = new ArrayList<>();
         for (int index = 0; index < NAMES.size(); index++) {

@@ -31,7 +31,7 @@ final class History {
     private final Queue<Write> writes = new ConcurrentLinkedQueue<>();
     private final AtomicInteger count = new AtomicInteger();
 
-    /// One write; times are of one monotonic clock.
+    /// One write. All times come from the same monotonic clock.
     static final class Write {
         final long tag;
         final long offset;
@@ -46,12 +46,12 @@ final class History {
             this.beganNanos = beganNanos;
         }
 
-        /// The guest got a success for it.
+        /// Records that the guest received a successful reply.
         void acknowledged() {
             acknowledgedNanos = System.nanoTime();
         }
 
-        /// What it writes.
+        /// Returns the data of this write.
         ByteBuffer payload() {
             ByteBuffer bytes = ByteBuffer.allocateDirect(length);
             for (long sector = offset / SECTOR; bytes.hasRemaining(); sector++) {
@@ -69,16 +69,16 @@ final class History {
 
     /// The interval within which a checkpoint happened.
     record Cut(long earliestNanos, long latestNanos) {
-        /// Everything that was acknowledged is before it.
+        /// A cut that follows every acknowledged write.
         static final Cut AT_THE_END = new Cut(NEVER, NEVER);
     }
 
-    /// Notes a write that is about to be sent; both ends are multiples of a sector.
+    /// Records a write that is about to be sent. Its range must be sector-aligned.
     Write begin(long offset, int length) {
         return add(TAGS.getAndIncrement(), offset, length);
     }
 
-    /// Notes a write of zeroes that is about to be sent.
+    /// Records a write of zeroes that is about to be sent.
     Write beginZero(long offset, int length) {
         return add(ZEROES, offset, length);
     }
@@ -90,7 +90,7 @@ final class History {
         return write;
     }
 
-    /// When a write was acknowledged last, in nanoseconds of the monotonic clock.
+    /// Returns the time of the last acknowledgement, in nanoseconds of the monotonic clock.
     long lastAcknowledgedNanos() {
         return writes.stream()
                 .filter(Write::isAcknowledged)
@@ -103,8 +103,8 @@ final class History {
         return count.get();
     }
 
-    /// Judges a disk that must hold what the primary's guest had written by the cut, and on top of
-    /// it what the secondary's guest has written since. Returns a sentence for each wrong sector.
+    /// Verifies that a disk holds the primary guest's writes up to the cut, overlaid with the secondary guest's later
+    /// writes. Returns a message for each incorrect sector.
     static List<String> judge(ByteBuffer disk, History primary, History secondary, Cut cut) {
         int sectors = disk.capacity() / SECTOR;
         List<List<Write>> before = primary.bySector(sectors);
@@ -167,7 +167,7 @@ final class History {
         return last;
     }
 
-    /// The writes that cover each sector until now.
+    /// Returns the writes so far that cover each sector.
     private List<List<Write>> bySector(int sectors) {
         List<List<Write>> covering = new ArrayList<>();
         for (int sector = 0; sector < sectors; sector++) {

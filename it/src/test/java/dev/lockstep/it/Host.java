@@ -13,9 +13,9 @@ final class Host implements AutoCloseable {
     private final Process rig;
     private final String systemd;
 
-    /// Boots it.
+    /// Boots the host.
     ///
-    /// @param folder empty; where its files are
+    /// @param folder an empty directory for its files
     Host(Path folder) throws IOException {
         Path log = folder.resolve("log");
         rig = new ProcessBuilder(Debian13.RIGS.resolve("host").toString(), folder.toString())

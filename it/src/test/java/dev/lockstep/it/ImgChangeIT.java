@@ -117,7 +117,7 @@ class ImgChangeIT {
     @Test
     void version_2_is_reached_without_bitmaps_and_without_zero_clusters_in_snapshots() throws IOException {
         qemuImg("create -q -f qcow2 ours.qcow2 2M");
-        // The second of the zeroes keep their place.
+        // The second range of zeroes stays allocated.
         write("ours.qcow2", "write -P 1 0 1M", "write -z 1M 512k", "write -z 768k 192k");
         qemuImg("snapshot -c s ours.qcow2");
         write("ours.qcow2", "write -P 2 1M 64k", "write -z 1536k 64k");
@@ -140,7 +140,7 @@ class ImgChangeIT {
             }
             both("resize -q --preallocation=" + mode + " IMAGE 5M");
             same();
-            // A table more or less, depending on where it has been put.
+            // The sizes may differ by one table, depending on its placement.
             assertTrue(Math.abs(kib("theirs.qcow2") - kib("ours.qcow2")) <= 128, mode);
             both("resize -q --shrink IMAGE -4608k");
             same();
@@ -218,7 +218,7 @@ class ImgChangeIT {
         }
     }
 
-    /// Where in the file is each program's own business, and so is how the file system sees it.
+    /// Returns the map without file offsets or file system allocation, which may differ between the programs.
     private String mapped(String name) throws IOException {
         String map = qemuImg("map --output=json " + name).output();
         return map.replaceAll("\"zero\": true, \"data\": true", "\"zero\": false, \"data\": true")
@@ -269,7 +269,7 @@ class ImgChangeIT {
         return Long.parseLong(output.substring(0, output.indexOf('\t')));
     }
 
-    /// Fails unless both images are sound and alike, and qemu-img says the same of them.
+    /// Asserts that both images are valid and equal, and that qemu-img describes them identically.
     private void same() throws IOException {
         qemuImg("check -q ours.qcow2");
         qemuImg("check -q theirs.qcow2");
@@ -284,7 +284,7 @@ class ImgChangeIT {
         return facts;
     }
 
-    /// Does it with ours and with qemu-img; neither says anything.
+    /// Runs a command with both Lockstep and qemu-img. Neither may print anything.
     private void both(String arguments) {
         Peer.Result ours = img(arguments.replace("IMAGE", "ours.qcow2")).expectSuccess();
         assertEquals("", ours.output() + ours.errors());
@@ -314,7 +314,7 @@ class ImgChangeIT {
         io("qcow2", image, commands);
     }
 
-    /// Does it with qemu-io.
+    /// Runs qemu-io commands on an image.
     private void io(String format, String image, String... commands) {
         List<String> words = new ArrayList<>(List.of("qemu-io", "-f", format));
         for (String command : commands) {

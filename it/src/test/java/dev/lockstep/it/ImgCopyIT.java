@@ -46,7 +46,7 @@ class ImgCopyIT {
         makeSource("base", "cluster_size=" + (512 << random.nextInt(8)));
         qemuImg("bitmap --add -g 512 base one");
         qemuImg("bitmap --add base other");
-        // What of it was never written counts as data or not by what of that is in the page cache.
+        // Whether unwritten ranges count as data depends on the page cache.
         byte[] _ = Files.readAllBytes(path("base"));
         List<String> targets = new ArrayList<>(List.of("-O raw base", "-O qcow2 base"));
         for (int round = 0; round < ROUNDS; round++) {
@@ -146,7 +146,7 @@ class ImgCopyIT {
                 .toString();
     }
 
-    /// What a bitmap has, as a server tells.
+    /// Returns a bitmap's dirty ranges, as a server reports them.
     private String marked(String image, String bitmap) throws IOException {
         try (ToolServer server = ToolServer.start(
                 folder,
@@ -167,7 +167,7 @@ class ImgCopyIT {
         }
     }
 
-    /// A server of a disk that has a byte which cannot be read.
+    /// Uses a server whose disk has one unreadable byte.
     @Test
     void salvage_mode_skips_unreadable_data() throws IOException {
         byte[] disk = new byte[64 << 10];
@@ -236,7 +236,7 @@ class ImgCopyIT {
         return folder.resolve(name);
     }
 
-    /// A qcow2 image with data, zeroes and nothing here and there.
+    /// Creates a qcow2 image with a mix of data, zero and unallocated ranges.
     private void makeSource(String name, String options) {
         qemuImg("create -q -f qcow2 -o %s %s %d".formatted(options, name, SIZE));
         List<String> words = new ArrayList<>(List.of("qemu-io"));

@@ -240,7 +240,7 @@ class ImgIT {
                 String arguments = "compare %s -f raw base.raw %s".formatted(options, second);
                 Peer.Result theirs = qemuImg(arguments);
                 Peer.Result ours = img(arguments);
-                // Each tells how far it is as often as it likes.
+                // The programs print progress at different intervals.
                 String progress = "\\(\\d+\\.\\d\\d/100%\\)|\\s";
                 assertEquals(
                         theirs.output().replaceAll(progress, ""), ours.output().replaceAll(progress, ""), arguments);
@@ -365,7 +365,7 @@ class ImgIT {
         return Files.readAllBytes(path(name));
     }
 
-    /// A raw image with data in its first and its fifth MiB.
+    /// Creates a raw image with data in its first and its fifth MiB.
     private void makeBase() throws IOException {
         byte[] data = new byte[1 << 20];
         Arrays.fill(data, (byte) 5);
@@ -377,7 +377,7 @@ class ImgIT {
         }
     }
 
-    /// A raw image with data here and there, some of which is zeroes.
+    /// Creates a raw image with scattered data, some of which is zeroes.
     private void makeSparse(Random random, String name) throws IOException {
         try (RandomAccessFile file = new RandomAccessFile(path(name).toFile(), "rw")) {
             file.setLength(SIZE);

@@ -175,7 +175,7 @@ class ImgWorkflowIT {
         return words;
     }
 
-    /// Does it with qemu-io, which fails if a pattern is not what is read.
+    /// Runs qemu-io, which fails if a read does not match its pattern.
     private void write(String format, String image, String... commands) {
         List<String> words = new ArrayList<>(List.of("qemu-io", "-f", format));
         for (String command : commands) {

@@ -130,7 +130,7 @@ class InfoIT {
         }
     }
 
-    /// What a command prints where the names of hosts are those of a file.
+    /// Returns the output of a command that resolves host names from the given file.
     private static String where(Path hosts, String... arguments) {
         List<String> command = new ArrayList<>(List.of(
                 "env",
@@ -188,7 +188,7 @@ class InfoIT {
         assertTrue(facts.contains("\"export-size\": 1048576,\n"), facts);
     }
 
-    /// An image with data, a hole, and data at the end.
+    /// Creates an image with data, a hole, and data at the end.
     private Path image(String format) {
         Path disk = folder.resolve("disk." + format);
         Peer.run("qemu-img", "create", "-q", "-f", format, disk.toString(), "3M")

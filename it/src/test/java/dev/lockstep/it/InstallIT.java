@@ -30,7 +30,7 @@ class InstallIT {
     private static final Duration SOON = Duration.ofMinutes(1);
     private static final int SIZE = 16 << 20;
 
-    /// All files but those in which the system keeps account of itself.
+    /// Lists all files except the system's own bookkeeping.
     private static final String FILES = "find / /run -xdev | sort -u | grep -vE "
             + "'^/(root|var/(log|cache|backups|lib/(apt|dpkg|systemd))|run/(log|systemd)|etc/([a-z]+-|.pwd.lock)$)'";
 
@@ -95,7 +95,7 @@ class InstallIT {
             awaitPair(host, a);
             host.run("grep -q /daemon.aot /proc/$(systemctl show -P MainPID lockstep@daemon)/maps");
 
-            // A later release, none of whose files is of use to what runs.
+            // A later release whose files are all unusable for the running processes.
             host.run("""
                 dpkg-deb -R dist/lockstep_*.deb later
                 sed -i 's/^Version: .*/Version: 99/' later/DEBIAN/control
@@ -121,7 +121,7 @@ class InstallIT {
     @Test
     void a_pair_of_the_last_release_is_upgraded_under_its_guest() throws Exception {
         System.out.printf("-Dlockstep.seed=%d%n", SEED);
-        // That release had no package: this is its program with today's runtime and service.
+        // That release had no package, so this combines its program with the current runtime and service.
         shell(clone, """
             released=$(dirname "$('%s/released')")
             rm -rf old; dpkg-deb -R dist/lockstep_*.deb old
@@ -174,7 +174,7 @@ class InstallIT {
 
     @Test
     void another_project_builds_on_the_library() throws IOException {
-        // A repository of its own, which shares all but our modules with the user's.
+        // A separate repository that shares everything except our modules with the user's.
         shell(folder, """
             mkdir -p repository src/{main,test}/java
             for group in ~/.m2/repository/*; do [ "${group##*/}" = dev ] || ln -s "$group" repository; done""");
@@ -229,7 +229,7 @@ class InstallIT {
         assertEquals(List.of(), guest.failures());
     }
 
-    /// The blocks of one language on a page of the manual.
+    /// Returns the code blocks of one language on a page of the manual.
     private static List<String> blocks(String page, String language) throws IOException {
         return Pattern.compile("(?s)```" + language + "\n(.*?)\n```")
                 .matcher(Files.readString(Lockstep.ROOT.resolve("docs/" + page + ".md")))

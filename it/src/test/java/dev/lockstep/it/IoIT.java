@@ -201,7 +201,7 @@ class IoIT {
         return folder.resolve("ours").toString();
     }
 
-    /// Two equal disks, the same pattern in their first 64 KiB.
+    /// Creates two identical disks with a pattern in their first 64 KiB.
     private void makeDisks(String format) throws IOException {
         for (String path : List.of(theirs(), ours())) {
             Files.deleteIfExists(Path.of(path));
@@ -231,7 +231,7 @@ class IoIT {
         }
     }
 
-    /// Runs qemu-io or, without a program, ours.
+    /// Runs qemu-io, or `lockstep io` if no program is given.
     private static Peer.Result run(String program, List<String> commands, String... rest) {
         List<String> arguments = new ArrayList<>();
         commands.forEach(command -> arguments.addAll(List.of("-c", command)));
@@ -243,13 +243,13 @@ class IoIT {
     }
 
     private static void assertSame(Peer.Result theirs, Peer.Result ours) {
-        assertEquals(timeless(theirs.output()), timeless(ours.output()), ours.errors());
+        assertEquals(withoutTimes(theirs.output()), withoutTimes(ours.output()), ours.errors());
         assertEquals(theirs.exit(), ours.exit(), ours.errors());
         assertEquals(theirs.errors().isEmpty(), ours.errors().isEmpty(), ours.errors());
     }
 
-    /// What is printed without times and rates.
-    private static String timeless(String output) {
+    /// Returns the output without times and rates.
+    private static String withoutTimes(String output) {
         return output.replaceAll(" ops; .*", " ops").replaceAll(",\\d+:\\d\\d:\\d\\d\\.\\d\\d,.*", "");
     }
 }

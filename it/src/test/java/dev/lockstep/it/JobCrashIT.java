@@ -23,7 +23,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 class JobCrashIT {
     private static final int KILLS = 3;
 
-    /// How often the guest flushes: after so many writes.
+    /// The number of writes between the guest's flushes.
     private static final int FLUSH_EVERY = 32;
 
     @TempDir
@@ -108,7 +108,7 @@ class JobCrashIT {
         }
     }
 
-    /// What the chain shows.
+    /// Returns a file with the guest-visible contents of the chain.
     private Path seen() {
         Path seen = folder.resolve("seen.raw");
         Lockstep.runIn(folder, "img", "check", "-r", "all", "top.qcow2");

@@ -87,7 +87,7 @@ class KernelClientIT {
             } else {
                 assertEquals(0, server.terminate(), server::errors);
             }
-            // The guest has found its connections dead while the write goes on.
+            // The guest has detected its dead connections while the write is still in progress.
             guest.run("until dmesg | grep -c 'Receive control failed' | grep -qx %d; do sleep 0.1; done"
                     .formatted(2 * round));
             server = serve(port);
@@ -130,7 +130,7 @@ class KernelClientIT {
         return Long.parseLong(blocks.strip()) * 512;
     }
 
-    /// Reads the file out of the served image itself, once the server has ended as it should.
+    /// Reads the file directly from the served image, after the server has exited cleanly.
     private void assertHolds(String name, String sum) throws IOException {
         if (server.isAlive()) {
             assertEquals(0, server.terminate(), server::errors);

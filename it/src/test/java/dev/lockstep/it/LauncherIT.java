@@ -54,8 +54,8 @@ class LauncherIT {
         assertRuns(run(folder, file, LAUNCHER.toString(), "--version"));
     }
 
-    /// As cron and systemd start it, and where the locale is not installed. The name is written in
-    /// bash's way, for a test that runs so itself.
+    /// Covers the environments of cron and systemd, and a locale that is not installed. The name uses bash escapes,
+    /// because the test itself may run in such an environment.
     @Test
     void names_are_utf_8_whatever_the_locale() {
         String script = "unset LC_ALL LC_CTYPE LANG; truncate -s 1M $'\\xc3\\xa9.raw' && "
@@ -69,7 +69,7 @@ class LauncherIT {
                 "", run(folder, Map.of(), "bash", "-c", script).expectSuccess().errors());
     }
 
-    /// A JVM that crashes has its last words on standard output, where the ready line comes.
+    /// A crashing JVM prints its report on standard output, where the ready line is expected.
     @Test
     void jvm_output_is_not_mistaken_for_the_ready_line_of_a_background_server() {
         Peer.Result result = run(
@@ -87,8 +87,7 @@ class LauncherIT {
         assertTrue(result.errors().contains("[gc,init]"), result::errors);
     }
 
-    /// The JVM's log of the classes it loads tells when the command line is about to be read, and
-    /// interpreting alone makes that last.
+    /// The JVM's class loading log shows when parsing is about to start. Interpreter-only mode prolongs the parsing.
     @Test
     void a_server_stopped_while_parsing_its_command_line_exits_0() throws Exception {
         Path output = folder.resolve("output");
@@ -110,7 +109,7 @@ class LauncherIT {
                     .pollInterval(Duration.ofMillis(5))
                     .until(() -> Files.exists(classes) && reads(classes));
             server.destroy();
-            // Whether it came to be ready is a race: the JVM does not act on a signal at once.
+            // The server may or may not have become ready, because the JVM handles signals asynchronously.
             assertEquals(0, server.waitFor());
         } finally {
             server.destroyForcibly();
@@ -125,8 +124,8 @@ class LauncherIT {
         run(folder, Map.of(), "bash", "-c", script).expectSuccess();
     }
 
-    /// The annotations of its options become proxies, which are no part of the cache of classes:
-    /// what is, may be loaded before the program begins.
+    /// Detects parsing by the proxy classes of the option annotations. They are not in the class cache, whose classes
+    /// may be loaded before the program starts.
     private static boolean reads(Path classes) throws IOException {
         return Files.readString(classes).contains("jdk.proxy");
     }
@@ -184,7 +183,7 @@ class LauncherIT {
         serveWithClosed(closed, List.of(LAUNCHER.toString()));
     }
 
-    /// With its cache of classes the JVM itself has hardly any file open when the program begins.
+    /// With its class cache, the JVM has almost no files open when the program starts.
     @Test
     void messages_are_never_written_to_a_disk_image_without_the_launcher() throws IOException {
         List<String> words = new ArrayList<>(commandLine(LAUNCHER.toString(), "nbd"));
@@ -206,7 +205,7 @@ class LauncherIT {
         assertArrayEquals(new byte[4096], Files.readAllBytes(disk));
     }
 
-    /// What the launcher would have the JVM do.
+    /// Returns the JVM command line that the launcher would use.
     private List<String> commandLine(String... command) throws IOException {
         Path java = folder.resolve("jdk/bin/java");
         if (!Files.exists(java)) {

@@ -34,7 +34,7 @@ class LiveOverlayIT {
 
     private String format = "";
 
-    /// What a manager notes before it has the daemon switch: the image that the guest's disk is.
+    /// The guest's current image, which a management layer records before it makes the daemon switch.
     private String recorded = "disk.raw";
 
     private volatile boolean killed;
@@ -42,7 +42,7 @@ class LiveOverlayIT {
     /// Why a write failed although the daemon was not killed.
     private volatile @Nullable IOException failure;
 
-    /// The raw disk, once nobody writes to it any more.
+    /// The contents of the raw disk after the last write to it.
     private byte[] left = {};
 
     @ParameterizedTest
@@ -70,9 +70,9 @@ class LiveOverlayIT {
         }
     }
 
-    /// Serves the disk, and has it switched and copied as far as that gets.
+    /// Serves the disk, then switches to the overlay and copies until the daemon is killed.
     ///
-    /// @param writes after how many the daemon is killed, unless all is done before
+    /// @param writes the number of writes after which the daemon is killed, unless the copy finishes first
     private void run(NumberedBlocks guest, int writes) throws Exception {
         String driver = recorded.equals("disk.raw") ? "raw" : format;
         try (StorageDaemon daemon = StorageDaemon.start(
@@ -98,7 +98,7 @@ class LiveOverlayIT {
                 await().atMost(SOON)
                         .until(() -> monitor.execute("query-jobs", "{}").isEmpty());
             } catch (UncheckedIOException _) {
-                // It was killed.
+                // The daemon was killed.
             }
             done.set(true);
             writer.join();
@@ -107,7 +107,7 @@ class LiveOverlayIT {
         }
     }
 
-    /// Every write is durable when it is answered, until the daemon is gone.
+    /// Writes until the daemon exits. Every write is durable when it is acknowledged.
     private void write(StorageDaemon daemon, NumberedBlocks guest, AtomicBoolean done) {
         try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(NbdUri.parse(daemon.uri("disk"))))) {
             while (!done.get()) {
@@ -120,7 +120,7 @@ class LiveOverlayIT {
         }
     }
 
-    /// What docs/backup.md has a manager do; after a crash, what is left of it.
+    /// Performs the steps in docs/backup.md, or the remaining ones after a crash.
     private void move(Monitor monitor) throws IOException {
         if (recorded.equals("disk.raw")) {
             Lockstep.runIn(folder, "img", "create", "-q", "-f", format, "-b", "disk.raw", "-F", "raw", "new.img")
@@ -137,7 +137,7 @@ class LiveOverlayIT {
         monitor.attempt("block-stream", "{\"job-id\": \"move\", \"device\": \"guest\", \"speed\": 4194304}");
     }
 
-    /// What the disk shows.
+    /// Returns a file with the guest-visible contents of the disk.
     private Path seen() {
         Lockstep.runIn(folder, "img", "convert", "-O", "raw", recorded, "seen.raw")
                 .expectSuccess();

@@ -105,7 +105,7 @@ final class Lockstep implements AutoCloseable {
         }
     }
 
-    /// Runs a command to its end.
+    /// Runs a command to completion.
     static Peer.Result run(String... arguments) {
         return Peer.run(builder(command(arguments), Map.of()), RUN_LIMIT);
     }
@@ -147,7 +147,7 @@ final class Lockstep implements AutoCloseable {
         return process.isAlive();
     }
 
-    /// Everything it wrote to standard error until now.
+    /// Returns the standard error output so far.
     String errors() {
         try {
             return Files.readString(errors);
@@ -163,7 +163,7 @@ final class Lockstep implements AutoCloseable {
                 .toList();
     }
 
-    /// What it printed on standard output after the ready line.
+    /// Returns the standard output after the ready line.
     List<String> furtherOutput() {
         return List.copyOf(outputLines);
     }
@@ -185,7 +185,7 @@ final class Lockstep implements AutoCloseable {
         Peer.run("kill", "-" + name, Long.toString(pid())).expectSuccess();
     }
 
-    /// Waits for its end and returns its exit status.
+    /// Waits for the process to exit and returns its exit status.
     int await() {
         try {
             if (!process.waitFor(60, TimeUnit.SECONDS)) {

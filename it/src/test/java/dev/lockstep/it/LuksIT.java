@@ -56,7 +56,7 @@ class LuksIT {
         create.addAll(List.of(folder.resolve("disk").toString(), size));
         tool(maker.equals("qemu"), "img", create);
         if (!backed) {
-            // What a new volume holds is anything.
+            // The contents of a new volume are undefined.
             io(random.nextBoolean(), format, List.of("write -P 0 0 " + size));
             Arrays.fill(disk, (byte) 0);
         }
@@ -85,7 +85,7 @@ class LuksIT {
         }
     }
 
-    /// What is said of an image needs no password.
+    /// Querying an image needs no password.
     @Test
     void info_on_an_encrypted_image_matches_qemu() {
         for (String format : List.of("luks", "qcow2")) {
@@ -160,7 +160,7 @@ class LuksIT {
         assertTrue(wrong.contains("the password is wrong"), wrong);
     }
 
-    /// Some random writes, which the model takes too.
+    /// Returns random write commands, and applies them to the model too.
     private static List<String> writes(Random random, byte[] disk) {
         List<String> commands = new ArrayList<>();
         for (int count = 0; count < 12; count++) {
@@ -195,7 +195,7 @@ class LuksIT {
     private static void tool(boolean qemu, String name, List<String> arguments) {
         String[] command = words(qemu ? "qemu-" + name : name, arguments);
         Peer.Result result = qemu ? Peer.run(command) : Lockstep.run(command);
-        // Now and then qemu-img 7.2 cannot measure how fast it hashes, and gives up.
+        // qemu-img 7.2 occasionally fails to benchmark its hash function and exits.
         for (int again = 0; again < 20 && result.errors().contains("CPU usage"); again++) {
             result = Peer.run(command);
         }

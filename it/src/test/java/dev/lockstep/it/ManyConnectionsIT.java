@@ -45,15 +45,14 @@ class ManyConnectionsIT {
     /// A connection's handler, its channel and its decoder's first buffer.
     private static final long IDLE_KIB_MAX = 32;
 
-    /// What the JVM itself may take once it has work: compiled code, its heap, thread stacks.
+    /// The JVM's own growth under load: compiled code, heap and thread stacks.
     private static final long WARM_UP_KIB_MAX = 256 * KIB;
 
-    /// `Allowance`: 64 MiB for each of four connections that leave their replies unread.
+    /// The memory quota: 64 MiB for each of four connections that leave their replies unread.
     private static final long HELD_KIB_MAX = 256 * KIB;
 
-    /// This program's own rogues take processor time from everybody, so the bound has room: on a
-    /// loaded machine the worst client kept 0.25 of its rate. While an honest client had to wait
-    /// for a turn of every flooder it kept 0.08.
+    /// The misbehaving clients take CPU time from all others, so the limit is generous. On a loaded machine the slowest
+    /// client kept 25 % of its rate, but only 8 % when it had to wait for a turn of every flooding client.
     private static final long SLOWER_MAX = 10;
 
     @TempDir
@@ -178,7 +177,7 @@ class ManyConnectionsIT {
         return connection;
     }
 
-    /// Every connection asks again as soon as it has its answer. Returns how often, sorted.
+    /// Sends requests back to back on every connection. Returns the sorted request counts.
     private long[] share(List<RawNbd> connections) throws Exception {
         CountDownLatch start = new CountDownLatch(1);
         List<Future<Long>> counts = new ArrayList<>();
@@ -217,7 +216,7 @@ class ManyConnectionsIT {
         connection.awaitReply(ByteBuffer.allocate(BLOCK));
     }
 
-    /// Asks for 200 MiB and reads none of it.
+    /// Requests 200 MiB and reads none of it.
     private Void stall() throws IOException {
         RawNbd connection = connect();
         for (int index = 0; index < 200; index++) {
@@ -239,7 +238,7 @@ class ManyConnectionsIT {
         return null;
     }
 
-    /// Keeps 256 reads of 64 KiB in flight and throws away what it gets.
+    /// Keeps 256 reads of 64 KiB in flight and discards the replies.
     private Void flood() throws IOException {
         RawNbd connection = connect();
         int size = 64 << 10;

@@ -38,7 +38,7 @@ final class Namespace implements AutoCloseable {
         other.run("sh", "-c", up.formatted(number, 2)).expectSuccess();
     }
 
-    /// Silently drops every packet of a veth pair until [#mend].
+    /// Silently drops every packet of a veth pair until [#restoreLinks].
     void cut(int number) {
         run(
                         "sh",
@@ -49,7 +49,7 @@ final class Namespace implements AutoCloseable {
     }
 
     /// Undoes every [#cut] of this namespace.
-    void mend() {
+    void restoreLinks() {
         run("iptables", "-F").expectSuccess();
     }
 
@@ -66,7 +66,7 @@ final class Namespace implements AutoCloseable {
         return new ProcessBuilder("nsenter", "--net=/run/netns/" + name, "bash");
     }
 
-    /// Runs a program in it to its end.
+    /// Runs a program in the namespace to completion.
     Peer.Result run(String... command) {
         return Peer.run(command(command));
     }

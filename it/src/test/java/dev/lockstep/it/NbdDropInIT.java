@@ -20,7 +20,7 @@ import org.junit.jupiter.api.io.TempDir;
 @NeedsPeers
 class NbdDropInIT {
     private static final int SIZE = 1 << 20;
-    private static final Duration PATIENCE = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     @TempDir
     Path folder;
@@ -54,7 +54,7 @@ class NbdDropInIT {
                 qemuSocket.toString(),
                 disk.toString());
         try (Lockstep ours = Lockstep.start("nbd", "-t", "-x", "x y", "-f", "raw", "-k", socket(), disk.toString())) {
-            await().atMost(PATIENCE).until(() -> Files.exists(qemuSocket));
+            await().atMost(TIMEOUT).until(() -> Files.exists(qemuSocket));
             for (String server : List.of(qemuSocket.toString(), socket())) {
                 String theirs =
                         Peer.run("qemu-nbd", "-L", "-k", server).expectSuccess().output();
@@ -69,7 +69,7 @@ class NbdDropInIT {
         }
     }
 
-    /// QEMU 7.2 does not ask for extended headers, and so never sees the flag that goes with them.
+    /// QEMU 7.2 does not request extended headers, so it never sees the flag that depends on them.
     private static String withoutPayloadFlag(String listing) {
         return listing.replace("flags: 0x1ced", "flags: 0xced").replace(" block-status-payload )", " )");
     }
@@ -97,7 +97,7 @@ class NbdDropInIT {
         Guest.run(uri(), "read -P 2 64k 64k");
         ProcessHandle server = ProcessHandle.of(pid).orElseThrow();
         assertTrue(server.destroy());
-        await().atMost(PATIENCE).until(() -> !server.isAlive());
+        await().atMost(TIMEOUT).until(() -> !server.isAlive());
         assertFalse(Files.exists(pidFile));
         assertFalse(Files.exists(Path.of(socket())));
     }
@@ -191,7 +191,7 @@ class NbdDropInIT {
         Path log = folder.resolve("log");
         Path qemuSocket = folder.resolve("qemu");
         Process qemu = Peer.start(log, "qemu-nbd", "-k", qemuSocket.toString(), disk.toString());
-        await().atMost(PATIENCE).until(() -> Files.exists(qemuSocket));
+        await().atMost(TIMEOUT).until(() -> Files.exists(qemuSocket));
         qemu.destroyForcibly().waitFor();
         try (Lockstep ours = Lockstep.start("nbd", "-k", socket(), disk.toString())) {
             assertEquals(Files.readString(log), ours.errors());
@@ -285,7 +285,7 @@ class NbdDropInIT {
                         "-k",
                         socket(),
                         disk.toString());
-                await().atMost(PATIENCE).until(() -> Files.exists(Path.of(socket())));
+                await().atMost(TIMEOUT).until(() -> Files.exists(Path.of(socket())));
                 Peer.run("qemu-io", "-f", "raw", "-d", "unmap", "-c", request, uri())
                         .expectSuccess();
                 assertEquals(0, qemu.waitFor());

@@ -30,8 +30,7 @@ class NbdQcow2IT {
     private String top = "";
     private String base = "";
 
-    /// `top` over `sub/mid` over `base`, each with something of its own; the middle one has a
-    /// snapshot and bitmaps.
+    /// Creates the chain `top`, `sub/mid`, `base`, with data in each layer. The middle one has a snapshot and bitmaps.
     @BeforeEach
     void makeChain() throws IOException {
         Files.createDirectory(folder.resolve("sub"));
@@ -77,7 +76,7 @@ class NbdQcow2IT {
         same("-r", "-A", "-B", "b0", top);
     }
 
-    /// What lies beyond the end of a layer that is too short counts as that layer's.
+    /// A range beyond the end of a shorter layer is attributed to that layer.
     @Test
     void layers_of_any_size_are_mapped_as_by_qemu_nbd_and_qemu_img() throws IOException {
         long seed = Seeds.get();
@@ -107,7 +106,7 @@ class NbdQcow2IT {
                 Lockstep.run(command("img", map)).expectSuccess().output());
     }
 
-    /// The name of the last one.
+    /// Creates the layers and returns the name of the last one.
     private String makeLayers(String name, Random random) {
         String below = "";
         String format = random.nextBoolean() ? "raw" : "qcow2";
@@ -122,7 +121,7 @@ class NbdQcow2IT {
                 String belows = layer == 1 ? format : "qcow2";
                 qemuImg("create", "-f", own, "-b", below, "-F", belows, image, size);
             }
-            // In a raw file, zeroes count as data or not by what of them is in the page cache.
+            // In a raw file, whether zeroes count as data depends on the page cache.
             boolean zero = random.nextInt(3) == 0 && own.equals("qcow2");
             String verb = zero ? "write -z" : "write -P 5";
             qemuIoAs(own, image, verb + " %dk 64k".formatted(random.nextInt(clusters) * 64));
@@ -131,7 +130,7 @@ class NbdQcow2IT {
         return below;
     }
 
-    /// qemu-nbd tells of a window of a chain as if there were nothing below its top.
+    /// qemu-nbd maps a range of a chain as if the top image had no backing file.
     @Test
     void a_range_of_a_chain_has_the_same_data_as_with_qemu_nbd() throws IOException {
         sameBytes("-r", "-o", "65536", "-f", "qcow2", top);
@@ -195,7 +194,7 @@ class NbdQcow2IT {
         assertEquals(1, Peer.run(command("qemu-nbd", options)).exit(), () -> Arrays.toString(options));
     }
 
-    /// Ours and theirs have the same bytes, and tell the same about them.
+    /// Asserts that both servers return the same data and the same metadata.
     private void same(String... options) throws IOException {
         sameMaps(options);
         sameBytes(options);

@@ -82,8 +82,7 @@ class NbdfuseIT {
         run("umount", mounted.toString());
         run("e2fsck", "-fn", loop);
         run("losetup", "-d", loop);
-        // The kernel lets go of a loop device when its last reader has, which may be one of its
-        // own.
+        // The kernel detaches a loop device only after its last reader, which may be the kernel itself, has closed it.
         await().until(() ->
                 Peer.run("umount", folder.resolve("fuse").toString()).exit() == 0);
         assertEquals(0, server.terminate(), server::errors);

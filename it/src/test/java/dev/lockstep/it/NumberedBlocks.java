@@ -19,13 +19,13 @@ final class NumberedBlocks {
 
     private final Random random;
 
-    /// Numbers that were written to each block: the last that is durable, and the last of all.
+    /// For each block, the last durable number and the last number written.
     private final int[] durable = new int[BLOCKS];
 
     private final int[] written = new int[BLOCKS];
     private volatile int last;
 
-    /// The disk is all zeroes.
+    /// Creates a guest for a disk that is all zeroes.
     NumberedBlocks(Random random) {
         this.random = random;
     }
@@ -35,9 +35,9 @@ final class NumberedBlocks {
         return last;
     }
 
-    /// Writes to so many blocks.
+    /// Writes `count` blocks.
     ///
-    /// @param flushEvery after how many writes it flushes; 1 for writes that are durable themselves
+    /// @param flushEvery the number of writes between flushes, or 1 to make each write durable
     void write(RemoteDevice disk, int count, int flushEvery) throws BlockException {
         Set<WriteFlag> flags = flushEvery == 1 ? Set.of(WriteFlag.FUA) : WriteFlag.NONE;
         for (int end = last + count; last < end; ) {

@@ -32,7 +32,7 @@ final class Pair implements AutoCloseable {
     final Link monitorLink;
     private final List<Lockstep> started = new ArrayList<>();
 
-    /// Two empty raw disks of the same size; nothing runs yet.
+    /// Creates two empty raw disks of the same size, without starting the nodes.
     Pair(Path folder, long size) {
         this(folder, size, "raw");
     }
@@ -40,7 +40,7 @@ final class Pair implements AutoCloseable {
     /// Creates two empty disks of the given format.
     Pair(Path folder, long size, String format) {
         this.folder = folder;
-        // Both are taken at a time, so that they are different.
+        // Both ports are bound at the same time, so that they differ.
         try (ServerSocket target = listener();
                 ServerSocket monitor = listener()) {
             targetPort = target.getLocalPort();
@@ -110,7 +110,7 @@ final class Pair implements AutoCloseable {
         return replaced(command, more);
     }
 
-    /// A command with more options, or with other values for those that it has.
+    /// Returns a command with options added or their values replaced.
     private static String[] replaced(List<String> command, String... more) {
         for (String option : more) {
             int index = command.indexOf(option);
@@ -143,7 +143,7 @@ final class Pair implements AutoCloseable {
         return status(secondaryMonitor());
     }
 
-    /// Asks a side for its status.
+    /// Returns a node's status.
     static JsonNode status(String monitor) {
         try (Monitor asked = new Monitor(monitor)) {
             return asked.execute("colo-status", "{}");
@@ -183,7 +183,7 @@ final class Pair implements AutoCloseable {
         return targetPort;
     }
 
-    /// Returns once a side is in a state.
+    /// Waits until a node is in the given state.
     static void awaitState(String monitor, String state) {
         await().atMost(Duration.ofMinutes(1))
                 .pollInterval(Duration.ofMillis(20))

@@ -32,7 +32,7 @@ class PairBreakIT {
     private static final long SIZE = 8 << 20;
     private static final Duration SOON = Duration.ofMinutes(1);
 
-    /// Slow enough for a test to act in the middle, in strace's words.
+    /// A strace delay that is long enough for a test to act during the call.
     private static final String SLOW = "delay_enter=200000";
 
     @TempDir
@@ -239,12 +239,12 @@ class PairBreakIT {
     void stopping_a_node_disconnects_its_guest_without_an_io_error() throws Exception {
         Lockstep secondary = pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "none");
-        assertHungUp(primary);
-        assertHungUp(secondary);
+        assertDisconnected(primary);
+        assertDisconnected(secondary);
     }
 
-    /// With as many writes in flight as there may be.
-    private static void assertHungUp(Lockstep side) throws Exception {
+    /// Asserts that the guest is disconnected, with the maximum number of writes in flight.
+    private static void assertDisconnected(Lockstep side) throws Exception {
         ByteBuffer nothing = ByteBuffer.allocate(0);
         Semaphore depth = new Semaphore(64);
         try (RawNbd guest = RawNbd.connect(NbdUri.parse(side.uri()).address(), Pair.NAME)) {
@@ -276,7 +276,7 @@ class PairBreakIT {
                 guest.send(page.clear());
             }
         } catch (IOException | InterruptedException _) {
-            // It was hung up on.
+            // The server closed the connection.
         }
     }
 
@@ -326,7 +326,7 @@ class PairBreakIT {
         assertDisksEqualAfterCheckpoint();
     }
 
-    /// Each write of qemu-io asks to be durable.
+    /// qemu-io requests durability for each write.
     private static void assertFlushFails(Lockstep side) {
         String said = Guest.runFailing(side.uri(), "write -P 1 0 64k");
         assertTrue(said.contains("Input/output error"), said);

@@ -36,10 +36,10 @@ final class PairHistory implements AutoCloseable {
         LINK_CUT_FAILOVER_TO_CHECKPOINT,
         SECONDARY_KILLED,
         LINK_CUT_PRIMARY_GOES_ON,
-        /// Both are killed; the secondary starts again, and leads with its checkpoint.
+        /// Both nodes are killed. The secondary restarts and is promoted with its checkpoint.
         BOTH_KILLED_SECONDARY_RESTARTS,
         NOTHING_HAPPENS,
-        /// The secondary is killed and paired anew under a writing guest; then another ending.
+        /// The secondary is killed and resynchronised while the guest writes. Another ending follows.
         PRIMARY_RESYNCS;
 
         boolean needsDurableBuffers() {
@@ -58,10 +58,10 @@ final class PairHistory implements AutoCloseable {
     /// When each checkpoint happened, by its epoch.
     private final Map<Long, History.Cut> cuts = new HashMap<>();
 
-    /// Starts a pair in a folder, and its guests.
+    /// Starts a pair and its guests in a directory.
     PairHistory(Path folder, Random random, Ending ending) {
         this.random = random;
-        // Under both kinds of disks and all kinds of buffers the same has to hold.
+        // The guarantees are the same for both disk formats and all kinds of buffers.
         pair = new Pair(folder, SIZE, random.nextBoolean() ? "raw" : "qcow2");
         long joinBegan = System.nanoTime();
         String place = folder.resolve("b").toString();
@@ -77,7 +77,7 @@ final class PairHistory implements AutoCloseable {
         secondaryGuest = new Writers(secondary.uri(), random);
     }
 
-    /// Plays it to its end and judges what is left.
+    /// Runs the history to its end and verifies the surviving data.
     void play(Ending ending) throws Exception {
         if (ending == Ending.PRIMARY_KILLED_FAILOVER_TO_LATEST) {
             secondaryGuest.stop();
@@ -146,7 +146,7 @@ final class PairHistory implements AutoCloseable {
         }
     }
 
-    /// The secondary comes back with its stale disk and is paired anew; the guest writes on.
+    /// Restarts the secondary with its stale disk and resynchronises it while the guest keeps writing.
     private void resync() {
         awaitState(pair.primaryMonitor(), "degraded");
         secondaryGuest.close();
@@ -159,7 +159,7 @@ final class PairHistory implements AutoCloseable {
         secondaryGuest = new Writers(secondary.uri(), random);
     }
 
-    /// Of what the secondary's guest wrote, a restart promises what was flushed.
+    /// A restart preserves only the flushed writes of the secondary's guest.
     private void killBoth() throws BlockException {
         secondaryGuest.stop();
         secondaryGuest.flush();
@@ -167,7 +167,7 @@ final class PairHistory implements AutoCloseable {
         primary.kill9();
     }
 
-    /// The secondary finds its buffers: the checkpoint, and what its own guest flushed since.
+    /// Verifies that the restarted secondary has the checkpoint and its own guest's flushed writes.
     private void judgeRestart() throws Exception {
         primaryGuest.close();
         secondary = pair.startSecondary(buffers);
@@ -182,7 +182,7 @@ final class PairHistory implements AutoCloseable {
         judge("in the disk", readDisk(pair.secondaryDisk), secondaryGuest.history, cut);
     }
 
-    /// The secondary takes over; its guest writes on and must not notice.
+    /// Promotes the secondary. Its guest keeps writing and must see no error.
     private void judgeFailover(String to) {
         awaitState(pair.secondaryMonitor(), "degraded");
         long epoch = epoch(pair.secondaryMonitor());
@@ -228,7 +228,8 @@ final class PairHistory implements AutoCloseable {
         cuts.put(epoch(pair.primaryMonitor()), new History.Cut(began, System.nanoTime()));
     }
 
-    /// Only the secondary's record knows whether it happened; if it did, then within this span.
+    /// Only the secondary's record shows whether this checkpoint was taken. If it was, its time is within this
+    /// interval.
     private void checkpointThatMayFail() {
         long epoch = cuts.keySet().stream().mapToLong(Long::longValue).max().orElseThrow() + 1;
         long began = System.nanoTime();
@@ -267,7 +268,7 @@ final class PairHistory implements AutoCloseable {
         }
     }
 
-    /// The bytes of a disk whose side was flushed, in whatever format they are.
+    /// Returns the contents of a flushed node's disk, in any image format.
     private static ByteBuffer readDisk(Path file) {
         try {
             if (file.toString().endsWith(".qcow2")) {

@@ -34,15 +34,14 @@ class PairHostileIT {
     private static final int HUGE_BYTES = 2 << 20;
     private static final long SEED = Seeds.get();
 
-    /// What a small host may give the primary's JVM for its objects.
+    /// The primary's heap size, as on a small host.
     private static final int HEAP_MIB = 64;
 
     private static final int READ_BYTES = 16 << 20;
     private static final int READS = 500;
 
-    /// A connection may hold 64 MiB and one request more. With that comes, if nothing of it was in
-    /// use before, the whole heap, where the monitor's replies are, and as much again for compiled
-    /// code, classes and stacks. Without bounds it would be 8000 MiB of reads alone.
+    /// A connection may hold 64 MiB plus one request. The limit adds the whole heap, which holds the monitor's replies,
+    /// and the same amount for compiled code, classes and stacks. Without limits the reads alone would take 8000 MiB.
     private static final long GROWTH_MIB_MAX = 64 + (READ_BYTES >> 20) + HEAP_MIB + /* outside the heap */ 64;
 
     @TempDir
@@ -123,7 +122,7 @@ class PairHostileIT {
         pair.checkpoint();
     }
 
-    /// Where a stranger comes in.
+    /// The listeners that a misbehaving client connects to.
     private enum Door {
         TARGET,
         SECONDARY_EXPORT,
@@ -176,7 +175,7 @@ class PairHostileIT {
         return all;
     }
 
-    /// Says it as far as anybody listens.
+    /// Sends the bytes until the server closes the connection.
     private static void say(SocketChannel stranger, byte[] what) {
         try {
             ByteBuffer bytes = ByteBuffer.wrap(what);
@@ -184,11 +183,11 @@ class PairHostileIT {
                 stranger.write(bytes);
             }
         } catch (IOException e) {
-            // It was hung up on.
+            // The server closed the connection.
         }
     }
 
-    /// Asks for far more bytes than anybody keeps, and reads none of them.
+    /// Requests far more data than the server may buffer, and reads none of it.
     private static void askForReads(SocketChannel reader) throws IOException {
         ByteBuffer hello = ByteBuffer.allocate(64);
         hello.putInt(3).putLong(0x49484156454F5054L).putInt(1).putInt(Pair.NAME.length());
@@ -221,7 +220,7 @@ class PairHostileIT {
         return Long.parseLong(line.replaceAll("[^0-9]", "")) << 10;
     }
 
-    /// The pair is in step, and nobody had anything to tell the operator.
+    /// Asserts that the pair is in sync and that neither node has reported a problem.
     private void assertUndisturbed() throws IOException {
         assertEquals("running", pair.primaryStatus().get("state").asText());
         assertEquals("running", pair.secondaryStatus().get("state").asText());

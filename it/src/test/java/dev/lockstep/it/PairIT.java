@@ -191,7 +191,7 @@ class PairIT {
                     .until(() -> pair.secondaryStatus().get("state").asText().equals("running"));
             Lockstep.succeed("colo", "checkpoint", "--monitor", pair.secondaryMonitor());
             assertEquals(-1, Files.mismatch(pair.secondaryDisk, next.secondaryDisk));
-            // Its host is rebooted, and starts what it always started.
+            // The host reboots and runs its usual command.
             assertEquals(0, secondary.terminate(), secondary::errors);
             Lockstep rebooted = pair.startSecondary();
             String told = pair.secondaryStatus().get("advice").asText();

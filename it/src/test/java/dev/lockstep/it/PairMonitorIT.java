@@ -20,7 +20,7 @@ import org.junit.jupiter.api.io.TempDir;
 class PairMonitorIT {
     private static final long SIZE = 16 << 20;
 
-    /// What would leave the two disks different, or the pair without one.
+    /// Commands that would make the two disks differ or remove one from the pair.
     private static final String HARMFUL = """
         blockdev-del {"node-name": "GUEST"}
         blockdev-del {"node-name": "DISK"}
@@ -112,7 +112,7 @@ class PairMonitorIT {
                 .expectSuccess();
     }
 
-    /// Copies the disk as it is, while its guest is limited and writes something else.
+    /// Takes a point-in-time copy of the disk while its throttled guest writes other data.
     private void backUp(Monitor monitor, String guest, int before, int after) {
         Path copy = folder.resolve("copy" + before);
         Peer.run("truncate", "-s", "" + SIZE, copy.toString()).expectSuccess();
@@ -150,7 +150,7 @@ class PairMonitorIT {
         return "nbd+unix:///reader?socket=" + socket;
     }
 
-    /// Looks at a read-only export.
+    /// Checks the contents of a read-only export.
     private static void assertHolds(int value, String uri) {
         String read = "read -P %d 0 1M".formatted(value);
         String said = Peer.run("qemu-io", "-r", "-f", "raw", uri, "-c", read)

@@ -31,11 +31,10 @@ class PairReturnIT {
     private static final Duration SOON = Duration.ofMinutes(1);
     private static final int SIZE = 64 << 20;
 
-    /// The guest writes below this.
+    /// The guest writes below this offset.
     private static final int WRITTEN = 2 << 20;
 
-    /// Here stands on the side that follows what the other one lacks, so that a copy of everything
-    /// shows.
+    /// The offset of a marker that exists only on the secondary, so that a full resync can be detected.
     private static final int CANARY = 40 << 20;
 
     @TempDir
@@ -69,7 +68,7 @@ class PairReturnIT {
         }
     }
 
-    /// One of the sides dies at any moment of it, and who asked asks again.
+    /// One node is killed at a random point of the resize, and the command is then repeated.
     @Test
     void a_disk_grows_on_both_nodes_while_a_guest_writes_and_a_node_is_killed() throws Exception {
         buffers = folder.resolve("SIDE.buffers") + " --durable";
@@ -132,7 +131,7 @@ class PairReturnIT {
         awaitPair();
     }
 
-    /// Kills one side or both, and at times once more while they find each other again.
+    /// Kills one or both nodes, and sometimes again while they reconnect.
     private void kill() {
         List<List<String>> choices = List.of(List.of("a"), List.of("b"), List.of("a", "b"));
         do {

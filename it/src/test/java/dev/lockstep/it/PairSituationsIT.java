@@ -40,10 +40,10 @@ class PairSituationsIT {
     private static final long SEED = Seeds.get();
     private static final Duration SOON = Duration.ofMinutes(1);
 
-    /// The guest writes below this, to the second disk.
+    /// The guest writes to the second disk, below this offset.
     private static final int WRITTEN = 2 << 20;
 
-    /// The cable between the hosts. That of each to etcd has the host's number.
+    /// The number of the link between the hosts. Each host's link to etcd has the host's number.
     private static final int LINK = 0;
 
     @TempDir
@@ -52,8 +52,8 @@ class PairSituationsIT {
     private final Random random = new Random(SEED);
     private final History history = new History();
     private final Namespace arbiter = new Namespace();
-    private Host leader = new Host(1);
-    private Host follower = new Host(2);
+    private Host primary = new Host(1);
+    private Host secondary = new Host(2);
 
     private static final class Host {
         final int number;
@@ -90,7 +90,7 @@ class PairSituationsIT {
                     .split(" ")));
         }
 
-        /// Asked without starting a JVM; empty while the monitor is away.
+        /// Queries the status without starting a JVM. Returns an empty string while the monitor is unavailable.
         String status() {
             String ask = """
                     exec 3<>/dev/tcp/10.77.0.$0/4444
@@ -110,8 +110,8 @@ class PairSituationsIT {
     @BeforeAll
     void pairUp() throws IOException {
         System.out.printf("-Dlockstep.seed=%d%n", SEED);
-        leader.network.connect(follower.network, LINK);
-        for (Host host : List.of(leader, follower)) {
+        primary.network.connect(secondary.network, LINK);
+        for (Host host : List.of(primary, secondary)) {
             arbiter.connect(host.network, host.number);
             Files.writeString(host.file("vda"), "what host %d had".formatted(host.number));
             Peer.run("truncate", "-s", "16M", "" + host.file("vda"), "" + host.file("vdb"))
@@ -124,15 +124,15 @@ class PairSituationsIT {
                         "--data-dir=" + folder.resolve("etcd"),
                         "--listen-client-urls=http://0.0.0.0:2379",
                         "--advertise-client-urls=http://10.77.1.1:2379"));
-        leader.start("");
-        follower.start("");
-        leader.colo("failover --to latest --force").expectSuccess();
+        primary.start("");
+        secondary.start("");
+        primary.colo("failover --to latest --force").expectSuccess();
         awaitWhole();
     }
 
     @AfterAll
     void end() {
-        for (Host host : List.of(leader, follower)) {
+        for (Host host : List.of(primary, secondary)) {
             host.network.close();
             host.side.close();
         }
@@ -141,25 +141,25 @@ class PairSituationsIT {
 
     @AfterEach
     void awaitWhole() throws IOException {
-        List.of(arbiter, leader.network, follower.network).forEach(Namespace::mend);
-        leader.awaitStatus("role:primary,state:running");
-        follower.awaitStatus("role:secondary,state:running");
-        leader.awaitStatus("error:null");
-        leader.colo("verify").expectSuccess();
-        judge(leader);
-        judge(follower);
+        List.of(arbiter, primary.network, secondary.network).forEach(Namespace::restoreLinks);
+        primary.awaitStatus("role:primary,state:running");
+        secondary.awaitStatus("role:secondary,state:running");
+        primary.awaitStatus("error:null");
+        primary.colo("verify").expectSuccess();
+        judge(primary);
+        judge(secondary);
     }
 
     /// `outdate`, `busy-resync`.
     @Test
     void a_cut_link_does_not_change_the_roles() {
         try (Writers guest = guest()) {
-            leader.network.cut(LINK);
-            follower.awaitStatus("state:stale");
+            primary.network.cut(LINK);
+            secondary.awaitStatus("state:stale");
             awaitWrites();
-            assertTrue(follower.colo("failover").expectOneSentence().contains("is outdated"));
-            leader.network.mend();
-            leader.awaitStatus("state:running");
+            assertTrue(secondary.colo("failover").expectOneSentence().contains("is outdated"));
+            primary.network.restoreLinks();
+            primary.awaitStatus("state:running");
             assertEquals(List.of(), guest.failures());
         }
     }
@@ -168,9 +168,9 @@ class PairSituationsIT {
     @Test
     void an_isolated_primary_acknowledges_nothing_and_becomes_the_secondary() throws IOException {
         try (Writers _ = guest()) {
-            leader.network.cut(leader.number);
-            leader.network.cut(LINK);
-            leader.awaitStatus("holdsWrites:true");
+            primary.network.cut(primary.number);
+            primary.network.cut(LINK);
+            primary.awaitStatus("holdsWrites:true");
             long heldNanos = System.nanoTime();
             awaitChange();
             assertTrue(history.lastAcknowledgedNanos() < heldNanos);
@@ -182,24 +182,24 @@ class PairSituationsIT {
     @Test
     void a_killed_primary_is_replaced_and_rejoins_as_the_secondary() throws IOException {
         try (Writers _ = guest()) {
-            leader.side.kill9();
+            primary.side.kill9();
         }
         awaitChange();
         guest().close();
-        follower.start("");
+        secondary.start("");
     }
 
     /// `quorum`.
     @Test
     void without_the_arbiter_a_pair_continues_and_a_single_node_waits() {
         try (Writers guest = guest()) {
-            arbiter.cut(leader.number);
-            arbiter.cut(follower.number);
-            leader.awaitStatus("error:etcd");
+            arbiter.cut(primary.number);
+            arbiter.cut(secondary.number);
+            primary.awaitStatus("error:etcd");
             awaitWrites();
-            follower.side.kill9();
-            leader.awaitStatus("holdsWrites:true");
-            follower.start("");
+            secondary.side.kill9();
+            primary.awaitStatus("holdsWrites:true");
+            secondary.start("");
             awaitWrites();
             assertEquals(List.of(), guest.failures());
         }
@@ -217,11 +217,11 @@ class PairSituationsIT {
     void a_primary_with_the_stop_policy_waits_for_its_peer_to_return() throws IOException {
         restartBoth("--on-peer-loss stop");
         awaitWhole();
-        leader.awaitStatus("writes:stop");
+        primary.awaitStatus("writes:stop");
         try (Writers guest = guest()) {
-            follower.side.kill9();
-            leader.awaitStatus("holdsWrites:true");
-            follower.start("");
+            secondary.side.kill9();
+            primary.awaitStatus("holdsWrites:true");
+            secondary.start("");
             awaitWrites();
             assertEquals(List.of(), guest.failures());
         }
@@ -231,70 +231,70 @@ class PairSituationsIT {
     /// `migrate`, `may-promote`.
     @Test
     void after_a_switchover_the_secondary_forwards_its_clients() throws IOException {
-        assertTrue(follower.colo("failover").expectOneSentence().contains("still connected"));
+        assertTrue(secondary.colo("failover").expectOneSentence().contains("still connected"));
         try (Writers _ = guest()) {
-            leader.colo("switchover").expectSuccess();
+            primary.colo("switchover").expectSuccess();
         }
         awaitChange();
-        follower.awaitStatus("state:running");
-        Guest.run(follower.uri("vdb"), "write -P 7 8M 4k");
-        Guest.run(leader.uri("vdb"), "read -P 7 8M 4k");
+        secondary.awaitStatus("state:running");
+        Guest.run(secondary.uri("vdb"), "write -P 7 8M 4k");
+        Guest.run(primary.uri("vdb"), "read -P 7 8M 4k");
     }
 
     /// `connect-differing-sizes`.
     @Test
     void a_disk_grows_beyond_the_buffers_under_a_guest_that_reconnects() throws Exception {
-        assertTrue(leader.colo("resize 1G").expectOneSentence().contains("vda, vdb"));
-        assertTrue(leader.colo("resize --disk vda 1M").expectOneSentence().contains("cannot shrink"));
+        assertTrue(primary.colo("resize 1G").expectOneSentence().contains("vda, vdb"));
+        assertTrue(primary.colo("resize --disk vda 1M").expectOneSentence().contains("cannot shrink"));
         RemoteOptions reconnecting =
-                RemoteOptions.of(NbdUri.parse(leader.uri("vdb"))).withReconnectDelay(SOON);
+                RemoteOptions.of(NbdUri.parse(primary.uri("vdb"))).withReconnectDelay(SOON);
         Path said = folder.resolve("qemu-io.log");
         Process qemu = Peer.start(
                 said,
                 "qemu-io",
                 "--image-opts",
-                "driver=nbd,export=vda,reconnect-delay=60,server.type=unix,server.path=" + leader.file("sock"));
+                "driver=nbd,export=vda,reconnect-delay=60,server.type=unix,server.path=" + primary.file("sock"));
         try (Writers own = new Writers(reconnecting, random, history, WRITTEN);
                 PrintWriter typed = new PrintWriter(qemu.outputWriter(), true)) {
             await().atMost(SOON).until(() -> Files.readString(said).contains("qemu-io>"));
-            leader.colo("resize --disk vda 1G").expectSuccess();
+            primary.colo("resize --disk vda 1G").expectSuccess();
             typed.println("write -P 5 1M 4k");
             awaitWrites();
             assertEquals(List.of(), own.failures());
         }
         assertEquals(0, qemu.waitFor(), Files.readString(said));
-        Guest.run(leader.uri("vda"), "read -P 5 1M 4k", "write -P 6 1023M 1M");
-        assertEquals(1 << 30, Files.size(follower.file("vda")));
-        assertFalse(follower.side.errors().contains("the buffers hold"), follower.side::errors);
+        Guest.run(primary.uri("vda"), "read -P 5 1M 4k", "write -P 6 1023M 1M");
+        assertEquals(1 << 30, Files.size(secondary.file("vda")));
+        assertFalse(secondary.side.errors().contains("the buffers hold"), secondary.side::errors);
     }
 
     /// `invalidate`, `force-resync`.
     @Test
     void a_copy_that_was_damaged_is_found_and_repaired() throws IOException {
-        Files.writeString(follower.file("vdb"), "damage", StandardOpenOption.WRITE);
-        Peer.Result found = leader.colo("verify");
+        Files.writeString(secondary.file("vdb"), "damage", StandardOpenOption.WRITE);
+        Peer.Result found = primary.colo("verify");
         assertEquals(1, found.exit());
         assertEquals("vdb 0 1048576\n", found.output());
-        leader.colo("verify --repair").expectSuccess();
+        primary.colo("verify --repair").expectSuccess();
     }
 
     private void restartBoth(String options) {
-        follower.side.kill9();
-        leader.side.kill9();
-        follower.start(options);
-        leader.start(options);
+        secondary.side.kill9();
+        primary.side.kill9();
+        secondary.start(options);
+        primary.start(options);
     }
 
     private void awaitChange() throws IOException {
-        Host next = follower;
-        follower = leader;
-        leader = next;
-        leader.awaitStatus("role:primary");
-        judge(leader);
+        Host next = secondary;
+        secondary = primary;
+        primary = next;
+        primary.awaitStatus("role:primary");
+        judge(primary);
     }
 
     private Writers guest() {
-        Writers guest = new Writers(leader.uri("vdb"), random, history, WRITTEN);
+        Writers guest = new Writers(primary.uri("vdb"), random, history, WRITTEN);
         awaitWrites();
         return guest;
     }

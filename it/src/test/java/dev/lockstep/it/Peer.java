@@ -48,7 +48,7 @@ final class Peer {
         return run(new ProcessBuilder(command), Duration.ofMinutes(2));
     }
 
-    /// Starts a program in the background; the caller ends it.
+    /// Starts a program in the background. The caller stops it.
     static Process start(Path log, String... command) {
         require(command[0]);
         try {

@@ -22,7 +22,7 @@ final class PeerServer implements AutoCloseable {
         this.socket = socket;
     }
 
-    /// Returns once it listens on the socket that its command names.
+    /// Starts a server and waits until it listens on the socket that its command names.
     static PeerServer start(Path socket, String... command) {
         Path log = socket.resolveSibling(socket.getFileName() + ".log");
         Process process = Peer.start(log, command);

@@ -71,7 +71,7 @@ class QedIT {
                 .expectSuccess();
     }
 
-    /// What is said of an image, but for the space that it takes.
+    /// Returns the description of an image without its disk usage.
     private static String told(Peer.Result result) {
         return result.expectSuccess().output().replaceAll("(actual-size\":|disk size:).*", "");
     }

@@ -43,7 +43,7 @@ final class RawNbd implements AutoCloseable {
         return connection;
     }
 
-    /// A request's header; a write's payload is up to the caller.
+    /// Returns a request header. The caller sends the payload of a write.
     static ByteBuffer request(int command, long offset, int length) {
         return ByteBuffer.allocateDirect(REQUEST_BYTES)
                 .putInt(REQUEST_MAGIC)
@@ -61,7 +61,7 @@ final class RawNbd implements AutoCloseable {
         }
     }
 
-    /// Reads one reply, with its payload if it is a read's.
+    /// Reads one reply, including the payload of a read.
     void awaitReply(ByteBuffer payload) throws IOException {
         receive(reply.clear());
         int error = reply.getInt(4);

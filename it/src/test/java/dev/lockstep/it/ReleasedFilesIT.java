@@ -123,12 +123,12 @@ class ReleasedFilesIT {
                     pair.startSecondary("--buffers", home.resolve("buffers").toString(), "--durable");
             assertEquals(3, pair.secondaryStatus().get("epoch").asInt());
             pair.failover().expectSuccess();
-            // Its own guest had written and flushed the last one.
+            // The secondary's own guest had written and flushed the last value.
             Guest.run(secondary.uri(), "read -P 0x44 0 512k", "read -P 0x66 512k 64k", "read -P 0 576k 448k");
         }
     }
 
-    /// A state file is no proof for a copy of its disk: says that this one is the disk.
+    /// Updates the disk identity in a state file, which otherwise does not match a copy of its disk.
     private static void rename(Path disk) throws IOException {
         Path lock = disk.resolveSibling(disk.getFileName() + ".lockstep");
         Object key = Files.readAttributes(disk, BasicFileAttributes.class).fileKey();

@@ -54,7 +54,7 @@ class ReplicationIT {
         }
     }
 
-    /// The secondary of the walk-through, with a disk that can be made to fail.
+    /// Starts the documented secondary, with a disk that supports fault injection.
     private StorageDaemon startSecondary() throws IOException {
         StorageDaemon daemon = StorageDaemon.start(
                 secondaryFolder,
@@ -102,7 +102,7 @@ class ReplicationIT {
             """.formatted(server.folder().resolve("nbd.sock"));
     }
 
-    /// Has the primary's guest write to the other side too.
+    /// Starts replicating the writes of the primary's guest to the secondary.
     private static void join(Monitor primary, StorageDaemon secondary) {
         primary.execute("blockdev-add", """
             {"driver": "replication", "node-name": "replication0", "mode": "primary", "file": {%s}}\
@@ -195,8 +195,7 @@ class ReplicationIT {
         }
     }
 
-    /// The active and the hidden disk were described with their user, and are closed when that has
-    /// another.
+    /// The active and hidden disks were defined inline with their parent, so they close when it gets another child.
     private static void awaitCommit(Monitor monitor) {
         await().atMost(Duration.ofMinutes(1))
                 .until(() -> !monitor.execute("query-named-block-nodes", "{\"flat\": true}")
@@ -238,7 +237,7 @@ class ReplicationIT {
         }
     }
 
-    /// What the active disk shows above the hidden one above the secondary disk, says QEMU.
+    /// Returns QEMU's view of the chain of active, hidden and secondary disk.
     private Path merged() {
         Path merged = secondaryFolder.resolve("merged.raw");
         Peer.run(
@@ -268,7 +267,7 @@ class ReplicationIT {
                 addCopy(monitor);
             }
             Peer.run("kill", "-STOP", Long.toString(secondary.process().pid())).expectSuccess();
-            awaitStandstill(guest);
+            awaitWritersBlocked(guest);
             removeCopy(monitor);
             assertTrue(status(monitor).path("error").asBoolean());
             awaitWrites(guest);
@@ -280,8 +279,8 @@ class ReplicationIT {
         }
     }
 
-    /// Returns when every writer waits for the copy.
-    private static void awaitStandstill(Writers guest) {
+    /// Waits until every writer is blocked on the replica.
+    private static void awaitWritersBlocked(Writers guest) {
         int[] before = {-1};
         await().atMost(Duration.ofMinutes(1))
                 .pollInterval(Duration.ofMillis(300))
@@ -313,7 +312,7 @@ class ReplicationIT {
         assertEquals(-1, Files.mismatch(primaryFolder.resolve("disk.raw"), secondaryFolder.resolve("disk.raw")));
     }
 
-    /// The storage daemon of this project, or of a version of QEMU.
+    /// Returns the storage daemon of Lockstep or of a QEMU version.
     private static String program(String name) {
         String program = "qemu-storage-daemon";
         return switch (name) {

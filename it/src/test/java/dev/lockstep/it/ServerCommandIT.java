@@ -50,7 +50,7 @@ class ServerCommandIT {
         assertEquals(common(theirs), common(ours));
     }
 
-    /// Without what nbdinfo 1.14 does not tell, or tells only where there is the program `file`.
+    /// Removes the fields that nbdinfo 1.14 does not print, or prints only if `file` is installed.
     private static String common(String told) {
         return told.replaceAll("\t(content|can_block_status_payload|uri): .*\n", "");
     }

@@ -14,12 +14,12 @@ import java.util.List;
 /// A Lockstep or QEMU storage daemon that runs in a directory, with a monitor at `qmp.sock`. Closing it kills the
 /// process.
 record StorageDaemon(Path folder, Process process) implements AutoCloseable {
-    /// The program of this project; every other is one of QEMU's.
+    /// The name of Lockstep's program. Any other name refers to one of QEMU's.
     static final String OURS = "lockstep";
 
     private static final Duration START_LIMIT = Duration.ofMinutes(1);
 
-    /// Starts one, and returns when its pid file says that it listens.
+    /// Starts a daemon and waits for its pid file, which shows that it is listening.
     static StorageDaemon start(Path folder, String program, String... options) throws IOException {
         List<String> command = new ArrayList<>(List.of(program));
         if (program.equals(OURS)) {
@@ -45,17 +45,17 @@ record StorageDaemon(Path folder, Process process) implements AutoCloseable {
         return new StorageDaemon(folder, process);
     }
 
-    /// A connection to its monitor.
+    /// Connects to the daemon's monitor.
     Monitor monitor() {
         return new Monitor("unix:" + folder.resolve("qmp.sock"));
     }
 
-    /// An export of its NBD server, which listens at `nbd.sock`.
+    /// Returns the URI of an export of the daemon's NBD server, which listens at `nbd.sock`.
     String uri(String export) {
         return "nbd+unix:///%s?socket=%s".formatted(export, folder.resolve("nbd.sock"));
     }
 
-    /// Ends it as a crash does.
+    /// Kills the daemon with SIGKILL.
     void kill9() {
         process.destroyForcibly().onExit().join();
     }

@@ -24,7 +24,7 @@ class StorageDaemonIT {
     private static final String THEIRS = "qemu-storage-daemon";
     private static final int SIZE = 32 << 20;
 
-    /// What a manager does with a disk, and what goes wrong: a command and its arguments a line.
+    /// Typical management commands, including failing ones. Each line has a command and its arguments.
     private static final String SCRIPT = """
         blockdev-add {"driver":"file","node-name":"f","filename":"disk.qcow2"}
         blockdev-add {"driver":"qcow2","node-name":"d","file":"f"}
@@ -110,7 +110,7 @@ class StorageDaemonIT {
         }
     }
 
-    /// What each command came to: an answer, or an error's class.
+    /// Returns the result or the error class of each command.
     private List<String> run(String program) throws Exception {
         Path image = folder.resolve("disk.qcow2");
         Files.deleteIfExists(image);
@@ -189,7 +189,7 @@ class StorageDaemonIT {
         }
     }
 
-    /// Every node on the way to the disk is opened anew in turn; then an overlay takes the writes.
+    /// Reopens each node on the path to the disk in turn, then redirects the writes to an overlay.
     private static void change(Monitor monitor, int number) {
         String discard = number % 2 == 0 ? "unmap" : "ignore";
         monitor.execute("blockdev-reopen", """

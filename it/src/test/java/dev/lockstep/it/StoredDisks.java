@@ -25,7 +25,7 @@ abstract class StoredDisks {
     @SuppressWarnings("NullAway.Init") // set before all tests
     static Namespace net;
 
-    /// Starts the servers, as a script of `it/rigs` does.
+    /// Starts the servers with a script of `it/rigs`.
     static void start(String rig) {
         net = new Namespace();
         net.rig(rig, folder);
@@ -36,7 +36,7 @@ abstract class StoredDisks {
         net.close();
     }
 
-    /// What a disk is called for our program and QEMU's.
+    /// Returns the name of a disk for Lockstep and QEMU.
     abstract String name(String disk);
 
     static String ours(String... arguments) {
@@ -118,7 +118,7 @@ abstract class StoredDisks {
         return "unix:" + folder.resolve(socket);
     }
 
-    /// What stands on one side only shows whether everything was copied.
+    /// Data that exists on only one node shows whether a full resync took place.
     @Test
     void a_pair_recognises_its_remote_disks_after_a_crash() {
         String near = name("near.qcow2");

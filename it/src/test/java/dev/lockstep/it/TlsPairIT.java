@@ -63,7 +63,7 @@ class TlsPairIT {
         assertFalse(status.exit() == 0, status::output);
     }
 
-    /// Makes a certificate of the folder's authority, or the authority itself.
+    /// Creates a certificate signed by the directory's CA, or the CA itself.
     static void certificate(Path folder, String name, String... more) {
         String[] own = name.equals("ca")
                 ? new String[] {}

@@ -68,7 +68,7 @@ final class Writers implements AutoCloseable {
         }
     }
 
-    /// Makes durable what was acknowledged until now.
+    /// Makes all writes acknowledged so far durable.
     void flush() throws BlockException {
         disk.flush();
     }

@@ -13,7 +13,7 @@ record Cell(String row, int number, String column, String outcome) {
     private static final Path DOCUMENT = Path.of("..", "docs", "replication-states.md");
     private static final String REFUSED = "refused: ";
 
-    /// Every cell of the table under a heading.
+    /// Returns every cell of the table under a heading.
     static List<Cell> under(String heading) {
         List<Cell> cells = new ArrayList<>();
         List<String> columns = List.of();
@@ -57,7 +57,7 @@ record Cell(String row, int number, String column, String outcome) {
         return outcome.startsWith(REFUSED);
     }
 
-    /// Why it is refused.
+    /// Returns the reason for the expected rejection.
     String reason() {
         return outcome.substring(REFUSED.length());
     }

@@ -76,7 +76,7 @@ final class Machines {
         return new Address.Unix(folder.resolve(name));
     }
 
-    /// Puts a record beside a host's disk.
+    /// Writes a state file beside a host's disk.
     void store(String host, Optional<DurableRecord> record) throws IOException {
         if (record.isPresent()) {
             try (StateFile file = StateFile.open(state(host), Disks.lone(disk(host), null))) {
@@ -85,7 +85,7 @@ final class Machines {
         }
     }
 
-    /// Leaves durable buffers behind for the checkpoint of a record.
+    /// Creates leftover durable buffers for the checkpoint of a record.
     void buffer(DurableRecord record) throws IOException {
         Identity identity = record.identity();
         Nonce generation = record.standing() == Standing.FAILING_OVER
@@ -115,7 +115,7 @@ final class Machines {
         return FileDevice.create(FileOptions.of(buffers.resolve(name)), 0);
     }
 
-    /// What all of a host's disk file holds, or 0 if not all of it is the same.
+    /// Returns the byte that fills a host's disk file, or 0 if its bytes differ.
     byte diskHolds(String host) throws IOException {
         byte[] bytes = Files.readAllBytes(disk(host));
         for (byte each : bytes) {
@@ -132,12 +132,12 @@ final class Machines {
         }
     }
 
-    /// `colo secondary` on a host.
+    /// Starts the equivalent of `colo secondary` on a host.
     SecondaryNode secondary(String host, boolean force) throws IOException {
         return secondary(host, new SecondaryOptions.Buffers.Ram(), force);
     }
 
-    /// The same with durable buffers.
+    /// Starts a secondary with durable buffers on a host.
     SecondaryNode durableSecondary(String host, boolean force) throws IOException {
         return secondary(host, new SecondaryOptions.Buffers.Durable(folder.resolve("buffers")), force);
     }
@@ -163,7 +163,7 @@ final class Machines {
                 PairTls.NONE));
     }
 
-    /// `colo primary` on a host; its secondary is the one that [#secondary] starts, if it runs.
+    /// Starts the equivalent of `colo primary` on a host. Its peer is the node started by [#secondary], if any.
     PrimaryNode primary(String host, SyncMode sync, boolean force) throws IOException, InterruptedException {
         return PrimaryNode.start(new PrimaryOptions(
                 "vm1",
@@ -184,7 +184,7 @@ final class Machines {
                 PairTls.NONE));
     }
 
-    /// Reads as a side's guest does: the one value that its disk begins with.
+    /// Returns the value at the start of a node's disk, as its guest reads it.
     static byte guestReads(Side side) throws BlockException {
         try (RemoteDevice guest =
                 RemoteDevice.open(RemoteOptions.of(side.guestExports().getFirst()))) {

@@ -46,7 +46,7 @@ class StoredStateTest {
     private static final Duration SOON = Duration.ofMinutes(1);
     private static final String ON_DISK = "buffers on disk";
 
-    /// States in which `colo secondary` without `--force` is refused, or serves on as a primary.
+    /// States in which `colo secondary` without `--force` is rejected or continues as a primary.
     private static final Set<String> NO_SECONDARY =
             Set.of("primary, alone, clean", "failing over, buffers in memory", "promoted");
 
@@ -58,7 +58,7 @@ class StoredStateTest {
 
     private Machines machines;
 
-    /// What is shown here does not depend on how long a sync takes; there are thousands of them.
+    /// Keeps the files in memory. These tests sync thousands of times and do not depend on how long that takes.
     static final class InMemory implements TempDirFactory {
         private static final Path MEMORY = Path.of("/dev/shm");
 
@@ -159,7 +159,7 @@ class StoredStateTest {
                 return;
             }
             try (Side primary = machines.primary("P", SyncMode.UNSPECIFIED, false)) {
-                assertTogether(primary, secondary, Machines.SECONDARY_BYTE);
+                assertPaired(primary, secondary, Machines.SECONDARY_BYTE);
             }
         }
     }
@@ -178,18 +178,17 @@ class StoredStateTest {
                 assertRefusedByPair(cell.reason(), SyncMode.FULL, secondary);
             }
             try (Side primary = machines.primary("P", SyncMode.FULL, cell.isRefused())) {
-                assertTogether(primary, secondary, Machines.PRIMARY_BYTE);
+                assertPaired(primary, secondary, Machines.PRIMARY_BYTE);
                 assertTrue(machines.disksEqual());
             }
         }
     }
 
-    /// A side that went its own way gives its history up at its own start; then the primary's
-    /// `--force` is not needed any more.
+    /// A diverged node discards its history when it is started with `--force`. The primary then needs no `--force`.
     private void overwriteBySecondForce() throws Exception {
         try (Side secondary = machines.secondary("S", true);
                 Side primary = machines.primary("P", SyncMode.FULL, false)) {
-            assertTogether(primary, secondary, Machines.PRIMARY_BYTE);
+            assertPaired(primary, secondary, Machines.PRIMARY_BYTE);
             assertTrue(machines.disksEqual());
         }
     }
@@ -206,7 +205,7 @@ class StoredStateTest {
                 assertRefusedByPair(cell.reason(), SyncMode.NONE, secondary);
             }
             try (Side primary = machines.primary("P", SyncMode.NONE, refused)) {
-                assertTogether(primary, secondary, Machines.SECONDARY_BYTE);
+                assertPaired(primary, secondary, Machines.SECONDARY_BYTE);
             }
         }
     }
@@ -250,7 +249,7 @@ class StoredStateTest {
 
     @ParameterizedTest
     @EnumSource(FailoverTo.class)
-    void a_record_of_durable_buffers_is_not_trusted(FailoverTo to) throws Exception {
+    void a_record_of_durable_buffers_is_not_trusted_without_them(FailoverTo to) throws Exception {
         store("S", OURS, "secondary, open, buffers on disk");
         try (Side side = machines.secondary("S", false)) {
             assertThrows(BlockException.class, () -> Machines.guestReads(side));
@@ -277,7 +276,7 @@ class StoredStateTest {
                 () -> machines.durableSecondary("P", false).close());
     }
 
-    /// `colo secondary` with the buffers that the cell's record speaks of.
+    /// Starts a secondary with the kind of buffers that the cell's record names.
     private Side secondary(Cell cell, boolean force) throws IOException {
         if (!cell.row().endsWith(ON_DISK)) {
             return machines.secondary("S", force);
@@ -298,7 +297,7 @@ class StoredStateTest {
         machines.primary(host, sync, force).close();
     }
 
-    /// The primary ends with the reason and the choices, and neither side is changed by it.
+    /// Asserts that the primary exits with the reason and the remedies, and that neither node has changed.
     private void assertRefusedByPair(String reason, SyncMode sync, Side secondary) throws Exception {
         String generation = String.valueOf(secondary.status().generation());
         long epoch = secondary.status().epoch();
@@ -317,15 +316,15 @@ class StoredStateTest {
         assertTrue(reason.isEmpty() || said.length() > reason.length(), "no choice in: " + said);
     }
 
-    /// Both run, a checkpoint counts on both, and both guests read what they have to.
-    private static void assertTogether(Side primary, Side secondary, byte seen) throws Exception {
+    /// Asserts that both nodes run, that a checkpoint reaches both, and that both guests read the expected data.
+    private static void assertPaired(Side primary, Side secondary, byte seen) throws Exception {
         await().atMost(SOON).until(() -> primary.status().state() == State.RUNNING);
         assertEquals(State.RUNNING, secondary.status().state());
         assertTrue(primary.status().inSync());
-        // Joined, a secondary first knows its peer's address from the heartbeat.
+        // After a join, a secondary learns its peer's address from the first heartbeat.
         await().atMost(SOON).until(() -> secondary.status().peer() != null);
         for (Side side : List.of(primary, secondary)) {
-            await().atMost(SOON).until(() -> hasHeardItsPeer(side));
+            await().atMost(SOON).until(() -> hasHeartbeat(side));
         }
         assertEquals(primary.status().generation(), secondary.status().generation());
         assertEquals(primary.status().epoch(), secondary.status().epoch());
@@ -334,8 +333,8 @@ class StoredStateTest {
         assertEquals(seen, Machines.guestReads(secondary));
     }
 
-    /// The first heartbeat comes a moment after the join.
-    private static boolean hasHeardItsPeer(Side side) {
+    /// The first heartbeat arrives shortly after the join.
+    private static boolean hasHeartbeat(Side side) {
         Status.Peer peer = side.status().peer();
         return peer != null && peer.lastHeardMs() != null;
     }

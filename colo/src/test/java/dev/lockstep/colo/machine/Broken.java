@@ -180,16 +180,16 @@ enum Broken implements Twist {
         }
     };
 
-    /// Stores another record, and believes it.
+    /// Replaces the record that a step stores, and the machine's own copy of it.
     private static Step stores(Step step, UnaryOperator<DurableRecord> change) {
         Step changed = replaces(
                 step,
                 action -> action instanceof Action.Store(long ticket, var record, var lastSynced, var disk)
                         ? new Action.Store(ticket, change.apply(record), lastSynced, disk)
                         : action);
-        ReplicaState believer = step.node().copy();
-        believer.record = believer.record.map(change);
-        return new Step(believer, changed.actions());
+        ReplicaState modified = step.node().copy();
+        modified.record = modified.record.map(change);
+        return new Step(modified, changed.actions());
     }
 
     private static Step replaces(Step step, UnaryOperator<Action> change) {

@@ -43,13 +43,13 @@ final class Host {
 
     final String name;
 
-    // On the disk and in the state file: what outlives the process.
+    // Persistent state: the disk and the state file.
     final int[] disk = new int[BLOCKS];
     final int[] synced = new int[BLOCKS];
     final int[] hidden = filled();
     final int[] active = filled();
 
-    /// What the buffers in use are named after, and the empty ones that come next.
+    /// The identities of the current buffers and of the empty ones prepared for the next checkpoint.
     Optional<Identity> buffersOf = Optional.empty();
 
     Optional<Identity> nextBuffersOf = Optional.empty();
@@ -57,12 +57,12 @@ final class Host {
     Optional<DurableRecord> storedForGood = Optional.empty();
     boolean asPrimary;
 
-    /// The log of what a peer may lack that was whole in this generation.
+    /// The generation in which the peer was last in sync. The write-intent bitmap is relative to it.
     Optional<Nonce> lastSynced = Optional.empty();
 
     final boolean[] marked = new boolean[BLOCKS];
 
-    // The process.
+    // Volatile state of the process.
     @Nullable
     ReplicaState node;
 
@@ -98,11 +98,11 @@ final class Host {
     boolean copiesAll;
     boolean knowsByItsLog;
 
-    /// What the peer may lack, and whether a flush on both sides says otherwise.
+    /// The blocks that may be out of sync on the peer, and whether a flush on both nodes has covered them.
     final boolean[] lacking = new boolean[BLOCKS];
-    boolean peerIsWhole;
+    boolean peerInSync;
 
-    // What is true of this host, whatever its machine believes.
+    // The actual state of this host, independent of its state machine.
     final int[] expected = new int[BLOCKS];
     final int[] mustHave = new int[BLOCKS];
     /// The command that advice without a warning has recommended.
@@ -122,8 +122,8 @@ final class Host {
     boolean guestWrote;
     boolean forced;
 
-    /// Whether force has given up the history that the buffers are of.
-    boolean givenUp;
+    /// Whether a forced command has discarded the history that the buffers belong to.
+    boolean historyDiscarded;
 
     boolean committed;
     boolean repeated;
@@ -167,13 +167,13 @@ final class Host {
         return node != null && node.role() == role;
     }
 
-    /// What the disk holds is what the checkpoint is about that is asked for.
+    /// Records the disk's current contents as those of the requested checkpoint.
     void holdDisk() {
         heldDisk = disk.clone();
         heldSynced = synced.clone();
     }
 
-    /// What this host's guest reads.
+    /// Returns the value that this host's guest reads from a block.
     int view(int block) {
         if (active[block] != NOTHING) {
             return active[block];
@@ -190,7 +190,7 @@ final class Host {
         System.arraycopy(disk, 0, expected, 0, BLOCKS);
     }
 
-    /// Has the log speak of another peer or generation, if it does not yet.
+    /// Rebases the write-intent bitmap on another peer or generation, if necessary.
     void log(Optional<Nonce> whole) {
         if (!whole.equals(lastSynced)) {
             lastSynced = whole;
@@ -198,14 +198,14 @@ final class Host {
         }
     }
 
-    /// Clears the marks that nothing is lacking behind.
-    void tidyLog() {
+    /// Clears the bitmap marks of blocks that are in sync.
+    void clearSyncedMarks() {
         for (int block = 0; block < BLOCKS; block++) {
             marked[block] &= lacking[block] || isBusy(block);
         }
     }
 
-    /// A process begins with what the one before it had in its log, if that is still there.
+    /// Loads the write-intent bitmap of the previous process, unless it was lost.
     void readLog(boolean lost) {
         if (lost) {
             lastSynced = Optional.empty();
@@ -216,7 +216,7 @@ final class Host {
         }
     }
 
-    /// What the log says of a disk that led.
+    /// Returns the divergence that the write-intent bitmap records for a former primary.
     Optional<Diverged> diverged() {
         BitSet regions = new BitSet();
         for (int block = 0; block < BLOCKS; block++) {
@@ -225,8 +225,8 @@ final class Host {
         return lastSynced.map(generation -> new Diverged(generation, regions));
     }
 
-    /// Takes note of what a disk holds that led.
-    void heed(Message.Reply reply) {
+    /// Records the divergence that a former primary reports in its reply.
+    void recordDivergence(Message.Reply reply) {
         if (reply instanceof Message.Known known
                 && known.diverged().isPresent()
                 && known.record()
@@ -254,7 +254,7 @@ final class Host {
         return false;
     }
 
-    /// A write of this host's own guest, as a primary, reaches the disk.
+    /// Applies a write of this primary's guest to the local disk.
     void applyLocally(Write write) {
         boolean converging = active[write.block] != NOTHING || hidden[write.block] != NOTHING;
         disk[write.block] = write.value;
@@ -267,7 +267,7 @@ final class Host {
         write.local = true;
     }
 
-    /// A write of the primary reaches the target.
+    /// Applies a write that this host receives from the primary.
     void applyAsTarget(int block, int value) {
         if (saving && hidden[block] == NOTHING) {
             hidden[block] = disk[block];
@@ -275,7 +275,7 @@ final class Host {
         disk[block] = value;
     }
 
-    /// How full the buffers are.
+    /// Returns the buffer usage.
     BufferUse bufferUse() {
         int held = 0;
         for (int block = 0; block < BLOCKS; block++) {
@@ -299,7 +299,7 @@ final class Host {
         return false;
     }
 
-    /// The process is gone. After a power cut so is any part of what was not synced.
+    /// Simulates a process crash. A power failure also loses an arbitrary part of the unsynced data.
     void crash(boolean power, long coin) {
         node = null;
         diskFailed = false;
@@ -316,7 +316,7 @@ final class Host {
         Arrays.fill(lacking, false);
         for (int block = 0; block < BLOCKS && power; block++) {
             if (((coin >> block) & 1) == 0) {
-                // A leader's guest loses what it has not flushed, also while other blocks are still committed.
+                // A primary's guest loses its unflushed writes, even while other blocks are still being committed.
                 boolean leads = stored.isPresent() && stored.get().role() == Role.PRIMARY;
                 if (leads && active[block] == NOTHING && hidden[block] == NOTHING && expected[block] == disk[block]) {
                     expected[block] = synced[block];

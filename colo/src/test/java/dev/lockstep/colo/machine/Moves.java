@@ -12,10 +12,10 @@ final class Moves {
     private static final int CALM_MOVES = 25;
     private static final long TICK_MILLIS = 200;
 
-    /// How long a secondary slows its primary before its buffers are full.
+    /// How long a secondary throttles its primary before its buffers are full.
     private static final long ROOM_MILLIS = 2_000;
 
-    private static final long PATIENCE_NANOS = 5_000_000_000L;
+    private static final long QUIT_TIMEOUT_NANOS = 5_000_000_000L;
     private final World world;
     private final SimulatedRuntime runtime;
     private final Settings settings;
@@ -26,7 +26,7 @@ final class Moves {
         this.settings = settings;
     }
 
-    /// Most histories begin where it gets interesting: with a pair that runs, or copies.
+    /// Starts a pair that is running or resynchronising, which is the initial state of most histories.
     void pairUp() {
         if (world.negotiates) {
             start(world.b, Role.SECONDARY, SyncMode.UNSPECIFIED, false);
@@ -51,7 +51,7 @@ final class Moves {
         }
     }
 
-    /// One move. The weights make a history of a hundred moves visit a few states, not one.
+    /// Makes one random move. The weights let a history of 100 moves visit several states.
     void random() {
         int dice = world.random.nextInt(1000);
         if (dice < 10) {
@@ -59,15 +59,15 @@ final class Moves {
         } else if (dice < 520) {
             progress();
         } else if (dice < 600) {
-            issue(leader());
+            issue(anyPrimary());
         } else if (dice < 680) {
-            advanceWrite(leader());
+            advanceWrite(anyPrimary());
         } else if (dice < 760) {
             deliverWrite();
         } else if (dice < 790) {
-            secondaryGuestWrites(world.peer(leader()));
+            secondaryGuestWrites(world.peer(anyPrimary()));
         } else if (dice < 860) {
-            copy(leader());
+            copy(anyPrimary());
         } else if (dice < 910) {
             pass();
         } else if (dice < 955) {
@@ -89,19 +89,19 @@ final class Moves {
         return world.chance(50) ? world.a : world.b;
     }
 
-    /// A while in which nothing goes wrong, so that what was begun gets done.
+    /// Runs without faults for a while, so that pending operations complete.
     void calm() {
         for (int move = 0; move < CALM_MOVES; move++) {
             progress();
-            copy(leader());
-            advanceWrite(leader());
+            copy(anyPrimary());
+            advanceWrite(anyPrimary());
             deliverWrite();
             world.rules.check();
         }
     }
 
-    /// A host that leads, if there is one.
-    private Host leader() {
+    /// Returns a host that is a primary, if there is one.
+    private Host anyPrimary() {
         Host host = any();
         return host.is(Role.PRIMARY) ? host : world.peer(host);
     }
@@ -152,7 +152,7 @@ final class Moves {
         return write;
     }
 
-    /// A write of a primary reaches its own disk, or is acknowledged if that is allowed.
+    /// Applies a primary's write to its own disk, or acknowledges it if that is allowed.
     private void advanceWrite(Host host) {
         if (!host.isUp() || host.writes.isEmpty()) {
             return;
@@ -168,7 +168,7 @@ final class Moves {
         host.lacking[write.block] |= write.remote != Write.Remote.PENDING;
         Acknowledgement rule = world.twist.rule(host.up());
         boolean allowed = switch (rule) {
-            // What a peer has missed, the copy gives it.
+            // The resync copies the writes that the peer has missed.
             case BOTH ->
                 write.remote == Write.Remote.DONE
                         || (write.remote != Write.Remote.PENDING
@@ -184,7 +184,7 @@ final class Moves {
             world.clients.acknowledged(write);
         } else if (rule == Acknowledgement.HOLD) {
             boolean storing = host.up().operation instanceof Operation.Degrading;
-            world.hit(storing ? Probe.WRITE_HELD_UNTIL_STALE_WAS_STORED : Probe.WRITE_HELD_FOR_WANT_OF_A_PEER);
+            world.hit(storing ? Probe.WRITE_SUSPENDED_UNTIL_STALE_STORED : Probe.WRITE_SUSPENDED_WITHOUT_PEER);
         }
     }
 
@@ -235,7 +235,7 @@ final class Moves {
         } else if (host.writes.stream().noneMatch(write -> write.copy)) {
             host.copyAt = Host.NOTHING;
             host.copied = true;
-            host.peerIsWhole = true;
+            host.peerInSync = true;
             world.post(host, new Event.Copied());
         }
     }
@@ -309,13 +309,13 @@ final class Moves {
         if (order instanceof Order.Resync && host.up().role() == Role.PRIMARY) {
             DurableRecord record = host.stored.orElse(null);
             if (record != null && record.standing() == Standing.PROMOTED) {
-                world.hit(Probe.PROMOTED_SIDE_RESYNCHRONISED);
+                world.hit(Probe.PROMOTED_NODE_RESYNCHRONISED);
             }
         }
         runtime.step(host, new Event.OperatorCommand(request, order));
     }
 
-    /// Mostly what makes sense; at times anything.
+    /// Chooses a command that usually suits the node's state, and occasionally an arbitrary one.
     private Order choose(Host host, boolean force) {
         int dice = world.random.nextInt(10);
         FailoverTo to = world.chance(50) ? FailoverTo.CHECKPOINT : FailoverTo.LATEST;
@@ -334,12 +334,12 @@ final class Moves {
         return dice < 5 ? new Order.Failover(to, force) : dice < 6 ? new Order.Checkpoint() : quit();
     }
 
-    /// A secondary waits for its primary to stop too; how long is the operator's patience.
+    /// Returns a quit command with a random timeout, for which a secondary waits for its primary to stop too.
     private Order quit() {
-        return new Order.Quit(world.input().nanos() + world.random.nextLong(PATIENCE_NANOS));
+        return new Order.Quit(world.input().nanos() + world.random.nextLong(QUIT_TIMEOUT_NANOS));
     }
 
-    /// Both sides of a pair that runs are told to stop, one soon after the other, and do.
+    /// Stops both nodes of a running pair in quick succession.
     void stopBoth() {
         while (!bothAre(State.RUNNING)) {
             calm();
@@ -358,7 +358,7 @@ final class Moves {
         }
     }
 
-    /// A guest writes all the time, and disks and messages are slow.
+    /// Simulates a guest that writes continuously while disks and messages are slow.
     void outrun(int ticks) {
         while (!bothAre(State.RUNNING)) {
             calm();
@@ -389,7 +389,7 @@ final class Moves {
 
     private void stop(Host host) {
         if (host.isUp()) {
-            long latest = world.input().nanos() + PATIENCE_NANOS;
+            long latest = world.input().nanos() + QUIT_TIMEOUT_NANOS;
             runtime.step(host, new Event.OperatorCommand(world.id(), new Order.Quit(latest)));
         }
     }
@@ -458,7 +458,7 @@ final class Moves {
         }
     }
 
-    /// What the buffers on disk are named after that a side's record has a use for.
+    /// Returns the identity of the buffers on disk that a node's record needs.
     private Optional<Identity> findBuffers(Host host) {
         Optional<DurableRecord> stored =
                 host.stored.filter(it -> it.role() == Role.SECONDARY || it.standing() == Standing.FAILING_OVER);
@@ -468,14 +468,14 @@ final class Moves {
         Optional<Identity> found = stored.flatMap(it -> it.buffersAmong(sets, name -> name));
         Rules.require(
                 found.isPresent()
-                        || host.givenUp
+                        || host.historyDiscarded
                         || stored.filter(it -> it.open() && !it.volatileBuffers())
                                 .isEmpty(),
                 "the durable buffers that a record names are found again");
         return found;
     }
 
-    /// A process goes on with the buffers that it has found; those named last are still empty.
+    /// Resumes with the buffers that a process has found. The most recently named ones are still empty.
     private void recover(Host host, Optional<Identity> found, Role role) {
         if (found.isEmpty()
                 && host.stored

@@ -27,7 +27,7 @@ final class Rules {
         }
     }
 
-    /// What must hold in every state.
+    /// Checks the invariants that must hold in every state.
     void check() {
         check(world.a);
         check(world.b);
@@ -52,7 +52,7 @@ final class Rules {
         }
     }
 
-    /// A primary's guest hears that its write is done.
+    /// Called when a primary acknowledges a write to its guest.
     void acknowledged(Host host, Write write) {
         DurableRecord stored = host.stored.orElseThrow();
         boolean both = write.local && write.remote == Write.Remote.DONE;
@@ -79,11 +79,11 @@ final class Rules {
             }
         } else {
             host.soleWrites = true;
-            world.hit(Probe.WRITE_ACKNOWLEDGED_ALONE);
+            world.hit(Probe.WRITE_ACKNOWLEDGED_DEGRADED);
         }
     }
 
-    /// A record has reached the state file.
+    /// Called when a record has reached the state file.
     void stored(Host host, DurableRecord record) {
         if (host.stored.isPresent()
                 && host.stored.get().role() == Role.SECONDARY
@@ -102,8 +102,8 @@ final class Rules {
         host.swapIsOrdered = host.up().operation instanceof Operation.Swapping swapping
                 && !host.inconsistent
                 && swapping.kind() != Operation.Swapping.Kind.LAST;
-        host.givenUp = !record.isShared()
-                && (host.givenUp
+        host.historyDiscarded = !record.isShared()
+                && (host.historyDiscarded
                         || (host.up().operation instanceof Operation.Accepting job
                                 && job.join().force()));
         host.stored = Optional.of(record);
@@ -111,7 +111,7 @@ final class Rules {
             host.inSession = false;
         }
         if (record.isShared()) {
-            // The end of a full sync: its primary may not come to know.
+            // A full sync has ended, although its primary may never learn that.
             world.peer(host).soleWrites &=
                     !follows(world.peer(host), record.identity().generation());
             // A join's commit point is this record, whether or not its session ever opens.
@@ -124,10 +124,10 @@ final class Rules {
         }
     }
 
-    /// This host's history is its own from now on, whether by a failover or by a forced start.
+    /// Records that this host starts its own history, after a failover or a forced start.
     private static void leads(Host host, DurableRecord record) {
         Standing before = host.stored.map(DurableRecord::standing).orElse(Standing.FOLLOWING);
-        // A side that waits for its peer stores a forced start as it stores a failover.
+        // A node that waits for its peer stores a forced start in the same way as a failover.
         boolean alone = record.standing() == Standing.ALONE
                 || (record.standing() == Standing.PROMOTED && host.up().operation instanceof Operation.Degrading);
         boolean gaveUp = before == Standing.FAILING_OVER && (alone || record.standing() != Standing.PROMOTED);
@@ -152,7 +152,7 @@ final class Rules {
         return record.identity().generation() + "@" + record.epoch();
     }
 
-    /// A secondary's disk is its checkpoint from now on.
+    /// Called when a secondary's disk becomes its checkpoint.
     void swapped(Host host) {
         boolean ordered = host.swapIsOrdered;
         require(
@@ -170,7 +170,7 @@ final class Rules {
         }
     }
 
-    /// A failover has no more use for the buffers.
+    /// Called when a failover drops the buffers.
     void dropped(Host host) {
         host.emptyBuffers();
         if (host.stored.orElseThrow().standing() == Standing.PROMOTED && !host.committed) {
@@ -179,8 +179,7 @@ final class Rules {
         host.committed = false;
     }
 
-    /// A primary asks. Whether its operator wanted a checkpoint, or consented to overwriting, is
-    /// known here.
+    /// Called when a primary sends a request. Records whether its operator ordered a checkpoint or allowed overwriting.
     void asked(Host host, Message.Request request) {
         if (request instanceof Message.Checkpoint) {
             host.holdDisk();
@@ -194,10 +193,10 @@ final class Rules {
         }
     }
 
-    /// A primary learns that its join was rejected.
+    /// Called when a primary learns that its join was rejected.
     void refused(Host host, Message.Join join) {
         world.hit(Probe.JOIN_REFUSED_BY_THE_SECONDARY);
-        // What a start found of the buffers is not stored.
+        // The buffers found at start-up are not part of the stored record.
         Optional<DurableRecord> before = join.before().map(it -> it.with(true));
         boolean storing = host.pending.stream()
                 .anyMatch(action -> action instanceof Action.Store store
@@ -205,7 +204,7 @@ final class Rules {
         require(storing || host.stored.map(it -> it.with(true)).equals(before), "a refused join changes no record");
     }
 
-    /// A node has changed its role.
+    /// Called when a node has changed its role.
     void roleChanged(Host host, Action.RoleChanged change) {
         if (change.role() == Role.SECONDARY) {
             host.inSession = false;
@@ -215,7 +214,7 @@ final class Rules {
         boolean automatic = change.reason().contains("because");
         boolean latest = change.reason().contains("latest");
         if (automatic) {
-            world.hit(Probe.LED_UNASKED);
+            world.hit(Probe.AUTO_PROMOTED);
             require(
                     !latest || !host.guestAttached || world.mode != Mode.COLO || !host.inSession,
                     "an automatic failover keeps the disk of a secondary guest at its checkpoint");
@@ -229,7 +228,7 @@ final class Rules {
         host.guestAttached = false;
     }
 
-    /// A secondary has entered a session.
+    /// Called when a secondary has entered a session.
     void joined(Host host, Nonce session, boolean full) {
         boolean allowed = host.forced || forcedSessions.contains(session);
         if (full && host.soleWrites) {
@@ -251,35 +250,35 @@ final class Rules {
         }
         if (reply instanceof Message.Acknowledged && host.up().state() == State.STALE) {
             host.toldStale = true;
-            world.hit(Probe.PEER_TOLD_THAT_IT_IS_STALE);
+            world.hit(Probe.STALE_NOTICE_DELIVERED);
         }
     }
 
-    /// A machine has changed its state.
+    /// Called when a state machine has changed its state.
     void changed(Host host, Action.Changed change) {
         if (change.to() == State.RUNNING && host.is(Role.PRIMARY)) {
             runs(host, change.from() == State.SYNCING);
         } else if (change.from() == State.SYNCING && host.is(Role.SECONDARY)) {
             if (change.to() == State.INCONSISTENT) {
-                world.hit(Probe.SYNC_BROKEN_OFF);
+                world.hit(Probe.SYNC_ABORTED);
             }
         } else if (change.from() == State.DEGRADED
                 && change.to() == State.RUNNING
                 && change.reason().contains("is back")) {
             world.hit(Probe.CONTACT_LOST_AND_REGAINED);
         } else if (change.reason().startsWith("serving alone")) {
-            world.hit(Probe.SERVED_ALONE_FROM_THE_START);
+            world.hit(Probe.STARTED_WITHOUT_A_PEER);
         } else if (change.to() == State.FAILED) {
             world.hit(Probe.PRIMARY_FAILED);
         }
     }
 
-    /// A primary believes that its pair runs. The secondary may have been forced to lead meanwhile.
+    /// Called when a primary reports that its pair is running. The secondary may have been promoted by force meanwhile.
     private void runs(Host host, boolean synced) {
         Host peer = world.peer(host);
         Nonce generation = host.stored.orElseThrow().identity().generation();
         writerOf.put(generation, host);
-        host.peerIsWhole = true;
+        host.peerInSync = true;
         host.copied = false;
         host.knowsByItsLog = false;
         if (!follows(peer, generation)) {
@@ -291,7 +290,7 @@ final class Rules {
         peer.soleWrites = false;
         host.forced = false;
         if (synced && host.up().settings().rejoins()) {
-            world.hit(Probe.PEER_TAKEN_ON_AGAIN_UNASKED);
+            world.hit(Probe.PEER_REJOINED_AUTOMATICALLY);
         }
         if (synced) {
             world.hit(Probe.SYNC_COMPLETED);
@@ -307,7 +306,7 @@ final class Rules {
                 .equals(Optional.of(generation));
     }
 
-    /// An operator has got an answer.
+    /// Called when an operator receives the reply to a command.
     void answered(Host host, Action.Answer answer) {
         Order order = host.orders.remove(answer.request());
         if (order != null && order.equals(host.advised)) {
@@ -325,7 +324,7 @@ final class Rules {
         switch (order) {
             case Order.Failover failover -> failedOver(host, failover, answer);
             case Order.Checkpoint checkpoint -> checkpointed(host, answer);
-            case Order.GoAlone alone -> world.hit(Probe.WENT_ALONE_BY_ORDER);
+            case Order.GoAlone alone -> world.hit(Probe.DEGRADED_BY_COMMAND);
             case Order.Switchover _ ->
                 require(
                         answer.refusal().isPresent()
@@ -376,7 +375,7 @@ final class Rules {
         if (order.force()) {
             world.hit(Probe.FORCED_FAILOVER);
             if (host.inconsistent && !latest) {
-                world.hit(Probe.FAILOVER_TO_THE_STATE_BEFORE_A_SYNC);
+                world.hit(Probe.FAILOVER_TO_PRE_SYNC_SNAPSHOT);
             }
         } else {
             require(host.everJoined || world.negotiates, "a side that was never in sync is not promoted unforced");

@@ -79,7 +79,7 @@ final class SimulatedRuntime {
                 host.emptyBuffers();
                 host.saving = false;
                 host.buffersOf = Optional.empty();
-                world.hit(Probe.STATE_BEFORE_A_SYNC_FORGOTTEN);
+                world.hit(Probe.PRE_SYNC_SNAPSHOT_DROPPED);
             }
             case Action.DropBuffers it -> world.rules.dropped(host);
             case Action.StartCopy(boolean onlyLacking) -> {
@@ -87,9 +87,9 @@ final class SimulatedRuntime {
                 host.copyAt = world.twist.copies() ? 0 : Host.BLOCKS;
                 host.copiesAll = !onlyLacking;
                 if (onlyLacking) {
-                    world.hit(Probe.ONLY_WHAT_WAS_LACKING_COPIED);
+                    world.hit(Probe.PARTIAL_RESYNC);
                     if (host.knowsByItsLog) {
-                        world.hit(Probe.ONLY_WHAT_A_CRASH_LEFT_IN_THE_LOG_COPIED);
+                        world.hit(Probe.PARTIAL_RESYNC_AFTER_A_CRASH);
                     }
                 }
             }
@@ -105,7 +105,7 @@ final class SimulatedRuntime {
                     world.hit(Probe.JOIN_REFUSED);
                 }
                 if (it.failure().equals(Optional.of("not granted"))) {
-                    world.hit(Probe.OUTRANKED_BY_ITS_SECONDARY);
+                    world.hit(Probe.SUPERSEDED_BY_ITS_SECONDARY);
                 }
                 world.crash(host, false);
             }
@@ -154,7 +154,7 @@ final class SimulatedRuntime {
         world.callers.put(
                 call, new World.Caller(host, host.up().incarnation, send.call(), world.connection, send.request()));
         if (send.request() instanceof Message.Checkpoint && host.lastAsked.equals(Optional.of(send.request()))) {
-            world.hit(Probe.CHECKPOINT_ASKED_TWICE);
+            world.hit(Probe.CHECKPOINT_REQUESTED_TWICE);
         }
         world.rules.asked(host, send.request());
         host.lastAsked = Optional.of(send.request());
@@ -184,14 +184,14 @@ final class SimulatedRuntime {
             when reason.contains("through this session already") -> world.hit(Probe.LATE_JOIN_REFUSED);
             case Message.Checkpoint checkpoint -> world.hit(Probe.LATE_CHECKPOINT_REFUSED);
             case Message.Leave leave -> world.hit(Probe.LATE_LEAVE_REFUSED);
-            case Message.Query query -> world.hit(Probe.PRIMARY_REFUSED_TO_BE_ASKED);
+            case Message.Query query -> world.hit(Probe.PRIMARY_REFUSED_PEER_REQUEST);
             case Message.PeerStale stale
-            when reason.contains("a primary itself") -> world.hit(Probe.PROMOTED_SIDE_REFUSED_TO_BE_TOLD);
+            when reason.contains("a primary itself") -> world.hit(Probe.PROMOTED_NODE_REFUSED_STALE_NOTICE);
             default -> {}
         }
     }
 
-    /// Ends one long action if it can end now.
+    /// Completes one long-running action, if possible.
     void finish(Host host, int index) {
         Action action = host.pending.get(index);
         switch (action) {
@@ -223,7 +223,7 @@ final class SimulatedRuntime {
                 }
                 world.rules.stored(host, record);
                 if (world.chance(50)) {
-                    host.tidyLog();
+                    host.clearSyncedMarks();
                 }
                 step(host, new Event.Stored(ticket, record));
             }
@@ -267,7 +267,7 @@ final class SimulatedRuntime {
         flushBoth(host, ticket);
     }
 
-    /// A flush of the remote needs the link; a secondary, or a side alone, has only its disk.
+    /// A remote flush needs the link. A secondary or a standalone node flushes only its own disk.
     private void flushBoth(Host host, long ticket) {
         host.flush();
         boolean paired = host.up().role() == Role.PRIMARY && host.up().session().isPresent();
@@ -279,7 +279,7 @@ final class SimulatedRuntime {
                 return;
             }
             peer.flush();
-            if (host.peerIsWhole) {
+            if (host.peerInSync) {
                 Arrays.fill(host.lacking, false);
             }
         }
@@ -290,7 +290,7 @@ final class SimulatedRuntime {
         host.pending.remove(index);
         if (world.linkUp && session.equals(world.peer(host).target)) {
             host.remote = session;
-            host.peerIsWhole = false;
+            host.peerInSync = false;
             host.flush();
             world.peer(host).flush();
             step(host, new Event.Done(ticket));

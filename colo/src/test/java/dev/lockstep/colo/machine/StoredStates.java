@@ -10,9 +10,9 @@ public final class StoredStates {
 
     private StoredStates() {}
 
-    /// Every state by its name in the document.
+    /// Returns every state by its name in the document.
     ///
-    /// @param branch the generation of those that went their own way
+    /// @param branch the generation of the diverged states
     public static Map<String, Optional<DurableRecord>> of(Nonce branch) {
         Map<String, Optional<DurableRecord>> rows = new LinkedHashMap<>();
         rows.put("nothing", Optional.empty());
@@ -32,7 +32,7 @@ public final class StoredStates {
         return rows;
     }
 
-    /// A side that branched has a generation of its own; one that did not shares the pair's.
+    /// A diverged node has its own generation; any other node has the pair's.
     private static Optional<DurableRecord> record(
             Standing standing, Nonce branch, boolean open, boolean volatileBuffers) {
         Identity shared = Identity.first(GENERATION);

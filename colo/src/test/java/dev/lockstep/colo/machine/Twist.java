@@ -2,30 +2,30 @@ package dev.lockstep.colo.machine;
 
 /// Hooks that make a simulated daemon deviate from the real one. The defaults change nothing.
 interface Twist {
-    /// The faithful daemon.
+    /// The unmodified daemon.
     Twist NONE = new Twist() {};
 
-    /// What its machine takes its settings for.
+    /// Returns the settings that the state machine receives.
     default Settings settings(Settings told) {
         return told;
     }
 
-    /// What is done with a step before it is carried out.
+    /// Modifies a step before it is executed.
     default Step after(ReplicaState before, Step step) {
         return step;
     }
 
-    /// What reaches the machine in place of an event.
+    /// Returns the event that the state machine receives in place of the original.
     default Event before(ReplicaState node, Event event) {
         return event;
     }
 
-    /// When writes are acknowledged.
+    /// Returns the rule for acknowledging writes.
     default Acknowledgement rule(ReplicaState node) {
         return Acknowledgement.of(node);
     }
 
-    /// Whether a session that is over is kept out.
+    /// Whether writes of an ended session are rejected.
     default boolean fences() {
         return true;
     }
@@ -40,17 +40,17 @@ interface Twist {
         return true;
     }
 
-    /// Whether a drain waits.
+    /// Whether a drain waits for writes in flight.
     default boolean drains() {
         return true;
     }
 
-    /// Whether a full copy copies anything.
+    /// Whether a full resync copies any data.
     default boolean copies() {
         return true;
     }
 
-    /// Whether the log says what is about to be written.
+    /// Whether writes are first marked in the write-intent bitmap.
     default boolean marks() {
         return true;
     }

@@ -21,17 +21,17 @@ final class World {
     private static final int LATE = -1;
     private static final long MILLI = 1_000_000;
 
-    /// Those of a pair that needs nobody to drive it.
+    /// The checkpoint settings of a pair that takes checkpoints automatically.
     static final Checkpoints OWN_CHECKPOINTS =
             new Checkpoints(Optional.of(Duration.ofSeconds(5)), OnFullBuffers.CHECKPOINT);
 
-    /// Something under way to a process, which is gone if that process is.
+    /// An event in transit to a process. It is dropped if that process exits.
     record Letter(Host to, Nonce incarnation, Event event, int connection) {}
 
-    /// Who owes an answer to whom.
+    /// The sender of a request that awaits a reply.
     record Caller(Host host, Nonce incarnation, long call, int connection, Message.Request request) {}
 
-    /// A write under way to a target.
+    /// A write in transit to a replication target.
     record Sent(Host from, Nonce incarnation, Nonce session, Host.Write write) {}
 
     final SplittableRandom random;
@@ -50,24 +50,24 @@ final class World {
     private long nanos = 1_000 * MILLI;
     boolean linkUp = true;
 
-    /// Which checkpoints the operator wants without asking.
+    /// The automatic checkpoints that the operator has configured.
     Checkpoints checkpoints = Checkpoints.WHEN_ASKED;
 
-    /// Whether an arbiter decides who goes on alone, and no operator overrules it.
+    /// Whether an arbiter decides which node continues without its peer. No operator overrides it.
     boolean arbitrated;
 
-    /// What the arbiter granted last, and how often it granted anything.
+    /// The arbiter's last grant, and the number of its grants.
     private Optional<Claim.Grant> granted = Optional.empty();
 
     private int revision;
 
-    /// A claim that the arbiter may yet hear, if nothing is granted before.
+    /// A delayed claim that may still reach the arbiter, unless another is granted first.
     private @Nullable Runnable late;
 
-    /// Whether no process crashes of itself.
+    /// Whether random process crashes are disabled.
     boolean calm;
 
-    /// Whether both sides run `colo node`, and no operator does anything.
+    /// Whether both nodes run `colo node` without any operator commands.
     boolean unattended;
 
     /// Whether both nodes choose their roles.
@@ -210,7 +210,7 @@ final class World {
         }
     }
 
-    /// Something that a host's own daemon noticed.
+    /// Queues an event that a host's own daemon has generated.
     void post(Host to, Event event) {
         letters.add(new Letter(to, to.up().incarnation, event, INTERNAL));
     }
@@ -219,7 +219,7 @@ final class World {
         letters.add(new Letter(to, incarnation, event, connection));
     }
 
-    /// Delivers one letter that may be delivered now; false if there is none.
+    /// Delivers one deliverable event. Returns false if there is none.
     boolean deliver() {
         if (letters.isEmpty()) {
             return false;
@@ -230,7 +230,7 @@ final class World {
             return true;
         }
         if (letter.connection() > INTERNAL) {
-            // A connection keeps its order: the first of its letters is the next.
+            // A connection preserves order, so deliver its oldest message.
             index = 0;
             while (letters.get(index).connection() <= INTERNAL) {
                 index++;
@@ -258,7 +258,7 @@ final class World {
             case Event.Replied replied -> {
                 to.calls.remove(replied.call());
                 if (to.up().operation instanceof Operation.Joining joining && joining.ticket() == replied.call()) {
-                    to.heed(replied.reply());
+                    to.recordDivergence(replied.reply());
                 }
             }
             case Event.Refused refused -> {
@@ -271,7 +271,7 @@ final class World {
             default -> {}
         }
         if (event instanceof Event.PeerRequest(long ignored, Message.Request request) && letter.connection() == LATE) {
-            // A late request has nobody to answer; give it a name of its own, for it may recur.
+            // No caller waits for a late request. Give it a unique ID, because it may be delivered again.
             long own = id();
             callers.put(own, new Caller(to, letter.incarnation(), 0, LATE, request));
             event = new Event.PeerRequest(own, request);
@@ -279,8 +279,8 @@ final class World {
         runtime.step(to, event);
     }
 
-    /// The arbiter's answer to a claim, unless that or the claim is lost. Clocks are as wrong as
-    /// can be: a lease runs out at any time.
+    /// Delivers the arbiter's reply to a claim, unless either is lost. Clock skew is unbounded, so a lease can expire
+    /// at any time.
     void arbitrate(Host host, long ticket, Claim claim) {
         if (late != null && chance(50)) {
             late.run();
@@ -297,7 +297,7 @@ final class World {
         if (chance(20)) {
             late = grant;
             if (host.is(Role.PRIMARY)) {
-                hit(Probe.WRITES_HELD_FOR_WANT_OF_AN_ARBITER);
+                hit(Probe.WRITES_SUSPENDED_WITHOUT_ARBITER);
             }
             runtime.step(host, new Event.Failed(ticket, Event.FailureSource.ARBITER, "out of reach"));
             return;
@@ -310,7 +310,7 @@ final class World {
                         .orElseGet(() -> new Event.Done(ticket)));
     }
 
-    /// The connection is gone: replies are lost, requests are lost or late, calls are unanswered.
+    /// Breaks the connection: replies are lost, requests are lost or delayed, and calls get no reply.
     void breakConnection() {
         say(() -> "  the connection breaks");
         for (int index = letters.size() - 1; index >= 0; index--) {
@@ -342,7 +342,7 @@ final class World {
         }
     }
 
-    /// What a primary has in flight to its target fails; it may land all the same.
+    /// Fails a primary's writes in flight to its target. They may still be applied.
     void failWrites(Host host) {
         for (Host.Write write : host.writes) {
             if (write.remote == Host.Write.Remote.PENDING) {
@@ -354,7 +354,7 @@ final class World {
         host.copyAt = Host.NOTHING;
     }
 
-    /// One write reaches the target's host: it lands, or its session is over.
+    /// Delivers one write to the target's host, which applies it unless its session has ended.
     void deliverWrite(Sent write) {
         Host to = peer(write.from());
         boolean answered = linkUp
@@ -370,7 +370,7 @@ final class World {
                 write.write().remote = Host.Write.Remote.DONE;
                 write.from().writes.removeIf(it -> it == write.write() && it.copy);
             } else {
-                hit(Probe.LATE_WRITE_LANDED_ON_ONE_SIDE);
+                hit(Probe.LATE_WRITE_APPLIED_ON_ONE_NODE);
             }
             return;
         }
@@ -384,7 +384,7 @@ final class World {
 
     void crash(Host host, boolean power) {
         say(() -> host.name + (power ? " loses its power" : " crashes"));
-        // Writes that were not flushed may be lost in a power cut, so a disk is no register across one.
+        // A power failure may lose unflushed writes, so the disk is not linearizable across one.
         host.crash(power && !clients.areActive(), random.nextLong());
         letters.removeIf(letter -> letter.to() == host);
         breakConnection();

@@ -50,12 +50,12 @@ final class BareSecondary implements AutoCloseable {
     private final Address monitorAddress;
     private volatile @Nullable Export export;
 
-    /// A secondary on ports of its own.
+    /// Starts a secondary on new ports.
     BareSecondary(MemoryDevice disk, AtomicReference<Optional<DurableRecord>> record) throws IOException {
         this(disk, record, new Peer(NbdUri.parse("nbd://127.0.0.1:0/vm1"), Address.parse("127.0.0.1:0"), PairTls.NONE));
     }
 
-    /// A secondary that listens where `at` says, as one that was started again does.
+    /// Starts a secondary on the addresses in `at`, as after a restart.
     BareSecondary(MemoryDevice disk, AtomicReference<Optional<DurableRecord>> record, Peer at) throws IOException {
         this.disk = disk;
         StoredState stored = StoredState.of(record.get());
@@ -88,7 +88,7 @@ final class BareSecondary implements AutoCloseable {
         return actor.node();
     }
 
-    /// As `kill -9` does it.
+    /// Simulates `kill -9`.
     void kill() {
         monitor.close();
         Thread closer = Thread.ofVirtual().start(server::closeNow);
@@ -100,7 +100,7 @@ final class BareSecondary implements AutoCloseable {
         }
     }
 
-    /// A clean stop.
+    /// Stops the secondary cleanly.
     @Override
     public void close() {
         try {

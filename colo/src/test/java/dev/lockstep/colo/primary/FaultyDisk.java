@@ -31,7 +31,7 @@ final class FaultyDisk implements Startable, Abortable {
     final AtomicInteger writes = new AtomicInteger();
     final AtomicInteger flushes = new AtomicInteger();
 
-    /// Every request from now on fails with this.
+    /// If set, every request fails with this exception.
     volatile @Nullable BlockException failure;
 
     /// The write with this number is the first to fail, and everything after it fails too.
@@ -99,7 +99,7 @@ final class FaultyDisk implements Startable, Abortable {
 
     @Override
     public void discard(long offset, long length) throws BlockException {
-        // What a discard leaves behind differs by device.
+        // The data left by a discard depends on the device.
         byte[] junk = new byte[(int) length];
         Arrays.fill(junk, (byte) name.charAt(0));
         write(offset, ByteBuffer.wrap(junk), Set.of());

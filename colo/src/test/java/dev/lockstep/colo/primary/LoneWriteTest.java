@@ -103,7 +103,7 @@ class LoneWriteTest {
         }
     }
 
-    /// Its client may have gone.
+    /// The client that issued the write may have disconnected.
     @Test
     void an_abandoned_inline_write_is_on_both_disks_before_a_checkpoint() throws Exception {
         int value = writeUntilDoneAtOnce();
@@ -115,8 +115,7 @@ class LoneWriteTest {
         assertHolds(far, value + 1);
     }
 
-    /// Declined writes are handed over, as a server does, until one is not. The value of that is
-    /// returned.
+    /// Writes until a write completes inline, and returns its value. Declined writes are handed off, as in a server.
     private int writeUntilDoneAtOnce() {
         int[] value = new int[1];
         await().atMost(Duration.ofMinutes(1)).until(() -> {

@@ -41,7 +41,7 @@ class PairDeviceTest {
     private final PairDevice pair = new PairDevice(new Gate(near), new OutOfSyncTracker(near.size()), heard);
     private final Gate guest = new Gate(pair);
 
-    /// Keeps what the pair says.
+    /// Records the pair's notifications.
     private static final class Recorder implements PairListener {
         final ConcurrentLinkedQueue<Failure> peerFailures = new ConcurrentLinkedQueue<>();
         final ConcurrentLinkedQueue<Failure> localFailures = new ConcurrentLinkedQueue<>();
@@ -57,7 +57,7 @@ class PairDeviceTest {
         }
     }
 
-    /// A guest's request on a thread of its own, and how it ended.
+    /// A guest request that runs on its own thread, and its result.
     private static final class Request {
         private final Thread thread;
         private final AtomicReference<@Nullable Exception> failure = new AtomicReference<>();
@@ -162,7 +162,7 @@ class PairDeviceTest {
             }));
         }
         await().until(() -> told.peerFailures.size() == 1);
-        // Once every writer has run into the failure, nothing moves until the decision.
+        // Once every writer has hit the failure, no write completes until the decision.
         int[] before = {-1};
         await().until(() -> {
             int now = acknowledged.get();
@@ -282,7 +282,7 @@ class PairDeviceTest {
         assertEquals(OutOfSyncTracker.CLUSTER_BYTES, pair.lacking().bytes());
     }
 
-    /// Whether the first cluster was the same on both sides.
+    /// Repairs the first cluster, and returns whether it was already equal on both nodes.
     private boolean repair() throws BlockException {
         ByteBuffer ours = ByteBuffer.allocate(OutOfSyncTracker.CLUSTER_BYTES);
         return pair.resyncIo().areEqual(0, ours, ByteBuffer.allocate(ours.capacity()), true);

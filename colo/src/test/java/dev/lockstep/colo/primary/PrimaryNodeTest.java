@@ -262,7 +262,7 @@ class PrimaryNodeTest {
         assertSame();
     }
 
-    /// What stands on the secondary where the primary wrote nothing shows that it was left alone.
+    /// Data placed on the secondary where the primary never wrote shows that the range was not copied.
     @Test
     @Slow
     void a_returning_secondary_gets_a_partial_resync_automatically() throws Exception {
@@ -302,7 +302,7 @@ class PrimaryNodeTest {
         assertThrows(IOException.class, () -> node.verify(0, false));
     }
 
-    /// As an operator does who breaks a resync off, which goes on, and asks again.
+    /// Simulates an operator who interrupts the resync command, which leaves the resync running, and repeats it.
     @Test
     @Slow
     void two_concurrent_resync_requests_pair_the_nodes_once() throws Exception {
@@ -395,7 +395,7 @@ class PrimaryNodeTest {
         guest(node).write(0, bytes(4096, 1), WriteFlag.NONE);
         assertSame();
         node.close();
-        // Whoever waits for the end and only looks now hears of no failure.
+        // A caller that waits for completion and only checks now sees no failure.
         node.awaitQuit();
         secondary.close();
         PrimaryNode again = primary(secondary(), SyncMode.UNSPECIFIED);

@@ -34,7 +34,7 @@ final class SlowToGreet implements AutoCloseable {
                         .execute(() -> serve(client));
             }
         } catch (IOException _) {
-            // Closed.
+            // The listener was closed.
         }
     }
 
@@ -44,7 +44,7 @@ final class SlowToGreet implements AutoCloseable {
             Thread.ofVirtual().start(() -> pass(client, behind));
             pass(behind, client);
         } catch (IOException _) {
-            // One of the two has left.
+            // One end has disconnected.
         }
     }
 
@@ -53,7 +53,7 @@ final class SlowToGreet implements AutoCloseable {
             from.getInputStream().transferTo(to.getOutputStream());
             to.shutdownOutput();
         } catch (IOException _) {
-            // One of the two has left.
+            // One end has disconnected.
         }
     }
 

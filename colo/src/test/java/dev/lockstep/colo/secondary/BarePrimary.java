@@ -28,7 +28,7 @@ import java.util.concurrent.locks.LockSupport;
 /// A scripted primary without a disk or a state machine, for testing a secondary. It uses the real monitor and
 /// replication target, and sends heartbeats while it is alive.
 final class BarePrimary implements AutoCloseable {
-    private static final Duration PATIENCE = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     private final Address monitor;
     private final NbdUri target;
@@ -44,7 +44,7 @@ final class BarePrimary implements AutoCloseable {
         this.monitor = monitor;
         this.target = node.targetExport();
         this.random = new Random(seed);
-        this.link = QmpClient.connect(monitor, PATIENCE, new QmpClient.Listener() {});
+        this.link = QmpClient.connect(monitor, TIMEOUT, new QmpClient.Listener() {});
     }
 
     Nonce session() {
@@ -61,10 +61,10 @@ final class BarePrimary implements AutoCloseable {
 
     Message.Reply ask(Message.Request request) throws IOException, InterruptedException {
         LinkProtocol.Call command = LinkProtocol.encode(request);
-        return LinkProtocol.decodeReply(request, link.execute(command.name(), command.arguments(), PATIENCE));
+        return LinkProtocol.decodeReply(request, link.execute(command.name(), command.arguments(), TIMEOUT));
     }
 
-    /// Joins with a generation of its own, as a primary does that does not resume.
+    /// Joins with a new generation, like a primary that is not resuming.
     void join(SyncMode sync, boolean force) throws Exception {
         Message.Known known = (Message.Known) ask(new Message.Query(true));
         long epoch = 1
@@ -120,26 +120,26 @@ final class BarePrimary implements AutoCloseable {
         record = record.map(mine -> mine.at(mine.epoch() + 1).closed());
     }
 
-    /// Goes on alone, and says so.
-    void tellStale() throws Exception {
+    /// Continues without the secondary, and notifies it that it is stale.
+    void notifyStale() throws Exception {
         record = record.map(mine -> mine.of(mine.identity().branch(nonce())));
         ask(new Message.PeerStale(record.orElseThrow().identity()));
     }
 
-    /// Goes on from this record, as after a restart.
+    /// Continues from the given record, as after a restart.
     void remember(DurableRecord known) {
         record = Optional.of(known);
     }
 
-    /// Falls silent, and goes on writing.
-    void stopBeating() {
+    /// Stops sending heartbeats. Writes are still possible.
+    void stopHeartbeats() {
         beating = false;
         LockSupport.unpark(heart);
     }
 
-    /// Is no more, as a process that was killed.
+    /// Simulates a killed process.
     void die() {
-        stopBeating();
+        stopHeartbeats();
         if (remote.device() instanceof RemoteDevice device) {
             device.close();
         }
@@ -159,9 +159,9 @@ final class BarePrimary implements AutoCloseable {
         Nonce of = session;
         beating = true;
         heart = Thread.ofPlatform().daemon().start(() -> {
-            try (QmpClient client = QmpClient.connect(monitor, PATIENCE, new QmpClient.Listener() {})) {
+            try (QmpClient client = QmpClient.connect(monitor, TIMEOUT, new QmpClient.Listener() {})) {
                 while (beating) {
-                    client.execute(LinkProtocol.TICK, LinkProtocol.tick(of), PATIENCE);
+                    client.execute(LinkProtocol.TICK, LinkProtocol.tick(of), TIMEOUT);
                     LockSupport.parkNanos(Timing.TICK_NANOS);
                 }
             } catch (IOException e) {

@@ -34,7 +34,7 @@ final class CrashingHost {
     private final RecordingDevice disk;
     private final List<RecordingDevice> buffers = new ArrayList<>();
 
-    /// Hosts begin with the files that a crash left.
+    /// Creates a host from the files that a crash left.
     private CrashingHost(List<byte[]> files) {
         record = new RecordingDevice(files.getFirst());
         disk = record.beside(files.get(1));
@@ -43,7 +43,7 @@ final class CrashingHost {
         }
     }
 
-    /// A host that was never a secondary.
+    /// Creates a host that has never been a secondary.
     static CrashingHost fresh(byte[] disk) {
         List<byte[]> files = new ArrayList<>();
         files.add(new byte[RecordingDevice.SECTOR_BYTES]);
@@ -56,7 +56,7 @@ final class CrashingHost {
         return new CrashingHost(crash.files());
     }
 
-    /// What a crash of this host may leave.
+    /// Returns the states that a crash of this host may leave.
     CrashStates crashes() {
         List<RecordingDevice> all = new ArrayList<>(List.of(record, disk));
         all.addAll(buffers);
@@ -75,7 +75,7 @@ final class CrashingHost {
         return disk.contents();
     }
 
-    /// Stores a record: its standing and its epoch, as a sector.
+    /// Stores a record's disk state and epoch in one sector.
     void store(Standing standing, long epoch) throws BlockException {
         ByteBuffer sector = ByteBuffer.allocate(RecordingDevice.SECTOR_BYTES);
         sector.put((byte) standing.name().length());
@@ -86,7 +86,7 @@ final class CrashingHost {
         gate.flush();
     }
 
-    /// The record that is there.
+    /// Returns the stored record.
     Optional<DurableRecord> record() {
         byte[] sector = record.contents();
         int length = sector[0];

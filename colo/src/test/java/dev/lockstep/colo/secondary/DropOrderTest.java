@@ -27,7 +27,7 @@ import org.junit.jupiter.api.io.TempDir;
 /// Tests the order of map updates when a commit drops clusters during a flush. A power failure may leave the maps as
 /// they were just before the active map was written, with only that write applied.
 class DropOrderTest {
-    /// Enough for a flush to fall into the dropping of them.
+    /// Enough clusters for a flush to occur while they are being dropped.
     private static final long CLUSTERS = 4 << 20;
 
     private static final long SIZE = CLUSTERS * Layers.CLUSTER_BYTES;
@@ -38,7 +38,7 @@ class DropOrderTest {
 
     private final List<FileDevice> files = new ArrayList<>();
 
-    /// Whether the hidden map showed the last cluster when the active one was last written.
+    /// Whether the hidden map contained the last cluster when the active map was last written.
     private boolean shown;
 
     @AfterEach
@@ -64,7 +64,7 @@ class DropOrderTest {
                 activeData);
         Gate disk = new Gate(new MemoryDevice(SIZE));
         for (int round = 0; round < ROUNDS; round++) {
-            // The active buffer's part is over soon, the hidden one's takes its time.
+            // Dropping is quick for the active buffer and slow for the hidden one.
             active.hold(CLUSTERS - 1, CLUSTERS);
             hidden.hold(0, CLUSTERS);
             hidden.kept().set(0, CLUSTERS);
@@ -104,7 +104,7 @@ class DropOrderTest {
         return DurableStore.open(map, data);
     }
 
-    /// What a start would find of the last cluster.
+    /// Whether a restart would find the last cluster in the map.
     private static boolean showsLast(Gate map, Gate data) {
         try {
             return DurableStore.open(map, data).held().get(CLUSTERS - 1);

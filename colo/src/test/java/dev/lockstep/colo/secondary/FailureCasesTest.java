@@ -85,7 +85,7 @@ class FailureCasesTest {
         primary.join(SyncMode.NONE, false);
         primary.write(1, 0, 4 * CLUSTER);
         primary.checkpoint();
-        // Those of the join, of the checkpoint, and of the next one, made behind it.
+        // The buffers of the join, of the checkpoint, and those prepared for the next checkpoint.
         await().until(() -> actives.size() == 3);
         guest = RemoteDevice.open(RemoteOptions.of(node.guestExports().getFirst()));
         assertNull(node.status().error());
@@ -231,7 +231,7 @@ class FailureCasesTest {
                 -1, bytes.flip().mismatch(BarePrimary.filled(value, length)), "the first byte that is not " + value);
     }
 
-    /// Active buffers can be told to fail.
+    /// Wraps active buffers so that failures can be injected.
     private BlockDevice faulty(String kind, BlockDevice store) {
         if (!kind.equals("active")) {
             return store;

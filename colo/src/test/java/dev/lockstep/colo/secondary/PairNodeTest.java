@@ -45,7 +45,7 @@ import org.junit.jupiter.api.io.TempDir;
 class PairNodeTest {
     private static final int SIZE = 4 << 20;
 
-    /// A lost peer is taken on again after 5 s.
+    /// A node reconnects to a lost peer after 5 s.
     private static final Duration SOON = Duration.ofMinutes(1);
 
     @TempDir
@@ -64,7 +64,7 @@ class PairNodeTest {
 
     @AfterEach
     void closeAll() throws IOException {
-        // Who follows would wait for who leads.
+        // The secondary would wait for the primary.
         for (PairNode node : nodes.values().stream()
                 .sorted(Comparator.comparing(it -> it.status().role()))
                 .toList()) {
@@ -107,9 +107,9 @@ class PairNodeTest {
         Objects.requireNonNull(nodes.remove(host)).close();
     }
 
-    private static void awaitPair(PairNode leader, PairNode follower) {
-        await().atMost(SOON).until(() -> runsAs(leader, Role.PRIMARY));
-        await().atMost(SOON).until(() -> runsAs(follower, Role.SECONDARY));
+    private static void awaitPair(PairNode primary, PairNode secondary) {
+        await().atMost(SOON).until(() -> runsAs(primary, Role.PRIMARY));
+        await().atMost(SOON).until(() -> runsAs(secondary, Role.SECONDARY));
     }
 
     private static boolean runsAs(PairNode node, Role role) {
@@ -151,7 +151,7 @@ class PairNodeTest {
         write(b, 100_000, 2);
         assertEqualDisks();
 
-        // The one that follows first, which then waits for the other: as hosts that are upgraded.
+        // The secondary stops first and waits for the primary when it restarts, as in a rolling upgrade.
         stop("a");
         write(b, 200_000, 3);
         PairNode later = start("a", "b");
@@ -160,10 +160,10 @@ class PairNodeTest {
 
         stop("b");
         stop("a");
-        PairNode follower = start("a", "b");
-        PairNode leader = start("b", "a");
-        awaitPair(leader, follower);
-        write(leader, 300_000, 4);
+        PairNode secondary = start("a", "b");
+        PairNode primary = start("b", "a");
+        awaitPair(primary, secondary);
+        write(primary, 300_000, 4);
         assertEqualDisks();
         assertEquals(List.of(), kept("a"));
         assertEquals(List.of(), kept("b"));
@@ -202,7 +202,7 @@ class PairNodeTest {
         write(wrong, 0, 2);
         assertEquals(State.STALE, start("a", "b").status().state());
 
-        // The one that serves is away for a while, and the other one started again: it still waits.
+        // The secondary is restarted while the primary is down, and must keep waiting.
         stop("a");
         stop("b");
         PairNode waiting = start("a", "b");

@@ -263,7 +263,7 @@ class SecondaryNodeTest {
         primary.write(1, 0, 4096);
         try (BarePrimary other = newPrimary()) {
             assertThrows(IOException.class, () -> other.join(SyncMode.NONE, true));
-            primary.stopBeating();
+            primary.stopHeartbeats();
             awaitState(State.DEGRADED);
             primary.write(2, 0, 4096);
             other.join(SyncMode.NONE, true);
@@ -279,7 +279,7 @@ class SecondaryNodeTest {
         primary.join(SyncMode.NONE, false);
         primary.die();
         awaitState(State.DEGRADED);
-        primary.tellStale();
+        primary.notifyStale();
         assertEquals(State.STALE, node.status().state());
         assertThrows(IOException.class, () -> node.failover(FailoverTo.CHECKPOINT, false));
         restart(false);
@@ -395,7 +395,7 @@ class SecondaryNodeTest {
             assertEquals(-1, Files.mismatch(folder.resolve("S.raw"), otherDisk));
             assertTrue(node.status().inSync());
             node.close();
-            // The primary may end when its session is fenced; the secondary goes through with it.
+            // The primary may exit when its session is fenced; the secondary still completes the operation.
             await().until(() -> other.status().state() == State.WAITING);
         }
     }
@@ -473,7 +473,7 @@ class SecondaryNodeTest {
         return RemoteDevice.open(RemoteOptions.of(node.guestExports().getFirst()));
     }
 
-    /// The disk file alone.
+    /// Returns an in-memory copy of the disk file, without the buffers.
     private Gate disk() throws IOException {
         ByteBuffer bytes = ByteBuffer.wrap(Files.readAllBytes(folder.resolve("S.raw")));
         var memory = new MemoryDevice(SIZE);

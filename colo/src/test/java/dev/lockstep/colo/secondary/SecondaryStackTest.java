@@ -105,7 +105,7 @@ class SecondaryStackTest {
                 run.stack.guest().flush();
                 disk.crash(new Random(seed + history));
                 run.verifyDisk(memory, run.guestSees);
-                // It may have ended before the cut or fail by it.
+                // The operation may have completed before the cut, or may fail because of it.
                 assertThrowsOrNot(commit);
             }
         }
@@ -261,7 +261,7 @@ class SecondaryStackTest {
         assertTrue(guest.readNow(0, page.clear()));
     }
 
-    /// Fails over while the guest goes on, and checks that the disk alone holds what it sees.
+    /// Fails over while the guest keeps running, and checks that the disk itself holds the guest's view.
     private static void failOver(StackHistory run, BlockDevice disk, boolean underLoad) throws Exception {
         run.stack.fence(run.stack.closeTarget("failover"));
         try (ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {

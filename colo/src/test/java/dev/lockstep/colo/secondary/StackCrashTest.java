@@ -35,10 +35,10 @@ import org.junit.jupiter.api.Test;
 class StackCrashTest implements SecondaryStack.Listener {
     private static final int SECTOR = RecordingDevice.SECTOR_BYTES;
 
-    /// Three clusters and a bit.
+    /// Slightly more than three clusters.
     private static final int SIZE = 3 * Layers.CLUSTER_BYTES + 3 * SECTOR;
 
-    /// Between two syncs, at most.
+    /// The maximum number of crash states between two syncs.
     private static final int STATES_MAX = 6;
 
     private final Map<Long, GuestHistory> histories = new HashMap<>();
@@ -98,7 +98,7 @@ class StackCrashTest implements SecondaryStack.Listener {
         return new SecondaryStack(new Gate(host.disk()), buffers, Long.MAX_VALUE, this);
     }
 
-    /// As the machine does it: what is stored names buffers that are there.
+    /// Takes a checkpoint in the state machine's order, so that the stored record always names existing buffers.
     private void checkpoint(CrashingHost host, SecondaryStack stack, long epoch) throws BlockException {
         stack.shutGuest();
         stack.drain(Optional.of(CrashingHost.checkpoint(epoch)));
@@ -108,12 +108,12 @@ class StackCrashTest implements SecondaryStack.Listener {
         stack.openGuest();
     }
 
-    /// To the checkpoint, while the guest goes on.
+    /// Fails over to the checkpoint while the guest keeps running.
     private void failOver(CrashingHost host, SecondaryStack stack, Random random) throws Exception {
         stack.fence(stack.closeTarget("failover"));
         host.store(Standing.FAILING_OVER, 3);
         stack.serve(stack.promote(true));
-        // What is written now converges with buffers that are all there.
+        // Writes from now on converge while all buffers are still present.
         guestSteps(host, stack, 3, random, 4);
         try (ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
             Future<?> commit = threads.submit(() -> {
@@ -127,7 +127,7 @@ class StackCrashTest implements SecondaryStack.Listener {
         host.store(Standing.PROMOTED, 3);
         guestSteps(host, stack, 3, random, 2);
         stack.settle();
-        // Their space is given back behind the guest's back.
+        // The buffers' space is released in the background.
         await().until(host::hasNothingBuffered);
         guestSteps(host, stack, 3, random, 4);
     }
@@ -169,7 +169,7 @@ class StackCrashTest implements SecondaryStack.Listener {
         return Objects.requireNonNull(histories.get(epoch));
     }
 
-    /// Starts the host again.
+    /// Restarts the host from a crash state and verifies its data.
     private void judge(CrashStates.State crash) throws Exception {
         CrashingHost host = CrashingHost.after(crash);
         states++;

@@ -32,7 +32,7 @@ final class StackHistory implements SecondaryStack.Listener {
     private static final int BLOCK = 4096;
     private static final int WRITERS = 3;
 
-    /// The blocks from here on belong in long rows to one writer of each kind.
+    /// From this offset on, long runs of blocks belong to one writer of each kind.
     private static final int WIDE_FROM = 24 * Layers.CLUSTER_BYTES;
 
     final SecondaryStack stack;
@@ -74,7 +74,7 @@ final class StackHistory implements SecondaryStack.Listener {
         return target;
     }
 
-    /// What the machine does for a session that needs no sync.
+    /// Performs the state machine's steps for a session that needs no resync.
     Gate join() throws BlockException {
         stack.fence(stack.closeTarget("a new session"));
         stack.shutGuest();
@@ -86,13 +86,13 @@ final class StackHistory implements SecondaryStack.Listener {
         return edge;
     }
 
-    /// As for a record of the next epoch.
+    /// Drains as the state machine does before it stores the next epoch.
     private void drain() throws BlockException {
         epoch++;
         stack.drain(Optional.of(record().identity()));
     }
 
-    /// What the machine stores for the checkpoint that there is.
+    /// Returns the record that the state machine would store for the current checkpoint.
     DurableRecord record() {
         Identity identity = Identity.first(new Nonce(7, 7)).at(epoch);
         return new DurableRecord(Standing.FOLLOWING, identity, true, false);
@@ -106,7 +106,7 @@ final class StackHistory implements SecondaryStack.Listener {
         System.arraycopy(primarySees, 0, guestSees, 0, SIZE);
     }
 
-    /// Guest and primary write at once, and read what they wrote.
+    /// Lets the guest and the primary write concurrently and read their writes back.
     void run(int operations, int round) throws Exception {
         try (ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
             List<Future<?>> writers = new ArrayList<>();
@@ -226,7 +226,7 @@ final class StackHistory implements SecondaryStack.Listener {
             System.arraycopy(bytes, 0, model, offset, length);
         }
 
-        /// A failed write may have been done in part; doing it again makes that certain.
+        /// Retries a failed write, because it may have been partly applied.
         private void attempt(Request request) throws BlockException {
             while (true) {
                 try {

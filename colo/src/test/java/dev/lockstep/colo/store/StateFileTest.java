@@ -188,7 +188,7 @@ class StateFileTest {
             file.store(following(1));
             fill(small.resolve("filler"));
             for (long epoch = 2; epoch < 10; epoch++) {
-                // Whoever filled it takes what a store gives back, too.
+                // The program that filled the file system also takes any space that a store releases.
                 file.store(following(epoch));
                 fill(small.resolve("more" + epoch));
             }
@@ -251,7 +251,7 @@ class StateFileTest {
         assertEquals(Optional.of(clean.opened()), load(renamed));
     }
 
-    /// How much of a slot says something; empty lines follow.
+    /// Returns the length of a slot's text, without the padding of empty lines.
     private static int textLength(byte[] slot) {
         return new String(slot, StandardCharsets.US_ASCII).stripTrailing().length();
     }
@@ -311,7 +311,7 @@ class StateFileTest {
     static final class Opener {
         private Opener() {}
 
-        /// Opens the state named by the argument, and says how it went.
+        /// Opens the state file named by the argument, and prints the result.
         public static void main(String[] arguments) {
             try (StateFile file = StateFile.open(Path.of(arguments[0]), DISK)) {
                 System.out.println("opened " + file.record());
