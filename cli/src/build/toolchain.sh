@@ -1,13 +1,13 @@
 # shellcheck shell=bash
 # shellcheck disable=SC2154
-# The JDK and Maven: found, or else installed. ./lockstep and ./verify source this file, with `program` their name and `here` the checkout.
+# Finds or installs the JDK and Maven. A script that sources this file sets `program` to its own name and `here` to the checkout.
 needed=25
 export HOME=${HOME:-~}
 
 say() { echo "$program: $*" >&2; }
 die() { say "$@"; exit 1; }
 
-# Whether a folder is a JDK that will do and has a program, by its `release` file (JAVA_VERSION="25.0.3"); starting a JVM to ask would cost more.
+# Succeeds if directory $1 is a recent enough JDK with the program $2. Reads its `release` file (JAVA_VERSION="25.0.3"), which is faster than starting a JVM.
 suits() {
   local line=
   [ -x "$1/bin/$2" ] && [ -r "$1/release" ] || return 1
@@ -20,10 +20,10 @@ suits() {
   return 1
 }
 
-# Sets `jdk` to the JDK of JAVA_HOME, of the PATH, or of a usual place: the first with the program `java`, or `javac`, which a mere JRE lacks.
+# Sets `jdk` to the first suitable JDK in JAVA_HOME, on the PATH or in a standard location. $1 is the required program: `java`, or `javac` to exclude a JRE.
 find_jdk() {
   local usual java='' first=
-  # A package brings its own.
+  # A package bundles its own runtime, which takes precedence.
   ! suits "$here/runtime" "$1" || { jdk=$here/runtime; return; }
   ! suits "${JAVA_HOME:-}" "$1" || { jdk=$JAVA_HOME; return; }
   usual=(/usr/lib/jvm/* /opt/jdk* /opt/java/* "$HOME"/.sdkman/candidates/java/* "$HOME"/.jdks/*)
@@ -44,32 +44,32 @@ no_jdk() {
   die "no JDK $needed or newer was found${1:-}: install one (Debian 13: apt-get install openjdk-$needed-jdk-headless) or set JAVA_HOME to it"
 }
 
-# As find_jdk, and installs one where there is none: the distribution's, which it keeps up to date, or else the vendor's, which needs no root.
+# Sets `jdk`, installing a JDK if none is found. Prefers the distribution's package, which receives updates, to Temurin, which does not need root.
 need_jdk() {
   find_jdk javac && return
   install "openjdk-$needed-jdk-headless" || download_jdk || no_jdk ", and none could be installed"
   find_jdk javac || no_jdk
 }
 
-# Installs Debian packages, if this user may.
+# Installs Debian packages. Fails unless the user is root or can use sudo.
 install() {
   local root=() lists=
   hash apt-get 2>/dev/null || return 1
   if [ "$EUID" != 0 ]; then
-    # Who has to type a password needs a terminal for that.
+    # sudo needs a terminal if it prompts for a password.
     hash sudo 2>/dev/null && { sudo -n true 2>/dev/null || [ -t 2 ]; } || return 1
     root=(sudo)
   fi
   say "installing $*"
   root+=(env LC_ALL=C DEBIAN_FRONTEND=noninteractive apt-get -qq -o DPkg::Lock::Timeout=600)
-  # That timeout is for the lock on packages. The one on their lists, which a machine holds soon after its start, is waited for here.
+  # DPkg::Lock::Timeout covers only the dpkg lock. Retry while the package lists are locked, which is common shortly after boot.
   until lists=$("${root[@]}" update 2>&1) || [[ $lists != *"Could not get lock"* ]]; do sleep 2; done
   [ -z "$lists" ] || echo "$lists"
-  # One list that cannot be fetched need not be the one.
+  # Continue after a failed update: the packages may be in a list that was fetched.
   "${root[@]}" install -y --no-install-recommends "$@" >/dev/null
 }
 
-# Eclipse Temurin, into a usual place: whole and as it was published, or not at all.
+# Downloads Eclipse Temurin, verifies its checksum, and installs it atomically in ~/.jdks.
 download_jdk() (
   release=25.0.3+9
   case $(uname -m) in
@@ -91,14 +91,14 @@ download_jdk() (
   trap 'rm -rf "$new"' EXIT
   "${download[@]}" "$new/archive" "$url" && echo "$sum  $new/archive" | sha256sum --check --quiet &&
     mkdir "$new/jdk" && tar -xzf "$new/archive" -C "$new/jdk" --strip-components=1 && "$new/jdk/bin/java" --version || return
-  # Somebody else may have been quicker.
+  # A concurrent run may have installed it already.
   mv -T "$new/jdk" "$folder" 2>/dev/null || [ -d "$folder" ]
 )
 
-# Sets `maven` to a Maven that runs on `jdk`. An installed one comes first: its owner has told it of mirrors and proxies, and it needs no network to be
-# there. The wrapper fetches one where there is none of the releases that are known to build this.
+# Sets `maven` to a Maven that runs on `jdk`. Prefers an installed Maven 3.8 or 3.9, which has the user's mirror and proxy settings and needs no
+# download. Otherwise the Maven wrapper downloads one.
 need_maven() {
-  # Maven ends with an escape sequence, to a terminal or not, unless its library for colours is told otherwise.
+  # Without jansi.noreset, Maven prints an escape sequence on exit, even if its output is not a terminal.
   export JAVA_HOME=$jdk MAVEN_OPTS="--enable-native-access=ALL-UNNAMED --sun-misc-unsafe-memory-access=allow -Djansi.noreset=true ${MAVEN_OPTS:-}"
   maven=mvn
   [[ ! $(mvn --version 2>/dev/null) =~ Maven\ 3\.[89]\. ]] || return 0
@@ -112,9 +112,9 @@ need_maven() {
   ! fetched || return 0
   say "downloading $release into $dists"
   { (
-    # The wrapper unpacks in TMPDIR and moves the result, which is done at once or not at all within one file system.
+    # The wrapper unpacks in TMPDIR and moves the result, which is atomic only within one file system.
     mkdir -p "$dists" && export TMPDIR=$dists MVNW_REPOURL=${MVNW_REPOURL:-$(mirror)}
-    # Where there is no unzip, it would take another archive, whose checksum it does not have.
+    # Without unzip, the wrapper would download a different archive, for which it has no checksum.
     # shellcheck disable=SC2317
     unzip() { (set +f && cd "$4" && "$JAVA_HOME/bin/jar" -xf "$2" && chmod +x ./*/bin/mvn); }
     export -f unzip
@@ -122,7 +122,7 @@ need_maven() {
   ) && fetched; } || die "Maven builds Lockstep and could not be downloaded, see above: install it (Debian: apt-get install maven)"
 }
 
-# The mirror of Maven Central that the user's settings name, which the wrapper does not read.
+# Prints the Maven Central mirror from the user's settings.xml, because the wrapper does not read that file.
 mirror() {
   local text='' mirror of
   [ ! -r "$HOME/.m2/settings.xml" ] || text=$(tr -d '[:space:]' <"$HOME/.m2/settings.xml")

@@ -32,7 +32,7 @@ final class StandardChannel implements ByteChannel {
     public void close() throws IOException {
         try (in;
                 out) {
-            // Both are closed, whatever fails.
+            // Closes both channels, even if closing one fails.
         }
     }
 }

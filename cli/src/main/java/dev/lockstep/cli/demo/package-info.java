@@ -1,4 +1,4 @@
-/// `lockstep demo`: a pair, a crash and a failover, in processes of this program.
+/// `lockstep demo`: runs a pair in child processes through a crash and a failover.
 @NullMarked
 package dev.lockstep.cli.demo;
 

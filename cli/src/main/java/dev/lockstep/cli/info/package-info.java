@@ -1,4 +1,4 @@
-/// `lockstep info`: what a server exports, with nbdinfo's options and output.
+/// `lockstep info`: describes a server's exports, with nbdinfo's options and output.
 @NullMarked
 package dev.lockstep.cli.info;
 

@@ -11,35 +11,35 @@ import java.util.Locale;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
-/// How a disk is opened.
+/// The options with which `lockstep io` opens a disk.
 ///
-/// @param format its format, or null to find out
-/// @param unmap discards release space
-/// @param aio how files are read and written past the page cache
-/// @param objects what its options may name
+/// @param format the image format, or null to probe it
+/// @param unmap whether discards release space
+/// @param aio the backend for direct I/O
+/// @param objects the objects, such as secrets, that driver options can refer to
 record DiskOptions(
         @Nullable String format, Set<Flag> flags, CacheMode cache, boolean unmap, Aio aio, UserObjects objects) {
     private static final Set<String> AIO_MODES = Set.of("threads", "native", "io_uring");
 
-    /// What is so or not.
+    /// Boolean options.
     enum Flag {
-        /// Its name is a list of options.
+        /// The file name is a list of driver options (`--image-opts`).
         IMAGE_OPTIONS,
-        /// Nothing is written to it.
+        /// The disk is opened read-only.
         READ_ONLY,
-        /// What is written goes to a temporary file.
+        /// Writes go to a temporary overlay.
         SNAPSHOT,
-        /// Others may write to it meanwhile.
+        /// Other processes may write to the disk while it is open.
         FORCE_SHARE,
-        /// What is read from images below it is written to it.
+        /// Data read from backing images is copied into the top image.
         COPY_ON_READ
     }
 
-    /// Like qemu-io, it makes every write durable: what a script wrote is there whatever ends it.
+    /// The defaults. As in qemu-io, the cache mode is writethrough, so completed writes survive a crash.
     static final DiskOptions NONE =
             new DiskOptions(null, Set.of(), CacheMode.WRITETHROUGH, true, Aio.AUTO, UserObjects.NONE);
 
-    /// For the verb `open`, which finds out formats, or is told by its own options.
+    /// Returns the defaults for the `open` command, which inherits only the objects from the command line.
     DiskOptions asForOpen() {
         return NONE.with(objects);
     }
@@ -71,7 +71,7 @@ record DiskOptions(
         return new DiskOptions(name, flags, cache, unmap, aio, objects);
     }
 
-    /// The same with a cache mode of QEMU's.
+    /// Returns a copy with the given QEMU cache mode.
     DiskOptions withCache(String mode) throws BlockException {
         for (CacheMode each : CacheMode.values()) {
             if (each.name().toLowerCase(Locale.ROOT).equals(mode)) {
@@ -81,7 +81,7 @@ record DiskOptions(
         throw new BlockException(Kind.INVALID, "Invalid cache option: " + mode);
     }
 
-    /// The same with a meaning of discards.
+    /// Returns a copy with the given discard mode.
     DiskOptions withDiscard(String mode) throws BlockException {
         boolean releases = switch (mode) {
             case "unmap", "on" -> true;
@@ -91,7 +91,7 @@ record DiskOptions(
         return new DiskOptions(format, flags, cache, releases, aio, objects);
     }
 
-    /// The same with a way to make requests, as QEMU calls it.
+    /// Returns a copy with the given QEMU AIO mode.
     DiskOptions withAio(String mode) throws BlockException {
         if (!AIO_MODES.contains(mode)) {
             throw new BlockException(Kind.INVALID, "Invalid aio option: " + mode);

@@ -9,9 +9,9 @@ import dev.lockstep.io.Words;
 import java.io.IOException;
 import java.util.List;
 
-/// What only a program of its own has: `open`, `close`, `reopen` and `quit`.
+/// The commands that only the standalone `lockstep io` has: `open`, `close`, `reopen` and `quit`.
 ///
-/// @param defaults what the command line says of disks
+/// @param defaults the disk options from the command line
 record FileVerbs(DiskOptions defaults) {
     private static final String OPEN_DETAILS = """
          -r: for reading only

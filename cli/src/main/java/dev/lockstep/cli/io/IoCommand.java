@@ -36,7 +36,7 @@ import picocli.CommandLine.Parameters;
             "  echo 'read -v 0 512' | lockstep io nbd://server/disk"
         })
 public final class IoCommand implements Callable<Integer> {
-    /// What qemu-io prints, and what scripts that compare its output take out.
+    /// Matches qemu-io's prompt, because scripts filter that string out before comparing output.
     private static final String PROMPT = "qemu-io> ";
 
     private static final int OUTPUT_BUFFER_BYTES = 64 << 10;

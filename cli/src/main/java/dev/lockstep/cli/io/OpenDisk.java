@@ -20,9 +20,9 @@ import java.io.IOException;
 import java.nio.file.Path;
 import org.jspecify.annotations.Nullable;
 
-/// A disk that the command line or `open` names.
+/// A disk opened from the command line or by the `open` command.
 final class OpenDisk implements Disk {
-    /// Where a snapshot's files go unless TMPDIR says otherwise: on a disk, since they may grow.
+    /// The directory for snapshot files if TMPDIR is unset. They can grow large, so it should be disk-backed.
     private static final String SNAPSHOT_FOLDER = "/var/tmp";
 
     private final String name;
@@ -39,9 +39,9 @@ final class OpenDisk implements Disk {
         this.gate = gate;
     }
 
-    /// Opens one.
+    /// Opens a disk.
     ///
-    /// @param name empty if the driver's options say it all
+    /// @param name the file name, or empty if the driver options identify the disk
     /// @param driverOptions `key=value,...`, or empty
     static OpenDisk open(String name, String driverOptions, DiskOptions options) throws IOException {
         if (options.has(Flag.FORCE_SHARE) && !options.readOnly()) {
@@ -85,7 +85,7 @@ final class OpenDisk implements Disk {
         return new ImageSpec(driverOptions + file, null, true, options.objects());
     }
 
-    /// The same disk, opened in another way. This one is closed.
+    /// Closes this disk and opens it again with different options.
     OpenDisk reopen(DiskOptions other, String moreOptions) throws IOException {
         String all = driverOptions.isEmpty() || moreOptions.isEmpty()
                 ? driverOptions + moreOptions
