@@ -33,6 +33,7 @@ import java.util.Deque;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.atomic.AtomicReference;
+import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -67,7 +68,7 @@ class LinkProtocolTest {
                     }
 
                     @Override
-                    public boolean heard(Nonce session, Caller caller) {
+                    public boolean heard(Nonce session, @Nullable Caller caller) {
                         heard.set(session);
                         return false;
                     }

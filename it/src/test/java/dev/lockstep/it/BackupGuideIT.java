@@ -22,8 +22,8 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Tests the pull-mode backup in `docs/backup.md` while a guest writes and across a daemon restart. [ManualIT] runs the
-/// whole page.
+/// Tests the pull-mode backup in `docs/backup.md` while a guest writes and across a daemon restart. [ManualIT] runs
+/// the whole page.
 @NeedsPeers
 class BackupGuideIT {
     private static final Path PAGE = Lockstep.ROOT.resolve("docs/backup.md");

@@ -71,7 +71,8 @@ class CalledByNameIT {
         return Peer.run(builder, Duration.ofMinutes(2));
     }
 
-    /// Uses the invocations of OpenStack, vagrant-mutate, OpenNebula and virtnbdbackup, and the output that they parse.
+    /// Uses the invocations of OpenStack, vagrant-mutate, OpenNebula and virtnbdbackup, and the output that they
+    /// parse.
     @Test
     void scripts_get_the_same_results_as_with_qemu() throws IOException {
         for (String script : List.of(

@@ -16,8 +16,8 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Injects the seven failure cases of QEMU's block-replication.txt into a running pair. Cases 1 and 5 are reported to
-/// the guest, and cases 2, 3, 4 and 6 to the management layer. Case 7 fails the promoted node's writes.
+/// Injects the seven failure cases of QEMU's block-replication.txt into a running pair. Cases 1 and 5 are reported
+/// to the guest, and cases 2, 3, 4 and 6 to the management layer. Case 7 fails the promoted node's writes.
 @NeedsPeers
 class FailureCasesIT {
     private static final long SIZE = 16 << 20;

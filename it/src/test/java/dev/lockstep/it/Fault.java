@@ -26,7 +26,8 @@ final class Fault implements AutoCloseable {
         this.log = log;
     }
 
-    /// Makes the calls fail or wait. `what` uses strace's syntax: `error=EIO`, `delay_enter=2000000` (microseconds).
+    /// Makes the calls fail or wait. `what` uses strace's syntax: `error=EIO`, `delay_enter=2000000`
+    /// (microseconds).
     static Fault inject(long pid, Path file, String calls, String what) {
         return inject(pid, List.of(file), calls, what);
     }

@@ -21,8 +21,8 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Tests how the launcher obtains a JDK, Maven and a build on first use. The source tree is empty, the JVM is a stub,
-/// and test scripts replace every installer.
+/// Tests how the launcher obtains a JDK, Maven and a build on first use. The source tree is empty, the JVM is a
+/// stub, and test scripts replace every installer.
 @NeedsPeers
 class FirstUseIT {
     private static final String TOOLCHAIN = "cli/src/build/toolchain.sh";

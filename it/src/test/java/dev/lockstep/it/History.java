@@ -103,8 +103,8 @@ final class History {
         return count.get();
     }
 
-    /// Verifies that a disk holds the primary guest's writes up to the cut, overlaid with the secondary guest's later
-    /// writes. Returns a message for each incorrect sector.
+    /// Verifies that a disk holds the primary guest's writes up to the cut, overlaid with the secondary guest's
+    /// later writes. Returns a message for each incorrect sector.
     static List<String> judge(ByteBuffer disk, History primary, History secondary, Cut cut) {
         int sectors = disk.capacity() / SECTOR;
         List<List<Write>> before = primary.bySector(sectors);

@@ -21,8 +21,8 @@ import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Follows `docs/install.md` from a fresh clone of the last commit. It installs the package on a [Host] and uses the
-/// library in a separate project.
+/// Follows `docs/install.md` from a fresh clone of the last commit. It installs the package on a [Host] and uses
+/// the library in a separate project.
 @SoakOnly
 @NeedsRoot
 class InstallIT {

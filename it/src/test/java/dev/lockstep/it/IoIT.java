@@ -20,8 +20,8 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Compares `lockstep io` with qemu-io. The same scripts on identical disks must produce the same output (apart from
-/// times and rates), exit status and disk contents.
+/// Compares `lockstep io` with qemu-io. The same scripts on identical disks must produce the same output (apart
+/// from times and rates), exit status and disk contents.
 @NeedsPeers
 class IoIT {
     private static final int SIZE = 1 << 20;

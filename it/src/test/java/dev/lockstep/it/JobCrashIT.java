@@ -17,8 +17,8 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Kills a daemon at arbitrary points while a job modifies a backing chain. The chain must still open and contain the
-/// guest's flushed writes.
+/// Kills a daemon at arbitrary points while a job modifies a backing chain. The chain must still open and contain
+/// the guest's flushed writes.
 @NeedsPeers
 class JobCrashIT {
     private static final int KILLS = 3;

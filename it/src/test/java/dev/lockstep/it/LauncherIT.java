@@ -87,7 +87,8 @@ class LauncherIT {
         assertTrue(result.errors().contains("[gc,init]"), result::errors);
     }
 
-    /// The JVM's class loading log shows when parsing is about to start. Interpreter-only mode prolongs the parsing.
+    /// The JVM's class loading log shows when parsing is about to start. Interpreter-only mode prolongs the
+    /// parsing.
     @Test
     void a_server_stopped_while_parsing_its_command_line_exits_0() throws Exception {
         Path output = folder.resolve("output");
@@ -124,8 +125,8 @@ class LauncherIT {
         run(folder, Map.of(), "bash", "-c", script).expectSuccess();
     }
 
-    /// Detects parsing by the proxy classes of the option annotations. They are not in the class cache, whose classes
-    /// may be loaded before the program starts.
+    /// Detects parsing by the proxy classes of the option annotations. They are not in the class cache, whose
+    /// classes may be loaded before the program starts.
     private static boolean reads(Path classes) throws IOException {
         return Files.readString(classes).contains("jdk.proxy");
     }

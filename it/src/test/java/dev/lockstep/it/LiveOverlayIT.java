@@ -22,8 +22,8 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Adds an overlay to a raw disk while a guest writes, then copies the disk's data into the overlay. No acknowledged
-/// write may be lost, whenever the daemon is killed.
+/// Adds an overlay to a raw disk while a guest writes, then copies the disk's data into the overlay. No
+/// acknowledged write may be lost, whenever the daemon is killed.
 @NeedsPeers
 class LiveOverlayIT {
     private static final Duration SOON = Duration.ofMinutes(1);

@@ -29,8 +29,8 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Isolated;
 
-/// Measures throughput and memory use with many concurrent clients, some of which misbehave. The figures are printed
-/// for BENCHMARKS.md.
+/// Measures throughput and memory use with many concurrent clients, some of which misbehave. The figures are
+/// printed for BENCHMARKS.md.
 @Isolated
 @NeedsPeers
 class ManyConnectionsIT {
@@ -51,8 +51,8 @@ class ManyConnectionsIT {
     /// The memory quota: 64 MiB for each of four connections that leave their replies unread.
     private static final long HELD_KIB_MAX = 256 * KIB;
 
-    /// The misbehaving clients take CPU time from all others, so the limit is generous. On a loaded machine the slowest
-    /// client kept 25 % of its rate, but only 8 % when it had to wait for a turn of every flooding client.
+    /// The misbehaving clients take CPU time from all others, so the limit is generous. On a loaded machine the
+    /// slowest client kept 25 % of its rate, but only 8 % when it had to wait for a turn of every flooding client.
     private static final long SLOWER_MAX = 10;
 
     @TempDir

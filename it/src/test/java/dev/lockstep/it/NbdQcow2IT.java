@@ -30,7 +30,8 @@ class NbdQcow2IT {
     private String top = "";
     private String base = "";
 
-    /// Creates the chain `top`, `sub/mid`, `base`, with data in each layer. The middle one has a snapshot and bitmaps.
+    /// Creates the chain `top`, `sub/mid`, `base`, with data in each layer. The middle one has a snapshot and
+    /// bitmaps.
     @BeforeEach
     void makeChain() throws IOException {
         Files.createDirectory(folder.resolve("sub"));

@@ -40,8 +40,10 @@ class PairHostileIT {
     private static final int READ_BYTES = 16 << 20;
     private static final int READS = 500;
 
-    /// A connection may hold 64 MiB plus one request. The limit adds the whole heap, which holds the monitor's replies,
-    /// and the same amount for compiled code, classes and stacks. Without limits the reads alone would take 8000 MiB.
+    /// A connection may hold 64 MiB plus one request. The limit adds the whole heap, which holds the monitor's
+    /// replies, and the same amount for compiled code, classes and stacks. Without limits the reads alone would
+    /// take
+    /// 8000 MiB.
     private static final long GROWTH_MIB_MAX = 64 + (READ_BYTES >> 20) + HEAP_MIB + /* outside the heap */ 64;
 
     @TempDir

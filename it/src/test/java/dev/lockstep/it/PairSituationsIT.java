@@ -27,11 +27,11 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.TestInstance;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Runs a pair through a sequence of failure and maintenance scenarios. Two hosts with two disks each and an etcd run
-/// in separate network namespaces. Comments name the corresponding tests in DRBD's suite.
+/// Runs a pair through a sequence of failure and maintenance scenarios. Two hosts with two disks each and an etcd
+/// run in separate network namespaces. Comments name the corresponding tests in DRBD's suite.
 ///
-/// After each scenario the pair must return to sync without an operator, and both nodes must have every acknowledged
-/// write. `-Dlockstep.seed=N` repeats the guest's writes.
+/// After each scenario the pair must return to sync without an operator, and both nodes must have every
+/// acknowledged write. `-Dlockstep.seed=N` repeats the guest's writes.
 @TestInstance(TestInstance.Lifecycle.PER_CLASS)
 @SuppressWarnings("NullAway.Init")
 @NeedsRoot

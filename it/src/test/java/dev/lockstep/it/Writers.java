@@ -11,8 +11,8 @@ import java.util.Random;
 import java.util.Set;
 import java.util.concurrent.CopyOnWriteArrayList;
 
-/// A guest whose threads write tagged, overlapping ranges at full speed until it is stopped or its disk fails. Every
-/// write is recorded in a [History].
+/// A guest whose threads write tagged, overlapping ranges at full speed until it is stopped or its disk fails.
+/// Every write is recorded in a [History].
 final class Writers implements AutoCloseable {
     /// Mostly small writes, so that clusters of 64 KiB are touched in part, and some that span
     /// several.

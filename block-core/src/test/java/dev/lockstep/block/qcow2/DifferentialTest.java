@@ -28,7 +28,8 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Applies the same operations with Lockstep and with qemu-io to two identical qcow2 images, and compares the results.
+/// Applies the same operations with Lockstep and with qemu-io to two identical qcow2 images, and compares the
+/// results.
 @NeedsPeers
 class DifferentialTest {
 

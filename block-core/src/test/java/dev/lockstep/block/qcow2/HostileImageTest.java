@@ -295,7 +295,8 @@ class HostileImageTest {
         assertEquals(Kind.CORRUPT, failures.getFirst().kind(), () -> failures.toString());
     }
 
-    /// Returns an image with one data cluster and some patched fields, each given as offset, width in bytes and value.
+    /// Returns an image with one data cluster and some patched fields, each given as offset, width in bytes and
+    /// value.
     private byte[] patch(long... changes) throws IOException, InterruptedException {
         Path file = folder.resolve("patched.qcow2");
         Recipe.of("cluster_size=65536", 1 << 20).create(file);

@@ -15,7 +15,8 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Tests growth of the refcount table. With small clusters and wide refcounts, it overflows and moves several times.
+/// Tests growth of the refcount table. With small clusters and wide refcounts, it overflows and moves several
+/// times.
 @NeedsPeers
 class RefcountGrowthTest {
     private static final int PIECE = 64 << 10;

@@ -20,7 +20,8 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Tests images with arbitrary corrupted fields. Each must be rejected with a one-line error or work as far as it can.
+/// Tests images with arbitrary corrupted fields. Each must be rejected with a one-line error or work as far as it
+/// can.
 class HostileFormatsTest {
     private static final int SIZE = 3 << 20;
     private static final int IMAGES = 400;

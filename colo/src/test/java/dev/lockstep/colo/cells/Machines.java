@@ -40,8 +40,8 @@ import java.util.Optional;
 
 /// The two hosts of a pair in one directory, with their stored state and their running nodes.
 ///
-/// The primary's disk is filled with ones and the secondary's with twos, so that a copy can be detected. Buffers left
-/// by an earlier process hold a checkpoint filled with threes.
+/// The primary's disk is filled with ones and the secondary's with twos, so that a copy can be detected. Buffers
+/// left by an earlier process hold a checkpoint filled with threes.
 final class Machines {
     static final byte PRIMARY_BYTE = 1;
     static final byte SECONDARY_BYTE = 2;

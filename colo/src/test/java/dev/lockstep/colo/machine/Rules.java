@@ -8,8 +8,8 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 
-/// Tracks the actual state of a simulation and checks the safety rules against it. The rules use a state machine's own
-/// state only to find out whether it is serving.
+/// Tracks the actual state of a simulation and checks the safety rules against it. The rules use a state machine's
+/// own state only to find out whether it is serving.
 final class Rules {
     private final World world;
     private final Map<Nonce, Host> writerOf = new HashMap<>();
@@ -179,7 +179,8 @@ final class Rules {
         host.committed = false;
     }
 
-    /// Called when a primary sends a request. Records whether its operator ordered a checkpoint or allowed overwriting.
+    /// Called when a primary sends a request. Records whether its operator ordered a checkpoint or allowed
+    /// overwriting.
     void asked(Host host, Message.Request request) {
         if (request instanceof Message.Checkpoint) {
             host.holdDisk();
@@ -273,7 +274,8 @@ final class Rules {
         }
     }
 
-    /// Called when a primary reports that its pair is running. The secondary may have been promoted by force meanwhile.
+    /// Called when a primary reports that its pair is running. The secondary may have been promoted by force
+    /// meanwhile.
     private void runs(Host host, boolean synced) {
         Host peer = world.peer(host);
         Nonce generation = host.stored.orElseThrow().identity().generation();

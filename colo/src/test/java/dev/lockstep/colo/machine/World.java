@@ -13,9 +13,9 @@ import org.jspecify.annotations.Nullable;
 
 /// A single-threaded simulation of two hosts, a network and a clock, determined by one seed.
 ///
-/// The link delivers messages in order until it breaks. Messages in flight are then lost, or arrive late, in any order
-/// and possibly twice; replies on a broken connection never arrive. Writes use separate connections. A write that the
-/// target's host has received may be applied at any time until its session is fenced.
+/// The link delivers messages in order until it breaks. Messages in flight are then lost, or arrive late, in any
+/// order and possibly twice; replies on a broken connection never arrive. Writes use separate connections. A write
+/// that the target's host has received may be applied at any time until its session is fenced.
 final class World {
     private static final int INTERNAL = 0;
     private static final int LATE = -1;
@@ -279,8 +279,8 @@ final class World {
         runtime.step(to, event);
     }
 
-    /// Delivers the arbiter's reply to a claim, unless either is lost. Clock skew is unbounded, so a lease can expire
-    /// at any time.
+    /// Delivers the arbiter's reply to a claim, unless either is lost. Clock skew is unbounded, so a lease can
+    /// expire at any time.
     void arbitrate(Host host, long ticket, Claim claim) {
         if (late != null && chance(50)) {
             late.run();

@@ -115,7 +115,8 @@ class LoneWriteTest {
         assertHolds(far, value + 1);
     }
 
-    /// Writes until a write completes inline, and returns its value. Declined writes are handed off, as in a server.
+    /// Writes until a write completes inline, and returns its value. Declined writes are handed off, as in a
+    /// server.
     private int writeUntilDoneAtOnce() {
         int[] value = new int[1];
         await().atMost(Duration.ofMinutes(1)).until(() -> {

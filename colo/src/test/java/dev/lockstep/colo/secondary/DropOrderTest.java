@@ -24,8 +24,8 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Tests the order of map updates when a commit drops clusters during a flush. A power failure may leave the maps as
-/// they were just before the active map was written, with only that write applied.
+/// Tests the order of map updates when a commit drops clusters during a flush. A power failure may leave the maps
+/// as they were just before the active map was written, with only that write applied.
 class DropOrderTest {
     /// Enough clusters for a flush to occur while they are being dropped.
     private static final long CLUSTERS = 4 << 20;

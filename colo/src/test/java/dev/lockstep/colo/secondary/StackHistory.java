@@ -24,9 +24,9 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicBoolean;
 
-/// Runs concurrent writers on a secondary's device stack and tracks the data that its guest and its primary must see.
-/// Each writer owns blocks smaller than a cluster, so it can predict their contents while the rest of the cluster
-/// changes.
+/// Runs concurrent writers on a secondary's device stack and tracks the data that its guest and its primary must
+/// see. Each writer owns blocks smaller than a cluster, so it can predict their contents while the rest of the
+/// cluster changes.
 final class StackHistory implements SecondaryStack.Listener {
     static final int SIZE = 40 * Layers.CLUSTER_BYTES + 512;
     private static final int BLOCK = 4096;

@@ -50,8 +50,8 @@ class ThrottlePeerTest {
         "iops-total=50;iops-total-max=200;iops-total-max-length=2, write, 121, 512, 0.5",
         "iops-total=100;bps-total=1048576, write, 10, 65536, 0.46"
     })
-    void the_duration_matches_the_limits_and_qemu(
-            String limits, String kinds, int count, int length, double expected) throws Exception {
+    void the_duration_matches_the_limits_and_qemu(String limits, String kinds, int count, int length, double expected)
+            throws Exception {
         Script work = new Script(List.of(kinds.split(" ", -1)), count, length);
         Future<Double> peer = threads.submit(() -> work.secondsOfQemu(limits));
         double ours = work.seconds(new ThrottleDevice(new MemoryDevice(1 << 20), group(limits)));
