@@ -49,7 +49,7 @@ class SecondaryStackTest {
             for (int round = 0; round < 4; round++) {
                 run.run(60, round);
                 run.verifyGuest();
-                run.verifyDisk(disk, run.primarySees);
+                run.verifyDisk(run.stack.targetView(), run.primarySees);
                 if (random.nextBoolean()) {
                     run.checkpoint();
                     assertEquals(0, run.stack.bufferedBytes());
