@@ -149,12 +149,25 @@ public final class DiskMarks {
         if (!disk.proofs().isEmpty() && missing.isEmpty()) {
             return DiskIdentity.SAME;
         }
+        if (lacksBirthTime(disk, stored)) {
+            // If the path has changed too, the disk was copied together with its state file.
+            return missing.stream().noneMatch(proof -> proof.startsWith(disk.prefix() + "file "))
+                    ? DiskIdentity.SAME
+                    : stored.contains(disk.place()) ? DiskIdentity.CHANGED : DiskIdentity.UNKNOWN;
+        }
         boolean contradicted = missing.stream()
                 .map(proof ->
                         proof.substring(0, proof.indexOf(' ', disk.prefix().length()) + 1))
                 .filter(kind -> disk.hasBirthTime() || !kind.equals(disk.prefix() + "made "))
                 .anyMatch(kind -> stored.stream().anyMatch(line -> line.startsWith(kind)));
         return contradicted || !stored.contains(disk.place()) ? DiskIdentity.CHANGED : DiskIdentity.UNKNOWN;
+    }
+
+    /// Whether a file is described by its inode number alone, as release 0.1.0 did.
+    private static boolean lacksBirthTime(Marks disk, List<String> stored) {
+        return disk.modified() != null
+                && stored.stream().anyMatch(line -> line.startsWith(disk.prefix() + "file "))
+                && stored.stream().noneMatch(line -> line.startsWith(disk.prefix() + "made "));
     }
 
     private static boolean wasModified(Marks disk, String start, List<String> stored, long size) {
