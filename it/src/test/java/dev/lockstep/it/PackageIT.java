@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.SoakOnly;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -17,6 +18,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// Runs the unpacked Debian package with nothing but the base system on the path.
+@SoakOnly
 @NeedsPeers
 @Order(1)
 class PackageIT {
