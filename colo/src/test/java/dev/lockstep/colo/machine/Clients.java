@@ -99,17 +99,17 @@ final class Clients {
         }
     }
 
-    void move(Moves play) {
+    void move(Workload workload) {
         ownerForgotten |= grantedTerm > 0 && Stream.of(world.a, world.b).noneMatch(this::remembersOwner);
         if (ownerForgotten) {
             return;
         }
         time++;
         Client client = clients.get(world.random.nextInt(HOSTS));
-        int dice = world.random.nextInt(10);
-        if (dice < 4 && !packets.isEmpty()) {
-            deliver(play, world.random.nextInt(packets.size()));
-        } else if (dice < 6 && !grants.isEmpty()) {
+        int roll = world.random.nextInt(10);
+        if (roll < 4 && !packets.isEmpty()) {
+            deliver(workload, world.random.nextInt(packets.size()));
+        } else if (roll < 6 && !grants.isEmpty()) {
             grants.removeFirst().run();
         } else if (client.request == null) {
             // The first host writes most, so that ownership does not move with every write.
@@ -180,7 +180,7 @@ final class Clients {
         });
     }
 
-    private void deliver(Moves play, int index) {
+    private void deliver(Workload workload, int index) {
         Packet packet = packets.get(index);
         Host node = packet.node();
         Request request = packet.request();
@@ -194,15 +194,15 @@ final class Clients {
             return;
         }
         if (channel == null) {
-            if (request.equals(packet.client().request) && world.twist.mayRead(node.up(), world.nanos())) {
+            if (request.equals(packet.client().request) && world.mutation.mayRead(node.up(), world.nanos())) {
                 request.value = valueOfStamp.getOrDefault(node.view(request.block), 0);
                 respond(packet);
             }
-        } else if (!world.twist.fencesWriters()
+        } else if (!world.mutation.fencesWriters()
                 || (channel.equals(channels.get(node)) && channel.pathNumber() == node.pathNumber)) {
             int stamp = world.value();
             valueOfStamp.put(stamp, request.value);
-            executing.put(play.send(node, request.block, stamp, false), packet);
+            executing.put(workload.send(node, request.block, stamp, false), packet);
         }
     }
 
@@ -216,7 +216,7 @@ final class Clients {
             return;
         }
         long term = packet.client().term;
-        Rules.require(
+        Invariants.require(
                 ownerForgotten || term >= ownerTerm || packet.request().begin <= ownerSince,
                 "a former owner's writes fail");
         if (term > ownerTerm) {
@@ -229,7 +229,7 @@ final class Clients {
     private void respond(Packet packet) {
         packet.request().end = ++time;
         packet.client().request = null;
-        world.say(() -> "a client's %s of %d in block %d completes"
+        world.trace(() -> "a client's %s of %d in block %d completes"
                 .formatted(packet.request().write ? "write" : "read", packet.request().value, packet.request().block));
     }
 
@@ -258,7 +258,7 @@ final class Clients {
             for (Request request : history) {
                 if (request.block == block && !request.write && request.end != NEVER) {
                     Zone zone = zones.get(request.value);
-                    Rules.require(zone != null, "a read returns a value that was written");
+                    Invariants.require(zone != null, "a read returns a value that was written");
                     zones.merge(
                             request.value,
                             new Zone(request.end, request.begin),
@@ -267,7 +267,7 @@ final class Clients {
                                     Math.max(one.latestBegin(), other.latestBegin())));
                 }
             }
-            zones.forEach((value, zone) -> zones.forEach((otherValue, other) -> Rules.require(
+            zones.forEach((value, zone) -> zones.forEach((otherValue, other) -> Invariants.require(
                     value.equals(otherValue) || !zone.isForward() || !zone.conflictsWith(other),
                     "every block is a linearizable register")));
         }

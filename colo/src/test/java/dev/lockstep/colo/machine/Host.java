@@ -54,7 +54,7 @@ final class Host {
 
     Optional<Identity> nextBuffersOf = Optional.empty();
     Optional<DurableRecord> stored = Optional.empty();
-    Optional<DurableRecord> storedForGood = Optional.empty();
+    Optional<DurableRecord> durablyStored = Optional.empty();
     boolean asPrimary;
 
     /// The generation in which the peer was last in sync. The write-intent bitmap is relative to it.
@@ -68,15 +68,15 @@ final class Host {
 
     boolean volatileBuffers;
     boolean guestOpen;
-    int[] heldDisk = new int[BLOCKS];
-    int[] heldSynced = new int[BLOCKS];
+    int[] checkpointDisk = new int[BLOCKS];
+    int[] checkpointSynced = new int[BLOCKS];
     boolean saving;
 
     /// Whether the disk has failed and not passed a test since.
     boolean diskFailed;
 
     /// Whether the state file no longer describes the disk.
-    boolean disowned;
+    boolean diskReplaced;
 
     /// Whether a secondary guest is connected, whose memory is at the checkpoint.
     boolean guestAttached;
@@ -96,21 +96,21 @@ final class Host {
     final Map<Long, Order> orders = new HashMap<>();
     int copyAt = NOTHING;
     boolean copiesAll;
-    boolean knowsByItsLog;
+    boolean bitmapLoaded;
 
     /// The blocks that may be out of sync on the peer, and whether a flush on both nodes has covered them.
-    final boolean[] lacking = new boolean[BLOCKS];
+    final boolean[] outOfSync = new boolean[BLOCKS];
     boolean peerInSync;
 
     // The actual state of this host, independent of its state machine.
     final int[] expected = new int[BLOCKS];
-    final int[] mustHave = new int[BLOCKS];
+    final int[] acknowledgedValues = new int[BLOCKS];
     /// The command that advice without a warning has recommended.
     @Nullable
     Order advised;
 
     boolean everJoined;
-    boolean toldStale;
+    boolean staleNoticeReceived;
 
     /// Whether a manager or an operator has ordered the checkpoint that was stored last.
     boolean swapIsOrdered;
@@ -118,7 +118,7 @@ final class Host {
     boolean inconsistent;
     boolean inSession;
     boolean restartedInSession;
-    boolean soleWrites;
+    boolean hasUnreplicatedWrites;
     boolean guestWrote;
     boolean forced;
 
@@ -127,11 +127,11 @@ final class Host {
 
     boolean committed;
     boolean repeated;
-    boolean hadEverything;
-    boolean wasFollowing;
+    boolean hadAllAcknowledgedWrites;
+    boolean wasSecondary;
     boolean copied;
     SyncMode sync = SyncMode.UNSPECIFIED;
-    Optional<Message.Request> lastAsked = Optional.empty();
+    Optional<Message.Request> lastRequest = Optional.empty();
 
     Host(String name) {
         this.name = name;
@@ -168,9 +168,9 @@ final class Host {
     }
 
     /// Records the disk's current contents as those of the requested checkpoint.
-    void holdDisk() {
-        heldDisk = disk.clone();
-        heldSynced = synced.clone();
+    void snapshotDisk() {
+        checkpointDisk = disk.clone();
+        checkpointSynced = synced.clone();
     }
 
     /// Returns the value that this host's guest reads from a block.
@@ -191,9 +191,9 @@ final class Host {
     }
 
     /// Rebases the write-intent bitmap on another peer or generation, if necessary.
-    void log(Optional<Nonce> whole) {
-        if (!whole.equals(lastSynced)) {
-            lastSynced = whole;
+    void rebaseBitmap(Optional<Nonce> generation) {
+        if (!generation.equals(lastSynced)) {
+            lastSynced = generation;
             Arrays.fill(marked, true);
         }
     }
@@ -201,18 +201,18 @@ final class Host {
     /// Clears the bitmap marks of blocks that are in sync.
     void clearSyncedMarks() {
         for (int block = 0; block < BLOCKS; block++) {
-            marked[block] &= lacking[block] || isBusy(block);
+            marked[block] &= outOfSync[block] || isBusy(block);
         }
     }
 
     /// Loads the write-intent bitmap of the previous process, unless it was lost.
-    void readLog(boolean lost) {
+    void loadBitmap(boolean lost) {
         if (lost) {
             lastSynced = Optional.empty();
         }
-        knowsByItsLog = lastSynced.isPresent();
+        bitmapLoaded = lastSynced.isPresent();
         for (int block = 0; block < BLOCKS; block++) {
-            lacking[block] = knowsByItsLog && marked[block];
+            outOfSync[block] = bitmapLoaded && marked[block];
         }
     }
 
@@ -232,12 +232,12 @@ final class Host {
                 && known.record()
                         .filter(it -> it.standing() == Standing.PAIRED && !it.open())
                         .isEmpty()) {
-            known.diverged().get().regions().stream().forEach(this::note);
+            known.diverged().get().regions().stream().forEach(this::markOutOfSync);
         }
     }
 
-    private void note(int block) {
-        lacking[block] = true;
+    private void markOutOfSync(int block) {
+        outOfSync[block] = true;
         marked[block] = true;
     }
 
@@ -288,7 +288,7 @@ final class Host {
     boolean commitBlock() {
         for (int block = 0; block < BLOCKS; block++) {
             if (active[block] != NOTHING || hidden[block] != NOTHING) {
-                note(block);
+                markOutOfSync(block);
                 disk[block] = view(block);
                 synced[block] = disk[block];
                 active[block] = NOTHING;
@@ -300,7 +300,7 @@ final class Host {
     }
 
     /// Simulates a process crash. A power failure also loses an arbitrary part of the unsynced data.
-    void crash(boolean power, long coin) {
+    void crash(boolean power, long survivingBlocks) {
         node = null;
         diskFailed = false;
         guestAttached = false;
@@ -313,20 +313,23 @@ final class Host {
         calls.clear();
         orders.clear();
         copyAt = NOTHING;
-        Arrays.fill(lacking, false);
+        Arrays.fill(outOfSync, false);
         for (int block = 0; block < BLOCKS && power; block++) {
-            if (((coin >> block) & 1) == 0) {
+            if (((survivingBlocks >> block) & 1) == 0) {
                 // A primary's guest loses its unflushed writes, even while other blocks are still being committed.
-                boolean leads = stored.isPresent() && stored.get().role() == Role.PRIMARY;
-                if (leads && active[block] == NOTHING && hidden[block] == NOTHING && expected[block] == disk[block]) {
+                boolean isPrimary = stored.isPresent() && stored.get().role() == Role.PRIMARY;
+                if (isPrimary
+                        && active[block] == NOTHING
+                        && hidden[block] == NOTHING
+                        && expected[block] == disk[block]) {
                     expected[block] = synced[block];
                 }
                 disk[block] = synced[block];
-                mustHave[block] = Math.min(mustHave[block], disk[block]);
+                acknowledgedValues[block] = Math.min(acknowledgedValues[block], disk[block]);
             }
         }
         if (power) {
-            stored = storedForGood;
+            stored = durablyStored;
             flush();
         }
         if (stored.isEmpty() || stored.get().role() == Role.PRIMARY) {

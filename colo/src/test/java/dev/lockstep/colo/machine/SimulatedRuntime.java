@@ -21,28 +21,28 @@ final class SimulatedRuntime {
             return;
         }
         ReplicaState before = host.up();
-        Event seen = world.twist.before(before, event);
-        world.say(() -> host.name + " <- " + seen);
+        Event seen = world.mutation.before(before, event);
+        world.trace(() -> host.name + " <- " + seen);
         run(host, before, Machine.step(before, seen, world.input()));
     }
 
     void run(Host host, ReplicaState before, Step decided) {
-        Step step = world.twist.after(before, decided);
+        Step step = world.mutation.after(before, decided);
         host.node = step.node();
         for (Action action : step.actions()) {
             if (!host.isUp()) {
                 return;
             }
-            if (!world.calm && world.random.nextInt(500) == 0) {
+            if (!world.faultFree && world.random.nextInt(500) == 0) {
                 world.crash(host, world.chance(50));
                 return;
             }
-            world.say(() -> "   " + host.name + " -> " + action);
-            carryOut(host, action);
+            world.trace(() -> "   " + host.name + " -> " + action);
+            execute(host, action);
         }
     }
 
-    private void carryOut(Host host, Action action) {
+    private void execute(Host host, Action action) {
         switch (action) {
             case Action.Store it -> host.pending.add(it);
             case Action.Flush it -> host.pending.add(it);
@@ -50,7 +50,7 @@ final class SimulatedRuntime {
             case Action.Attach it -> host.pending.add(it);
             case Action.Commit it -> host.pending.add(it);
             case Action.AskArbiter it -> {
-                Rules.require(
+                Invariants.require(
                         !host.diskFailed || it.claim().terms() == Claim.Terms.IN_ANY_CASE,
                         "a node with a failed disk does not claim");
                 host.pending.add(it);
@@ -59,9 +59,9 @@ final class SimulatedRuntime {
             case Action.Demote it -> retirePath(host, it);
             case Action.Grow it -> retirePath(host, it);
             case Action.DisconnectClients it -> host.guestAttached = false;
-            case Action.RoleChanged it -> world.rules.roleChanged(host, it);
+            case Action.RoleChanged it -> world.invariants.roleChanged(host, it);
             case Action.Fence it -> {
-                if (world.twist.fences()) {
+                if (world.mutation.fences()) {
                     host.target = null;
                 }
                 host.pending.add(it);
@@ -70,10 +70,10 @@ final class SimulatedRuntime {
             case Action.OpenGuest it -> host.guestOpen = true;
             case Action.FailRemote it -> world.failWrites(host);
             case Action.Send it -> send(host, it);
-            case Action.Reply it -> answer(host, it.call(), it.reply());
+            case Action.Reply it -> reply(host, it.call(), it.reply());
             case Action.Refuse it -> refuse(it.call(), it.refusal());
             case Action.OpenTarget it -> openTarget(host, it);
-            case Action.SwapBuffers it -> world.rules.swapped(host);
+            case Action.SwapBuffers it -> world.invariants.swapped(host);
             case Action.StopSaving it -> {
                 host.inconsistent &= host.stored.orElseThrow().standing() == Standing.INCONSISTENT;
                 host.emptyBuffers();
@@ -81,24 +81,24 @@ final class SimulatedRuntime {
                 host.buffersOf = Optional.empty();
                 world.hit(Probe.PRE_SYNC_SNAPSHOT_DROPPED);
             }
-            case Action.DropBuffers it -> world.rules.dropped(host);
-            case Action.StartCopy(boolean onlyLacking) -> {
-                Rules.require(!host.diskFailed, "a failed disk is no resync source");
-                host.copyAt = world.twist.copies() ? 0 : Host.BLOCKS;
-                host.copiesAll = !onlyLacking;
-                if (onlyLacking) {
+            case Action.DropBuffers it -> world.invariants.dropped(host);
+            case Action.StartCopy(boolean partial) -> {
+                Invariants.require(!host.diskFailed, "a failed disk is no resync source");
+                host.copyAt = world.mutation.copies() ? 0 : Host.BLOCKS;
+                host.copiesAll = !partial;
+                if (partial) {
                     world.hit(Probe.PARTIAL_RESYNC);
-                    if (host.knowsByItsLog) {
+                    if (host.bitmapLoaded) {
                         world.hit(Probe.PARTIAL_RESYNC_AFTER_A_CRASH);
                     }
                 }
             }
             case Action.Answer it -> {
-                world.rules.answered(host, it);
+                world.invariants.answered(host, it);
                 world.clients.answered(host, it);
             }
             case Action.Ready it -> {}
-            case Action.Changed it -> world.rules.changed(host, it);
+            case Action.Changed it -> world.invariants.changed(host, it);
             case Action.Warn it -> {}
             case Action.Exit it -> {
                 if (it.failure().orElse("").contains("--sync none")) {
@@ -129,7 +129,7 @@ final class SimulatedRuntime {
         host.guestWrote = false;
         host.nextBuffersOf = Optional.empty();
         host.buffersOf = host.stored.filter(_ -> host.up().hasCheckpoint()).map(DurableRecord::identity);
-        host.readLog(false);
+        host.loadBitmap(false);
         step(host, new Event.Done(ticket));
     }
 
@@ -140,7 +140,7 @@ final class SimulatedRuntime {
         if (!open.saving()) {
             host.emptyBuffers();
         }
-        world.rules.joined(host, open.session(), record.standing() == Standing.INCONSISTENT);
+        world.invariants.joined(host, open.session(), record.standing() == Standing.INCONSISTENT);
     }
 
     private void send(Host host, Action.Send send) {
@@ -153,20 +153,20 @@ final class SimulatedRuntime {
         host.calls.add(send.call());
         world.callers.put(
                 call, new World.Caller(host, host.up().incarnation, send.call(), world.connection, send.request()));
-        if (send.request() instanceof Message.Checkpoint && host.lastAsked.equals(Optional.of(send.request()))) {
+        if (send.request() instanceof Message.Checkpoint && host.lastRequest.equals(Optional.of(send.request()))) {
             world.hit(Probe.CHECKPOINT_REQUESTED_TWICE);
         }
-        world.rules.asked(host, send.request());
-        host.lastAsked = Optional.of(send.request());
-        world.mail(peer, peer.up().incarnation, new Event.PeerRequest(call, send.request()));
+        world.invariants.requestSent(host, send.request());
+        host.lastRequest = Optional.of(send.request());
+        world.transmit(peer, peer.up().incarnation, new Event.PeerRequest(call, send.request()));
     }
 
-    private void answer(Host host, long call, Message.Reply said) {
-        world.rules.replied(host, said);
-        Message.Reply reply = said instanceof Message.Known known ? known.with(host.diverged()) : said;
+    private void reply(Host host, long call, Message.Reply original) {
+        world.invariants.replied(host, original);
+        Message.Reply reply = original instanceof Message.Known known ? known.with(host.diverged()) : original;
         World.Caller caller = world.callers.get(call);
         if (caller != null && caller.connection() == world.connection) {
-            world.mail(caller.host(), caller.incarnation(), new Event.Replied(caller.call(), reply));
+            world.transmit(caller.host(), caller.incarnation(), new Event.Replied(caller.call(), reply));
         }
     }
 
@@ -177,7 +177,7 @@ final class SimulatedRuntime {
             return;
         }
         if (caller.connection() == world.connection) {
-            world.mail(caller.host(), caller.incarnation(), new Event.Refused(caller.call(), refusal));
+            world.transmit(caller.host(), caller.incarnation(), new Event.Refused(caller.call(), refusal));
         }
         switch (caller.request()) {
             case Message.Join join
@@ -206,7 +206,7 @@ final class SimulatedRuntime {
             }
             case Action.TestDisk(long ticket) -> {
                 host.pending.remove(index);
-                boolean works = world.calm || world.chance(30);
+                boolean works = world.faultFree || world.chance(30);
                 Event outcome = works
                         ? new Event.Done(ticket)
                         : new Event.Failed(ticket, Event.FailureSource.LOCAL, "still broken");
@@ -214,14 +214,14 @@ final class SimulatedRuntime {
                 host.diskFailed &= host.isUp() && host.up().diskFailure.isPresent();
             }
             case Action.Store(long ticket, DurableRecord record, Optional<Nonce> lastSynced, DiskIdentity disk) -> {
-                host.disowned = disk == DiskIdentity.CHANGED || (host.disowned && disk != DiskIdentity.SAME);
+                host.diskReplaced = disk == DiskIdentity.CHANGED || (host.diskReplaced && disk != DiskIdentity.SAME);
                 host.pending.remove(index);
-                host.log(lastSynced);
-                if (!world.calm && world.random.nextInt(500) == 0) {
+                host.rebaseBitmap(lastSynced);
+                if (!world.faultFree && world.random.nextInt(500) == 0) {
                     world.crash(host, world.chance(50));
                     return;
                 }
-                world.rules.stored(host, record);
+                world.invariants.stored(host, record);
                 if (world.chance(50)) {
                     host.clearSyncedMarks();
                 }
@@ -259,7 +259,7 @@ final class SimulatedRuntime {
             step(host, new Event.Failed(ticket, Event.FailureSource.LOCAL, "the guest was let in"));
             return;
         }
-        if (!host.writes.isEmpty() && world.twist.drains()) {
+        if (!host.writes.isEmpty() && world.mutation.drains()) {
             return;
         }
         host.pending.remove(index);
@@ -280,7 +280,7 @@ final class SimulatedRuntime {
             }
             peer.flush();
             if (host.peerInSync) {
-                Arrays.fill(host.lacking, false);
+                Arrays.fill(host.outOfSync, false);
             }
         }
         step(host, new Event.Done(ticket));

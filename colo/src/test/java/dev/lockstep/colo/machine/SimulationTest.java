@@ -30,8 +30,8 @@ class SimulationTest {
     private static final int STOPS = 5_000;
     private static final int TICKS = 100;
 
-    /// A broken daemon must be caught within this many histories.
-    private static final int BROKEN_HISTORIES = 20_000;
+    /// A mutant must be detected within this many histories.
+    private static final int MUTANT_HISTORIES = 20_000;
 
     @Test
     void a_pair_keeps_every_safety_rule() {
@@ -39,10 +39,10 @@ class SimulationTest {
         for (int history = 0; history < HISTORIES; history++) {
             long seed = SEED + history;
             try {
-                play(seed, Twist.NONE, probes);
+                runHistory(seed, Mutation.NONE, probes);
             } catch (RuntimeException violation) {
                 fail(
-                        "history %d broke a rule: %s\nreplay it with -Dlockstep.seed=%d -Dlockstep.histories=1"
+                        "history %d violated an invariant: %s\nreplay it with -Dlockstep.seed=%d -Dlockstep.histories=1"
                                 .formatted(history, violation, seed),
                         violation);
             }
@@ -62,8 +62,8 @@ class SimulationTest {
         for (int history = 0; history < Math.ceilDiv(HISTORIES, 10); history++) {
             long seed = SEED + history;
             World world = new World(
-                    seed, Twist.NONE, new EnumMap<>(Probe.class), HISTORIES == 1 ? System.out::println : null);
-            assertDoesNotThrow(() -> world.heal(3 * MOVES), () -> "-Dlockstep.seed=" + seed);
+                    seed, Mutation.NONE, new EnumMap<>(Probe.class), HISTORIES == 1 ? System.out::println : null);
+            assertDoesNotThrow(() -> world.runUnattended(3 * MOVES), () -> "-Dlockstep.seed=" + seed);
         }
     }
 
@@ -74,7 +74,7 @@ class SimulationTest {
         for (int history = 0; history < Math.ceilDiv(HISTORIES, 20); history++) {
             long seed = SEED + history;
             World world = new World(
-                    seed, Twist.NONE, new EnumMap<>(Probe.class), HISTORIES == 1 ? System.out::println : null);
+                    seed, Mutation.NONE, new EnumMap<>(Probe.class), HISTORIES == 1 ? System.out::println : null);
             assertDoesNotThrow(() -> world.serveClients(CLIENT_MOVES), () -> "-Dlockstep.seed=" + seed);
             resent += world.clients.resent;
             revoked += world.clients.revoked;
@@ -84,19 +84,19 @@ class SimulationTest {
 
     @Test
     void stale_reads_late_writes_and_forgotten_owners_are_caught() {
-        Twist readsWithoutLease = new Twist() {
+        Mutation readsWithoutLease = new Mutation() {
             @Override
             public boolean mayRead(ReplicaState node, long nanos) {
                 return node.role() == Role.PRIMARY;
             }
         };
-        Twist admitsOldChannels = new Twist() {
+        Mutation admitsOldChannels = new Mutation() {
             @Override
             public boolean fencesWriters() {
                 return false;
             }
         };
-        Twist forgetsOwner = new Twist() {
+        Mutation ignoresTerm = new Mutation() {
             @Override
             public Event before(ReplicaState node, Event event) {
                 return event instanceof Event.OperatorCommand(long request, Order.Acquire order)
@@ -104,10 +104,10 @@ class SimulationTest {
                         : event;
             }
         };
-        for (Twist broken : List.of(readsWithoutLease, admitsOldChannels, forgetsOwner)) {
+        for (Mutation mutant : List.of(readsWithoutLease, admitsOldChannels, ignoresTerm)) {
             assertThrows(Violation.class, () -> {
-                for (int history = 0; history < BROKEN_HISTORIES; history++) {
-                    new World(SEED + history, broken, new EnumMap<>(Probe.class), null).serveClients(CLIENT_MOVES);
+                for (int history = 0; history < MUTANT_HISTORIES; history++) {
+                    new World(SEED + history, mutant, new EnumMap<>(Probe.class), null).serveClients(CLIENT_MOVES);
                 }
             });
         }
@@ -117,7 +117,7 @@ class SimulationTest {
     void a_pair_stopped_in_any_order_resumes_without_a_resync() {
         for (int history = 0; history < STOPS; history++) {
             long seed = SEED + history;
-            World world = new World(seed, Twist.NONE, new EnumMap<>(Probe.class), null);
+            World world = new World(seed, Mutation.NONE, new EnumMap<>(Probe.class), null);
             world.stopTogether();
             assertEquals(
                     new JoinDecision.Resume(),
@@ -130,51 +130,51 @@ class SimulationTest {
     @Test
     void automatic_checkpoints_keep_the_buffers_from_filling_up() {
         for (int history = 0; history < STOPS; history++) {
-            outrun(SEED + history, Twist.NONE);
+            overload(SEED + history, Mutation.NONE);
         }
-        Twist deaf = new Twist() {
+        Mutation ignoresBufferUsage = new Mutation() {
             @Override
             public Event before(ReplicaState node, Event event) {
                 return event instanceof Event.Buffered ? new Event.Clock() : event;
             }
         };
-        Twist lenient = new Twist() {
+        Mutation neverSuspendsGuest = new Mutation() {
             @Override
             public Step after(ReplicaState before, Step step) {
-                boolean holds = step.actions().equals(List.of(new Action.ShutGuest()));
-                return holds ? new Step(step.node(), List.of()) : step;
+                boolean suspends = step.actions().equals(List.of(new Action.ShutGuest()));
+                return suspends ? new Step(step.node(), List.of()) : step;
             }
         };
-        for (Twist broken : List.of(deaf, lenient)) {
+        for (Mutation mutant : List.of(ignoresBufferUsage, neverSuspendsGuest)) {
             assertThrows(Violation.class, () -> {
                 for (int history = 0; history < STOPS; history++) {
-                    outrun(SEED + history, broken);
+                    overload(SEED + history, mutant);
                 }
             });
         }
     }
 
-    private static void outrun(long seed, Twist twist) {
-        new World(seed, twist, new EnumMap<>(Probe.class), null).outrun(TICKS);
+    private static void overload(long seed, Mutation mutation) {
+        new World(seed, mutation, new EnumMap<>(Probe.class), null).overload(TICKS);
     }
 
     @ParameterizedTest
-    @EnumSource(Broken.class)
-    void a_broken_daemon_is_caught(Broken broken) {
+    @EnumSource(Mutant.class)
+    void a_mutant_is_detected(Mutant mutant) {
         Map<Probe, Integer> probes = new EnumMap<>(Probe.class);
-        for (int history = 0; history < BROKEN_HISTORIES; history++) {
+        for (int history = 0; history < MUTANT_HISTORIES; history++) {
             try {
-                play(SEED + history, broken, probes);
+                runHistory(SEED + history, mutant, probes);
             } catch (Violation | IllegalStateException caught) {
-                System.out.printf("%s: history %d: %s%n", broken, history, caught.getMessage());
+                System.out.printf("%s: history %d: %s%n", mutant, history, caught.getMessage());
                 return;
             }
         }
-        fail("no history of %d found out that it %s".formatted(BROKEN_HISTORIES, broken));
+        fail("none of %d histories detected %s".formatted(MUTANT_HISTORIES, mutant));
     }
 
-    private static void play(long seed, Twist twist, Map<Probe, Integer> probes) {
-        boolean traced = HISTORIES == 1 && twist.equals(Twist.NONE);
-        new World(seed, twist, probes, traced ? System.out::println : null).run(MOVES);
+    private static void runHistory(long seed, Mutation mutation, Map<Probe, Integer> probes) {
+        boolean traced = HISTORIES == 1 && mutation.equals(Mutation.NONE);
+        new World(seed, mutation, probes, traced ? System.out::println : null).run(MOVES);
     }
 }

@@ -22,26 +22,26 @@ final class World {
     private static final long MILLI = 1_000_000;
 
     /// The checkpoint settings of a pair that takes checkpoints automatically.
-    static final Checkpoints OWN_CHECKPOINTS =
+    static final Checkpoints AUTOMATIC_CHECKPOINTS =
             new Checkpoints(Optional.of(Duration.ofSeconds(5)), OnFullBuffers.CHECKPOINT);
 
     /// An event in transit to a process. It is dropped if that process exits.
-    record Letter(Host to, Nonce incarnation, Event event, int connection) {}
+    record Envelope(Host to, Nonce incarnation, Event event, int connection) {}
 
     /// The sender of a request that awaits a reply.
     record Caller(Host host, Nonce incarnation, long call, int connection, Message.Request request) {}
 
     /// A write in transit to a replication target.
-    record Sent(Host from, Nonce incarnation, Nonce session, Host.Write write) {}
+    record InFlightWrite(Host from, Nonce incarnation, Nonce session, Host.Write write) {}
 
     final SplittableRandom random;
-    final Twist twist;
-    final Rules rules;
+    final Mutation mutation;
+    final Invariants invariants;
     final Clients clients = new Clients(this);
     final Host a = new Host("A");
     final Host b = new Host("B");
-    final List<Letter> letters = new ArrayList<>();
-    final List<Sent> sent = new ArrayList<>();
+    final List<Envelope> envelopes = new ArrayList<>();
+    final List<InFlightWrite> sent = new ArrayList<>();
     final Map<Long, Caller> callers = new HashMap<>();
     final Map<Probe, Integer> probes;
     final SimulatedRuntime runtime = new SimulatedRuntime(this);
@@ -65,7 +65,7 @@ final class World {
     private @Nullable Runnable late;
 
     /// Whether random process crashes are disabled.
-    boolean calm;
+    boolean faultFree;
 
     /// Whether both nodes run `colo node` without any operator commands.
     boolean unattended;
@@ -80,12 +80,12 @@ final class World {
 
     int connection = 1;
 
-    World(long seed, Twist twist, Map<Probe, Integer> probes, @Nullable Consumer<String> trace) {
+    World(long seed, Mutation mutation, Map<Probe, Integer> probes, @Nullable Consumer<String> trace) {
         this.random = new SplittableRandom(seed);
-        this.twist = twist;
+        this.mutation = mutation;
         this.probes = probes;
         this.trace = trace;
-        this.rules = new Rules(this);
+        this.invariants = new Invariants(this);
         a.asPrimary = true;
     }
 
@@ -109,7 +109,7 @@ final class World {
     /// Returns the settings of a pair in one of some modes, with any buffers and any reaction to a lost peer.
     private Settings randomSettings(boolean rejoins, Mode... modes) {
         Mode chosen = modes[random.nextInt(modes.length)];
-        checkpoints = chosen == Mode.CHECKPOINT ? OWN_CHECKPOINTS : Checkpoints.WHEN_ASKED;
+        checkpoints = chosen == Mode.CHECKPOINT ? AUTOMATIC_CHECKPOINTS : Checkpoints.WHEN_ASKED;
         Settings.Buffers buffers = chosen == Mode.SYNC && chance(60)
                 ? Settings.Buffers.NONE
                 : chance(35) ? Settings.Buffers.DURABLE : Settings.Buffers.VOLATILE;
@@ -121,21 +121,23 @@ final class World {
         boolean paired = chance(80);
         arbitrated = chance(30);
         negotiates = chance(40);
-        Moves play = new Moves(this, runtime, twist.settings(randomSettings(negotiates || chance(50), Mode.values())));
+        Scheduler scheduler = new Scheduler(
+                this, runtime, mutation.settings(randomSettings(negotiates || chance(50), Mode.values())));
         if (paired) {
-            play.pairUp();
+            scheduler.startPair();
         }
         for (int move = 0; move < moves; move++) {
-            play.random();
-            rules.check();
+            scheduler.randomMove();
+            invariants.check();
         }
     }
 
     /// Runs a pair without an operator through faults, and then until it is in sync again.
-    void heal(int moves) {
+    void runUnattended(int moves) {
         arbitrated = chance(50);
         negotiates = true;
-        new Unattended(this, runtime, new Moves(this, runtime, randomSettings(true, Mode.SYNC, Mode.CHECKPOINT)))
+        new UnattendedPair(
+                        this, runtime, new Scheduler(this, runtime, randomSettings(true, Mode.SYNC, Mode.CHECKPOINT)))
                 .run(moves);
     }
 
@@ -143,29 +145,30 @@ final class World {
     void serveClients(int moves) {
         arbitrated = true;
         negotiates = true;
-        new Unattended(this, runtime, new Moves(this, runtime, randomSettings(true, Mode.SYNC, Mode.CHECKPOINT)))
+        new UnattendedPair(
+                        this, runtime, new Scheduler(this, runtime, randomSettings(true, Mode.SYNC, Mode.CHECKPOINT)))
                 .serveClients(moves);
     }
 
     /// Runs a pair without faults until both nodes are stopped.
     void stopTogether() {
-        calm = true;
-        Moves play = new Moves(
+        faultFree = true;
+        Scheduler scheduler = new Scheduler(
                 this, runtime, settings(Mode.COLO, OnPeerLoss.CONTINUE, false, 3_000, Settings.Buffers.VOLATILE));
-        play.pairUp();
-        play.stopBoth();
+        scheduler.startPair();
+        scheduler.stopBoth();
     }
 
     /// Runs a pair without faults whose guest writes faster than checkpoints are taken.
-    void outrun(int ticks) {
-        calm = true;
+    void overload(int ticks) {
+        faultFree = true;
         checkpoints = new Checkpoints(Optional.empty(), OnFullBuffers.CHECKPOINT);
-        Moves play = new Moves(
+        Scheduler scheduler = new Scheduler(
                 this,
                 runtime,
                 settings(Mode.CHECKPOINT, OnPeerLoss.CONTINUE, false, 60_000, Settings.Buffers.VOLATILE));
-        play.pairUp();
-        play.outrun(ticks);
+        scheduler.startPair();
+        scheduler.overload(ticks);
     }
 
     long nanos() {
@@ -196,7 +199,7 @@ final class World {
         return new StepInput(nanos, nonce());
     }
 
-    void pass(long millis) {
+    void advanceClock(long millis) {
         nanos += millis * MILLI;
     }
 
@@ -204,7 +207,7 @@ final class World {
         probes.merge(probe, 1, Integer::sum);
     }
 
-    void say(Supplier<String> line) {
+    void trace(Supplier<String> line) {
         if (trace != null) {
             trace.accept(line.get());
         }
@@ -212,48 +215,48 @@ final class World {
 
     /// Queues an event that a host's own daemon has generated.
     void post(Host to, Event event) {
-        letters.add(new Letter(to, to.up().incarnation, event, INTERNAL));
+        envelopes.add(new Envelope(to, to.up().incarnation, event, INTERNAL));
     }
 
-    void mail(Host to, Nonce incarnation, Event event) {
-        letters.add(new Letter(to, incarnation, event, connection));
+    void transmit(Host to, Nonce incarnation, Event event) {
+        envelopes.add(new Envelope(to, incarnation, event, connection));
     }
 
     /// Delivers one deliverable event. Returns false if there is none.
     boolean deliver() {
-        if (letters.isEmpty()) {
+        if (envelopes.isEmpty()) {
             return false;
         }
-        int index = random.nextInt(letters.size());
-        Letter letter = letters.get(index);
-        if (letter.connection() == LATE && chance(90)) {
+        int index = random.nextInt(envelopes.size());
+        Envelope envelope = envelopes.get(index);
+        if (envelope.connection() == LATE && chance(90)) {
             return true;
         }
-        if (letter.connection() > INTERNAL) {
+        if (envelope.connection() > INTERNAL) {
             // A connection preserves order, so deliver its oldest message.
             index = 0;
-            while (letters.get(index).connection() <= INTERNAL) {
+            while (envelopes.get(index).connection() <= INTERNAL) {
                 index++;
             }
-            letter = letters.get(index);
+            envelope = envelopes.get(index);
         }
-        boolean again = letter.connection() == LATE && chance(30);
+        boolean again = envelope.connection() == LATE && chance(30);
         if (!again) {
-            letters.remove(index);
+            envelopes.remove(index);
         }
-        receive(letter);
+        receive(envelope);
         return true;
     }
 
-    private void receive(Letter letter) {
-        Host to = letter.to();
-        if (!to.isUp() || !to.up().incarnation.equals(letter.incarnation())) {
-            if (letter.connection() == connection) {
+    private void receive(Envelope envelope) {
+        Host to = envelope.to();
+        if (!to.isUp() || !to.up().incarnation.equals(envelope.incarnation())) {
+            if (envelope.connection() == connection) {
                 breakConnection();
             }
             return;
         }
-        Event event = letter.event();
+        Event event = envelope.event();
         switch (event) {
             case Event.Replied replied -> {
                 to.calls.remove(replied.call());
@@ -264,16 +267,17 @@ final class World {
             case Event.Refused refused -> {
                 to.calls.remove(refused.call());
                 if (to.up().operation instanceof Operation.Joining joining && joining.ticket() == refused.call()) {
-                    joining.join().ifPresent(join -> rules.refused(to, join));
+                    joining.join().ifPresent(join -> invariants.refused(to, join));
                 }
             }
             case Event.Unreachable unreachable -> to.calls.remove(unreachable.call());
             default -> {}
         }
-        if (event instanceof Event.PeerRequest(long ignored, Message.Request request) && letter.connection() == LATE) {
+        if (event instanceof Event.PeerRequest(long ignored, Message.Request request)
+                && envelope.connection() == LATE) {
             // No caller waits for a late request. Give it a unique ID, because it may be delivered again.
             long own = id();
-            callers.put(own, new Caller(to, letter.incarnation(), 0, LATE, request));
+            callers.put(own, new Caller(to, envelope.incarnation(), 0, LATE, request));
             event = new Event.PeerRequest(own, request);
         }
         runtime.step(to, event);
@@ -303,24 +307,24 @@ final class World {
             return;
         }
         grant.run();
-        Optional<Event.FailureSource> heard = chance(10) ? Optional.of(Event.FailureSource.ARBITER) : obstacle;
+        Optional<Event.FailureSource> failure = chance(10) ? Optional.of(Event.FailureSource.ARBITER) : obstacle;
         runtime.step(
                 host,
-                heard.<Event>map(source -> new Event.Failed(ticket, source, "not granted"))
+                failure.<Event>map(source -> new Event.Failed(ticket, source, "not granted"))
                         .orElseGet(() -> new Event.Done(ticket)));
     }
 
     /// Breaks the connection: replies are lost, requests are lost or delayed, and calls get no reply.
     void breakConnection() {
-        say(() -> "  the connection breaks");
-        for (int index = letters.size() - 1; index >= 0; index--) {
-            Letter letter = letters.get(index);
-            if (letter.connection() != connection) {
+        trace(() -> "  the connection breaks");
+        for (int index = envelopes.size() - 1; index >= 0; index--) {
+            Envelope envelope = envelopes.get(index);
+            if (envelope.connection() != connection) {
                 continue;
             }
-            letters.remove(index);
-            if (letter.event() instanceof Event.PeerRequest && chance(50)) {
-                letters.add(new Letter(letter.to(), letter.incarnation(), letter.event(), LATE));
+            envelopes.remove(index);
+            if (envelope.event() instanceof Event.PeerRequest && chance(50)) {
+                envelopes.add(new Envelope(envelope.to(), envelope.incarnation(), envelope.event(), LATE));
             }
         }
         connection++;
@@ -355,7 +359,7 @@ final class World {
     }
 
     /// Delivers one write to the target's host, which applies it unless its session has ended.
-    void deliverWrite(Sent write) {
+    void deliverWrite(InFlightWrite write) {
         Host to = peer(write.from());
         boolean answered = linkUp
                 && write.from().isUp()
@@ -383,10 +387,10 @@ final class World {
     }
 
     void crash(Host host, boolean power) {
-        say(() -> host.name + (power ? " loses its power" : " crashes"));
+        trace(() -> host.name + (power ? " loses its power" : " crashes"));
         // A power failure may lose unflushed writes, so the disk is not linearizable across one.
         host.crash(power && !clients.areActive(), random.nextLong());
-        letters.removeIf(letter -> letter.to() == host);
+        envelopes.removeIf(envelope -> envelope.to() == host);
         breakConnection();
     }
 }

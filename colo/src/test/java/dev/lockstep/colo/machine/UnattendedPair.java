@@ -7,14 +7,14 @@ import java.util.Optional;
 import java.util.stream.Stream;
 
 /// Simulates a pair whose nodes choose their roles automatically and are restarted by a service manager.
-record Unattended(World world, SimulatedRuntime runtime, Moves play) {
+record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler) {
     private static final int TICK_MILLIS = 200;
 
     /// One minute.
     private static final int TICKS_MAX = 300;
 
     void run(int moves) {
-        pairUp();
+        startPair();
         for (int move = 0; move < moves; move++) {
             move();
         }
@@ -22,11 +22,11 @@ record Unattended(World world, SimulatedRuntime runtime, Moves play) {
     }
 
     void serveClients(int moves) {
-        pairUp();
+        startPair();
         world.clients.start();
         for (int move = 0; move < moves; move++) {
             if (world.chance(60)) {
-                world.clients.move(play);
+                world.clients.move(scheduler.workload);
             } else {
                 move();
             }
@@ -34,44 +34,44 @@ record Unattended(World world, SimulatedRuntime runtime, Moves play) {
         world.clients.check();
     }
 
-    private void pairUp() {
-        world.calm = true;
-        play.pairUp();
-        while (!play.bothAre(State.RUNNING)) {
+    private void startPair() {
+        world.faultFree = true;
+        scheduler.startPair();
+        while (!scheduler.bothAre(State.RUNNING)) {
             tick();
         }
-        world.calm = false;
+        world.faultFree = false;
         world.unattended = true;
     }
 
     private void move() {
-        play.random();
+        scheduler.randomMove();
         Host host = world.chance(50) ? world.a : world.b;
         if (world.chance(5)) {
-            revive(host);
+            restartIfDown(host);
         } else if (world.random.nextInt(200) == 0 && host.is(Role.PRIMARY)) {
-            play.order(
+            scheduler.operator.command(
                     host,
                     world.chance(60)
                             ? new Order.Switchover()
                             : world.chance(50) ? new Order.Resize("", 0, true) : new Order.Quit(0));
         }
-        world.rules.check();
+        world.invariants.check();
     }
 
     private void recover() {
-        world.say(() -> "the faults end");
-        world.calm = true;
+        world.trace(() -> "the faults end");
+        world.faultFree = true;
         world.linkUp = true;
         for (int tick = 0, inSync = 0; inSync < 10; tick++) {
-            Rules.require(tick < TICKS_MAX, "the pair is in sync again once faults end");
+            Invariants.require(tick < TICKS_MAX, "the pair is in sync again once faults end");
             if ((tick == TICKS_MAX / 2 || tick == TICKS_MAX * 3 / 4) && world.hadDiskFailure) {
                 promoteByAdvice(tick > TICKS_MAX / 2);
             }
             tick();
-            inSync = world.a.isUp() && world.b.isUp() && play.bothAre(State.RUNNING) ? inSync + 1 : 0;
+            inSync = world.a.isUp() && world.b.isUp() && scheduler.bothAre(State.RUNNING) ? inSync + 1 : 0;
         }
-        Rules.require(Arrays.equals(world.a.disk, world.b.disk), "the disks of a running pair are equal");
+        Invariants.require(Arrays.equals(world.a.disk, world.b.disk), "the disks of a running pair are equal");
     }
 
     /// Does what an operator must do when the primary's disk failed and the secondary had a fault too.
@@ -90,30 +90,30 @@ record Unattended(World world, SimulatedRuntime runtime, Moves play) {
                     if (force && advice.order().orElseThrow() instanceof Order.Failover failover) {
                         advice = new Advice(advice.text(), Optional.of(new Order.Failover(failover.to(), true)), true);
                     }
-                    play.follow(host, advice);
+                    scheduler.operator.applyAdvice(host, advice);
                 });
     }
 
     private void tick() {
-        world.pass(TICK_MILLIS);
+        world.advanceClock(TICK_MILLIS);
         for (Host host : List.of(world.a, world.b)) {
-            revive(host);
+            restartIfDown(host);
             if (world.sent.isEmpty()
                     && host.writes.stream().anyMatch(write -> write.remote == Host.Write.Remote.PENDING)) {
                 world.failWrites(host);
                 runtime.step(host, new Event.RemoteFailed("no answer in time"));
             }
-            play.heartbeat(host, world.peer(host));
+            scheduler.heartbeat(host, world.peer(host));
             if (host.isUp()) {
                 runtime.step(host, new Event.Clock());
             }
         }
-        play.calm();
+        scheduler.runWithoutFaults();
     }
 
-    private void revive(Host host) {
+    private void restartIfDown(Host host) {
         if (!host.isUp()) {
-            play.start(host, Role.SECONDARY, SyncMode.UNSPECIFIED, false);
+            scheduler.operator.start(host, Role.SECONDARY, SyncMode.UNSPECIFIED, false);
         } else if (host.up().state() == State.FAILED) {
             world.crash(host, false);
         }

@@ -10,19 +10,19 @@ import java.util.Set;
 
 /// Tracks the actual state of a simulation and checks the safety rules against it. The rules use a state machine's
 /// own state only to find out whether it is serving.
-final class Rules {
+final class Invariants {
     private final World world;
     private final Map<Nonce, Host> writerOf = new HashMap<>();
     private final Map<String, int[]> checkpoints = new HashMap<>();
 
     private final Set<Nonce> forcedSessions = new HashSet<>();
 
-    Rules(World world) {
+    Invariants(World world) {
         this.world = world;
     }
 
-    static void require(boolean holds, String rule) {
-        if (!holds) {
+    static void require(boolean condition, String rule) {
+        if (!condition) {
             throw new Violation(rule);
         }
     }
@@ -38,8 +38,8 @@ final class Rules {
             return;
         }
         ReplicaState node = host.up();
-        boolean serves = node.role() == Role.PRIMARY ? host.guestOpen : node.hasCheckpoint();
-        if (!serves) {
+        boolean serving = node.role() == Role.PRIMARY ? host.guestOpen : node.hasCheckpoint();
+        if (!serving) {
             return;
         }
         for (int block = 0; block < Host.BLOCKS; block++) {
@@ -47,7 +47,7 @@ final class Rules {
                     host.view(block) == host.expected[block],
                     "a guest sees its checkpoint and its own writes, and nothing else");
             if (node.role() == Role.PRIMARY) {
-                require(host.view(block) >= host.mustHave[block], "an acknowledged write is not lost");
+                require(host.view(block) >= host.acknowledgedValues[block], "an acknowledged write is not lost");
             }
         }
     }
@@ -62,23 +62,23 @@ final class Rules {
                         || stored.standing() == Standing.FAILING_OVER);
         require(both || alone, "nothing is acknowledged that the mode forbids");
         require(
-                both || !world.arbitrated || !world.peer(host).soleWrites,
-                "with an arbiter one side at most goes on alone");
+                both || !world.arbitrated || !world.peer(host).hasUnreplicatedWrites,
+                "with an arbiter at most one node continues without its peer");
         Nonce generation = stored.identity().generation();
         Host writer = writerOf.putIfAbsent(generation, host);
         require(writer == null || writer == host, "a generation has one writer");
-        host.mustHave[write.block] = write.value;
+        host.acknowledgedValues[write.block] = write.value;
         if (world.peer(host).is(Role.PRIMARY)
                 && Acknowledgement.of(world.peer(host).up()) == Acknowledgement.LOCAL_ONLY) {
             world.hit(Probe.TWO_PRIMARIES_AT_ONCE);
         }
         if (stored.standing() == Standing.PAIRED || stored.standing() == Standing.CHECKPOINTING) {
             Host peer = world.peer(host);
-            if (follows(peer, generation)) {
-                peer.mustHave[write.block] = write.value;
+            if (isInGeneration(peer, generation)) {
+                peer.acknowledgedValues[write.block] = write.value;
             }
         } else {
-            host.soleWrites = true;
+            host.hasUnreplicatedWrites = true;
             world.hit(Probe.WRITE_ACKNOWLEDGED_DEGRADED);
         }
     }
@@ -97,7 +97,7 @@ final class Rules {
         // A store that was in progress at a demotion promotes nothing.
         if (record.role() == Role.PRIMARY
                 && (host.is(Role.PRIMARY) || host.up().operation instanceof Operation.Promoting)) {
-            leads(host, record);
+            startHistory(host, record);
         }
         host.swapIsOrdered = host.up().operation instanceof Operation.Swapping swapping
                 && !host.inconsistent
@@ -112,36 +112,37 @@ final class Rules {
         }
         if (record.isShared()) {
             // A full sync has ended, although its primary may never learn that.
-            world.peer(host).soleWrites &=
-                    !follows(world.peer(host), record.identity().generation());
+            world.peer(host).hasUnreplicatedWrites &=
+                    !isInGeneration(world.peer(host), record.identity().generation());
             // A join's commit point is this record, whether or not its session ever opens.
             host.everJoined = true;
-            host.toldStale = false;
+            host.staleNoticeReceived = false;
             host.inconsistent = false;
         }
-        if (world.twist.syncsStores()) {
-            host.storedForGood = host.stored;
+        if (world.mutation.syncsStores()) {
+            host.durablyStored = host.stored;
         }
     }
 
     /// Records that this host starts its own history, after a failover or a forced start.
-    private static void leads(Host host, DurableRecord record) {
+    private static void startHistory(Host host, DurableRecord record) {
         Standing before = host.stored.map(DurableRecord::standing).orElse(Standing.FOLLOWING);
         // A node that waits for its peer stores a forced start in the same way as a failover.
         boolean alone = record.standing() == Standing.ALONE
                 || (record.standing() == Standing.PROMOTED && host.up().operation instanceof Operation.Degrading);
-        boolean gaveUp = before == Standing.FAILING_OVER && (alone || record.standing() != Standing.PROMOTED);
-        if (before.role() == Role.PRIMARY && host.is(Role.PRIMARY) && !gaveUp) {
+        boolean abandonedFailover =
+                before == Standing.FAILING_OVER && (alone || record.standing() != Standing.PROMOTED);
+        if (before.role() == Role.PRIMARY && host.is(Role.PRIMARY) && !abandonedFailover) {
             return;
         }
         boolean buffered = record.standing() == Standing.FAILING_OVER;
-        host.hadEverything = true;
+        host.hadAllAcknowledgedWrites = true;
         for (int block = 0; block < Host.BLOCKS; block++) {
-            host.hadEverything &= host.disk[block] >= host.mustHave[block];
-            host.mustHave[block] = buffered ? host.view(block) : host.disk[block];
+            host.hadAllAcknowledgedWrites &= host.disk[block] >= host.acknowledgedValues[block];
+            host.acknowledgedValues[block] = buffered ? host.view(block) : host.disk[block];
         }
         host.inSession = false;
-        host.soleWrites |= record.standing() != Standing.PAIRED && host.stored.isPresent();
+        host.hasUnreplicatedWrites |= record.standing() != Standing.PAIRED && host.stored.isPresent();
         if (alone || record.standing() == Standing.PAIRED) {
             host.emptyBuffers();
             host.expectDisk();
@@ -181,13 +182,13 @@ final class Rules {
 
     /// Called when a primary sends a request. Records whether its operator ordered a checkpoint or allowed
     /// overwriting.
-    void asked(Host host, Message.Request request) {
+    void requestSent(Host host, Message.Request request) {
         if (request instanceof Message.Checkpoint) {
-            host.holdDisk();
+            host.snapshotDisk();
             boolean wanted = host.copied
                     || host.orders.containsValue(new Order.Checkpoint())
                     || !world.checkpoints.equals(Checkpoints.WHEN_ASKED);
-            require(wanted, "whoever drives the checkpoints is not disturbed by others");
+            require(wanted, "no automatic checkpoint is taken when a manager orders the checkpoints");
         }
         if (request instanceof Message.Join join && (host.forced || world.peer(host).forced)) {
             forcedSessions.add(join.session());
@@ -220,10 +221,10 @@ final class Rules {
                     !latest || !host.guestAttached || world.mode != Mode.COLO || !host.inSession,
                     "an automatic failover keeps the disk of a secondary guest at its checkpoint");
             require(
-                    !latest || host.hadEverything,
+                    !latest || host.hadAllAcknowledgedWrites,
                     "an automatic failover to the latest write holds every acknowledged write");
             require(
-                    !world.peer(host).soleWrites,
+                    !world.peer(host).hasUnreplicatedWrites,
                     "no node is promoted automatically while its peer has writes of its own");
         }
         host.guestAttached = false;
@@ -232,16 +233,16 @@ final class Rules {
     /// Called when a secondary has entered a session.
     void joined(Host host, Nonce session, boolean full) {
         boolean allowed = host.forced || forcedSessions.contains(session);
-        if (full && host.soleWrites) {
-            require(allowed, "what only one disk holds is not overwritten unforced");
+        if (full && host.hasUnreplicatedWrites) {
+            require(allowed, "unreplicated writes are overwritten only with --force");
             world.hit(Probe.FORMER_PRIMARY_OVERWRITTEN);
         }
         host.everJoined = true;
-        host.toldStale = false;
+        host.staleNoticeReceived = false;
         host.inconsistent = full;
         host.inSession = true;
         host.restartedInSession = false;
-        host.soleWrites = false;
+        host.hasUnreplicatedWrites = false;
         host.forced = false;
     }
 
@@ -250,7 +251,7 @@ final class Rules {
             world.hit(Probe.STOPPED_AFTER_ITS_PRIMARY_LEFT);
         }
         if (reply instanceof Message.Acknowledged && host.up().state() == State.STALE) {
-            host.toldStale = true;
+            host.staleNoticeReceived = true;
             world.hit(Probe.STALE_NOTICE_DELIVERED);
         }
     }
@@ -258,7 +259,7 @@ final class Rules {
     /// Called when a state machine has changed its state.
     void changed(Host host, Action.Changed change) {
         if (change.to() == State.RUNNING && host.is(Role.PRIMARY)) {
-            runs(host, change.from() == State.SYNCING);
+            startedRunning(host, change.from() == State.SYNCING);
         } else if (change.from() == State.SYNCING && host.is(Role.SECONDARY)) {
             if (change.to() == State.INCONSISTENT) {
                 world.hit(Probe.SYNC_ABORTED);
@@ -276,20 +277,20 @@ final class Rules {
 
     /// Called when a primary reports that its pair is running. The secondary may have been promoted by force
     /// meanwhile.
-    private void runs(Host host, boolean synced) {
+    private void startedRunning(Host host, boolean synced) {
         Host peer = world.peer(host);
         Nonce generation = host.stored.orElseThrow().identity().generation();
         writerOf.put(generation, host);
         host.peerInSync = true;
         host.copied = false;
-        host.knowsByItsLog = false;
-        if (!follows(peer, generation)) {
+        host.bitmapLoaded = false;
+        if (!isInGeneration(peer, generation)) {
             return;
         }
         require(Arrays.equals(host.disk, peer.disk), "a pair that runs has equal disks at its checkpoint");
-        System.arraycopy(host.mustHave, 0, peer.mustHave, 0, Host.BLOCKS);
-        host.soleWrites = false;
-        peer.soleWrites = false;
+        System.arraycopy(host.acknowledgedValues, 0, peer.acknowledgedValues, 0, Host.BLOCKS);
+        host.hasUnreplicatedWrites = false;
+        peer.hasUnreplicatedWrites = false;
         host.forced = false;
         if (synced && host.up().settings().rejoins()) {
             world.hit(Probe.PEER_REJOINED_AUTOMATICALLY);
@@ -297,11 +298,11 @@ final class Rules {
         if (synced) {
             world.hit(Probe.SYNC_COMPLETED);
         } else if (host.sync == SyncMode.UNSPECIFIED) {
-            world.hit(host.wasFollowing ? Probe.RESUMED_WITH_ROLES_SWAPPED : Probe.RESUMED_AFTER_A_CLEAN_STOP);
+            world.hit(host.wasSecondary ? Probe.RESUMED_WITH_ROLES_SWAPPED : Probe.RESUMED_AFTER_A_CLEAN_STOP);
         }
     }
 
-    private static boolean follows(Host host, Nonce generation) {
+    private static boolean isInGeneration(Host host, Nonce generation) {
         return host.stored
                 .map(DurableRecord::identity)
                 .map(Identity::generation)
@@ -315,7 +316,7 @@ final class Rules {
             host.advised = null;
             if (order instanceof Order.Failover && answer.refusal().isEmpty()) {
                 require(
-                        host.hadEverything && !world.peer(host).soleWrites,
+                        host.hadAllAcknowledgedWrites && !world.peer(host).hasUnreplicatedWrites,
                         "advice that does not warn loses no acknowledged write");
                 world.hit(Probe.ADVICE_WITHOUT_A_WARNING_FOLLOWED);
             }
@@ -355,9 +356,11 @@ final class Rules {
         }
         DurableRecord record = host.stored.orElseThrow();
         int[] taken = checkpoints.get(name(record));
-        require(taken != null && Arrays.equals(taken, host.heldDisk), "an answered checkpoint holds on both sides");
         require(
-                Arrays.equals(host.heldSynced, host.heldDisk),
+                taken != null && Arrays.equals(taken, host.checkpointDisk),
+                "a completed checkpoint is identical on both nodes");
+        require(
+                Arrays.equals(host.checkpointSynced, host.checkpointDisk),
                 "an answered checkpoint is on the primary's stable storage");
         world.hit(Probe.CHECKPOINT_ANSWERED);
     }
@@ -380,21 +383,21 @@ final class Rules {
                 world.hit(Probe.FAILOVER_TO_PRE_SYNC_SNAPSHOT);
             }
         } else {
-            require(host.everJoined || world.negotiates, "a side that was never in sync is not promoted unforced");
-            require(!host.toldStale, "a stale side is not promoted unforced");
-            require(!host.inconsistent, "half a copy is not promoted unforced");
+            require(host.everJoined || world.negotiates, "promoting a node that was never in sync requires --force");
+            require(!host.staleNoticeReceived, "promoting a stale node requires --force");
+            require(!host.inconsistent, "promoting an inconsistent disk requires --force");
             require(
                     !host.restartedInSession || (!latest && !host.volatileBuffers),
-                    "a side that restarted in its session and has no checkpoint, or is to lead with"
-                            + " its latest, is not promoted unforced");
+                    "after a restart during a session, promotion without a checkpoint or to the latest"
+                            + " write requires --force");
             world.hit(latest ? Probe.FAILOVER_TO_LATEST : Probe.FAILOVER_TO_CHECKPOINT);
             if (host.restartedInSession) {
                 world.hit(Probe.FAILOVER_TO_A_CHECKPOINT_THAT_OUTLIVED_A_RESTART);
             }
         }
         if (latest && !order.force()) {
-            require(!host.guestWrote, "a failover to the latest drops no guest's write unforced");
-            require(host.hadEverything, "a failover to the latest holds every acknowledged write");
+            require(!host.guestWrote, "a failover to the latest write discards guest writes only with --force");
+            require(host.hadAllAcknowledgedWrites, "a failover to the latest holds every acknowledged write");
         }
     }
 }

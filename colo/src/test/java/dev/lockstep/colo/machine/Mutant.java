@@ -6,14 +6,14 @@ import java.util.Optional;
 import java.util.function.UnaryOperator;
 
 /// Faulty daemon variants that each violate one rule. The simulation must detect all of them.
-enum Broken implements Twist {
+enum Mutant implements Mutation {
     ACKNOWLEDGES_BEFORE_STALE_IS_STORED {
         @Override
         public Acknowledgement rule(ReplicaState node) {
             return node.state() == State.DEGRADED ? Acknowledgement.LOCAL_ONLY : Acknowledgement.of(node);
         }
     },
-    ACKNOWLEDGES_WHAT_ONLY_THE_LOCAL_DISK_DID {
+    ACKNOWLEDGES_UNREPLICATED_WRITES {
         @Override
         public Acknowledgement rule(ReplicaState node) {
             return node.state() == State.RUNNING ? Acknowledgement.LOCAL_ONLY : Acknowledgement.of(node);
@@ -40,13 +40,13 @@ enum Broken implements Twist {
     RESUMES_AFTER_A_CRASH_WITHOUT_A_SYNC {
         @Override
         public Step after(ReplicaState before, Step step) {
-            return stores(step, DurableRecord::closed);
+            return withStoredRecord(step, DurableRecord::closed);
         }
     },
-    KEEPS_ITS_GENERATION_WHEN_IT_IS_PROMOTED {
+    KEEPS_GENERATION_ON_PROMOTION {
         @Override
         public Step after(ReplicaState before, Step step) {
-            return stores(
+            return withStoredRecord(
                     step,
                     next -> before.record().isPresent()
                                     && before.role() == Role.SECONDARY
@@ -55,19 +55,21 @@ enum Broken implements Twist {
                             : next);
         }
     },
-    FORGETS_THAT_IT_WAS_TOLD_IT_IS_STALE {
+    DOES_NOT_STORE_STALE_STATE {
         @Override
         public Step after(ReplicaState before, Step step) {
-            return stores(step, next -> next.standing() == Standing.STALE ? next.as(Standing.FOLLOWING) : next);
+            return withStoredRecord(
+                    step, next -> next.standing() == Standing.STALE ? next.as(Standing.FOLLOWING) : next);
         }
     },
-    FORGETS_THAT_IT_HOLDS_HALF_A_COPY {
+    DOES_NOT_STORE_INCONSISTENT_STATE {
         @Override
         public Step after(ReplicaState before, Step step) {
-            return stores(step, next -> next.standing() == Standing.INCONSISTENT ? next.as(Standing.FOLLOWING) : next);
+            return withStoredRecord(
+                    step, next -> next.standing() == Standing.INCONSISTENT ? next.as(Standing.FOLLOWING) : next);
         }
     },
-    PROMOTES_WHOEVER_ASKS {
+    FORCES_EVERY_FAILOVER {
         @Override
         public Event before(ReplicaState node, Event event) {
             return event instanceof Event.OperatorCommand(long request, Order.Failover order)
@@ -75,25 +77,25 @@ enum Broken implements Twist {
                     : event;
         }
     },
-    ENDS_A_SYNC_BEFORE_IT_BEGAN {
+    RESYNC_COPIES_NOTHING {
         @Override
         public boolean copies() {
             return false;
         }
     },
-    TAKES_AN_UNANSWERED_CHECKPOINT_FOR_ANSWERED {
+    TREATS_LOST_CHECKPOINT_REPLY_AS_SUCCESS {
         @Override
         public Event before(ReplicaState node, Event event) {
             return event instanceof Event.Unreachable unreachable
-                            && node.operation instanceof Operation.Checkpointing job
-                            && job.ticket() == unreachable.call()
+                            && node.operation instanceof Operation.Checkpointing operation
+                            && operation.ticket() == unreachable.call()
                     ? new Event.Replied(
                             unreachable.call(),
                             new Message.Checkpointed(node.record().orElseThrow().epoch() + 1))
                     : event;
         }
     },
-    LETS_THE_GUEST_WRITE_BEFORE_A_CHECKPOINT_IS_ANSWERED {
+    RESUMES_GUEST_BEFORE_CHECKPOINT_REPLY {
         @Override
         public Step after(ReplicaState before, Step step) {
             List<Action> actions = new ArrayList<>(step.actions());
@@ -105,22 +107,22 @@ enum Broken implements Twist {
             return new Step(step.node(), actions);
         }
     },
-    TAKES_CHECKPOINTS_THAT_NOBODY_ASKED_FOR {
+    TAKES_UNREQUESTED_CHECKPOINTS {
         @Override
-        public Settings settings(Settings told) {
+        public Settings settings(Settings original) {
             return new Settings(
-                    told.mode(),
-                    told.onPeerLoss(),
-                    told.rejoins(),
-                    told.negotiates(),
-                    told.ioTimeoutNanos(),
-                    told.heartbeatTimeoutNanos(),
-                    told.buffers(),
-                    World.OWN_CHECKPOINTS,
-                    told.arbitrated());
+                    original.mode(),
+                    original.onPeerLoss(),
+                    original.rejoins(),
+                    original.negotiates(),
+                    original.ioTimeoutNanos(),
+                    original.heartbeatTimeoutNanos(),
+                    original.buffers(),
+                    World.AUTOMATIC_CHECKPOINTS,
+                    original.arbitrated());
         }
     },
-    GOES_ALONE_BEFORE_THE_ARBITER_AGREES {
+    DEGRADES_WITHOUT_A_GRANT {
         @Override
         public Event before(ReplicaState node, Event event) {
             return event instanceof Event.Failed failed && node.operation instanceof Operation.Claiming
@@ -128,32 +130,32 @@ enum Broken implements Twist {
                     : event;
         }
     },
-    LEADS_AS_SOON_AS_ITS_PRIMARY_IS_SILENT {
+    PROMOTES_WITHOUT_A_GRANT {
         @Override
         public Event before(ReplicaState node, Event event) {
             return event instanceof Event.Failed failed
-                            && node.operation instanceof Operation.Promoting job
-                            && job.stage() == Operation.Promoting.Stage.CLAIMING
+                            && node.operation instanceof Operation.Promoting operation
+                            && operation.stage() == Operation.Promoting.Stage.CLAIMING
                     ? new Event.Done(failed.ticket())
                     : event;
         }
     },
-    TAKES_EVERY_PEER_FOR_THE_ONE_IT_LOST {
+    ALWAYS_RESYNCS_PARTIALLY {
         @Override
         public Step after(ReplicaState before, Step step) {
-            return replaces(step, action -> action instanceof Action.StartCopy ? new Action.StartCopy(true) : action);
+            return mapActions(step, action -> action instanceof Action.StartCopy ? new Action.StartCopy(true) : action);
         }
     },
-    WRITES_WITHOUT_A_MARK_IN_ITS_LOG {
+    SKIPS_WRITE_INTENT_BITMAP {
         @Override
         public boolean marks() {
             return false;
         }
     },
-    DOES_NOT_NAME_ITS_BUFFERS {
+    DOES_NOT_LABEL_BUFFERS {
         @Override
         public Step after(ReplicaState before, Step step) {
-            return replaces(
+            return mapActions(
                     step,
                     action -> action instanceof Action.Drain drain
                             ? new Action.Drain(drain.ticket(), Optional.empty())
@@ -169,20 +171,20 @@ enum Broken implements Twist {
     DOES_NOT_NOTICE_A_SECONDARY_GUEST {
         @Override
         public Step after(ReplicaState before, Step step) {
-            return replaces(
+            return mapActions(
                     step, action -> action instanceof Action.DisconnectClients ? new Action.Warn("skip") : action);
         }
     },
     ANSWERS_A_CHECKPOINT_WITHOUT_SWAPPING {
         @Override
         public Step after(ReplicaState before, Step step) {
-            return replaces(step, action -> action instanceof Action.SwapBuffers ? new Action.Warn("skip") : action);
+            return mapActions(step, action -> action instanceof Action.SwapBuffers ? new Action.Warn("skip") : action);
         }
     };
 
     /// Replaces the record that a step stores, and the machine's own copy of it.
-    private static Step stores(Step step, UnaryOperator<DurableRecord> change) {
-        Step changed = replaces(
+    private static Step withStoredRecord(Step step, UnaryOperator<DurableRecord> change) {
+        Step changed = mapActions(
                 step,
                 action -> action instanceof Action.Store(long ticket, var record, var lastSynced, var disk)
                         ? new Action.Store(ticket, change.apply(record), lastSynced, disk)
@@ -192,7 +194,7 @@ enum Broken implements Twist {
         return new Step(modified, changed.actions());
     }
 
-    private static Step replaces(Step step, UnaryOperator<Action> change) {
+    private static Step mapActions(Step step, UnaryOperator<Action> change) {
         List<Action> actions = new ArrayList<>(step.actions());
         actions.replaceAll(change);
         return new Step(step.node(), actions);

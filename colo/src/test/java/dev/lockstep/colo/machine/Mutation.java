@@ -1,13 +1,13 @@
 package dev.lockstep.colo.machine;
 
-/// Hooks that make a simulated daemon deviate from the real one. The defaults change nothing.
-interface Twist {
+/// Mutation testing hooks that make a simulated daemon deviate from the real one. The defaults change nothing.
+interface Mutation {
     /// The unmodified daemon.
-    Twist NONE = new Twist() {};
+    Mutation NONE = new Mutation() {};
 
     /// Returns the settings that the state machine receives.
-    default Settings settings(Settings told) {
-        return told;
+    default Settings settings(Settings original) {
+        return original;
     }
 
     /// Modifies a step before it is executed.

@@ -1,0 +1,74 @@
+package dev.lockstep.colo.machine;
+
+import java.util.Optional;
+
+/// Injects crashes, disk failures, network partitions and I/O errors into a simulation.
+record FaultInjector(World world, SimulatedRuntime runtime, Settings settings) {
+    void crash(Host host) {
+        if (host.isUp()) {
+            if (!host.pending.isEmpty() && host.up().operation instanceof Operation.Swapping) {
+                world.hit(Probe.CRASH_BETWEEN_STORE_AND_SWAP);
+            }
+            world.crash(host, world.chance(40));
+        }
+    }
+
+    void failDisk(Host host) {
+        if (!host.isUp() || host.up().state() == State.FAILED) {
+            return;
+        }
+        world.trace(() -> "the disk of " + host.name + " fails");
+        world.hadDiskFailure = true;
+        host.diskFailed = true;
+        boolean hasSuccessor = host.is(Role.PRIMARY) && host.up().state() == State.RUNNING && settings.handsOver();
+        runtime.step(host, new Event.DiskFailed("a fault", world.chance(30)));
+        if (hasSuccessor && host.isUp()) {
+            Invariants.require(
+                    Acknowledgement.of(host.up()) == Acknowledgement.HOLD,
+                    "a primary whose disk fails gives up its role");
+            world.hit(Probe.HANDED_OVER_AFTER_A_DISK_FAILURE);
+        }
+    }
+
+    void toggleLink() {
+        if (world.linkUp) {
+            world.trace(() -> "the network is partitioned");
+            world.linkUp = !world.chance(60);
+            world.breakConnection();
+        } else {
+            world.trace(() -> "the network is restored");
+            world.linkUp = true;
+        }
+    }
+
+    void failOperation(Host host) {
+        if (!host.isUp()) {
+            return;
+        }
+        if (host.remote != null && world.chance(70)) {
+            world.failWrites(host);
+            runtime.step(host, new Event.RemoteFailed("a fault"));
+            return;
+        }
+        if (host.pending.isEmpty()) {
+            return;
+        }
+        Action first = host.pending.getFirst();
+        Event.FailureSource source = Event.FailureSource.LOCAL;
+        long ticket = switch (first) {
+            case Action.Store(long own, var _, var _, var _) -> {
+                source = Event.FailureSource.STATE_FILE;
+                yield own;
+            }
+            case Action.Flush(long own) -> own;
+            case Action.Drain(long own, Optional<Identity> _) -> own;
+            case Action.Commit(long own) -> own;
+            case Action.Fence(long own) -> own;
+            default -> 0;
+        };
+        if (ticket != 0) {
+            host.pending.removeFirst();
+            runtime.step(host, new Event.Failed(ticket, source, "a fault"));
+        }
+    }
+}

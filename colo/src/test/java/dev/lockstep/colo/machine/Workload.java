@@ -1,0 +1,120 @@
+package dev.lockstep.colo.machine;
+
+import dev.lockstep.colo.machine.Host.Write;
+
+/// Simulates guest writes and resync writes, one stage at a time.
+record Workload(World world, SimulatedRuntime runtime) {
+    void issueWrite(Host host) {
+        if (!host.is(Role.PRIMARY)
+                || !host.admitsWrites()
+                || host.up().state() == State.FAILED
+                || world.clients.areActive()) {
+            return;
+        }
+        int block = world.random.nextInt(Host.BLOCKS);
+        if (!host.isBusy(block)) {
+            send(host, block, world.value(), false);
+        }
+    }
+
+    /// Begins a write, or one step of a resync, on a primary.
+    Write send(Host host, int block, int value, boolean copy) {
+        Nonce session = host.remote;
+        host.marked[block] |= !copy && world.mutation.marks();
+        Write write = new Write(block, value, copy, session == null ? Write.Remote.NONE : Write.Remote.PENDING);
+        host.writes.add(write);
+        world.trace(() -> host.name + (copy ? " copies " : " writes ") + value + " to " + block);
+        if (session != null) {
+            world.sent.add(new World.InFlightWrite(host, host.up().incarnation, session, write));
+        }
+        return write;
+    }
+
+    /// Applies a primary's write to its own disk, or acknowledges it if that is allowed.
+    void advanceWrite(Host host) {
+        if (!host.isUp() || host.writes.isEmpty()) {
+            return;
+        }
+        Write write = host.writes.get(world.random.nextInt(host.writes.size()));
+        if (!write.local) {
+            host.applyLocally(write);
+            return;
+        }
+        if (write.copy) {
+            return;
+        }
+        host.outOfSync[write.block] |= write.remote != Write.Remote.PENDING;
+        Acknowledgement rule = world.mutation.rule(host.up());
+        boolean allowed = switch (rule) {
+            // The resync copies the writes that the peer has missed.
+            case BOTH ->
+                write.remote == Write.Remote.DONE
+                        || (write.remote != Write.Remote.PENDING
+                                && host.remote != null
+                                && host.up().state() == State.SYNCING);
+            case LOCAL_ONLY -> write.remote != Write.Remote.PENDING;
+            case HOLD -> false;
+        };
+        if (allowed) {
+            world.trace(() -> host.name + " acknowledges " + write.value);
+            host.writes.remove(write);
+            world.invariants.acknowledged(host, write);
+            world.clients.acknowledged(write);
+        } else if (rule == Acknowledgement.HOLD) {
+            boolean storing = host.up().operation instanceof Operation.Degrading;
+            world.hit(storing ? Probe.WRITE_SUSPENDED_UNTIL_STALE_STORED : Probe.WRITE_SUSPENDED_WITHOUT_PEER);
+        }
+    }
+
+    void deliverWrite() {
+        if (!world.sent.isEmpty()) {
+            int index = world.random.nextInt(world.sent.size());
+            World.InFlightWrite sent = world.sent.remove(index);
+            world.trace(() -> "the write of " + sent.write().value + " arrives");
+            world.deliverWrite(sent);
+        }
+    }
+
+    void secondaryGuestWrites(Host host) {
+        if (!world.unattended
+                && host.is(Role.SECONDARY)
+                && host.guestOpen
+                && host.up().runsGuestsAhead()
+                && host.up().hasCheckpoint()
+                && host.up().state() != State.FAILED
+                && (host.guestAttached || host.up().clientRefusal().isEmpty())) {
+            host.guestAttached = true;
+            if (world.chance(30)) {
+                return;
+            }
+            int block = world.random.nextInt(Host.BLOCKS);
+            int value = world.value();
+            world.trace(() -> host.name + "'s own guest writes " + value + " to " + block);
+            host.active[block] = value;
+            host.expected[block] = value;
+            if (!host.guestWrote) {
+                host.guestWrote = true;
+                runtime.step(host, new Event.GuestWrote());
+            }
+        }
+    }
+
+    void advanceResync(Host host) {
+        if (host.copyAt == Host.NOTHING || host.remote == null || !host.isUp()) {
+            return;
+        }
+        if (host.copyAt < Host.BLOCKS) {
+            if (!host.isBusy(host.copyAt)) {
+                if (host.copiesAll || host.outOfSync[host.copyAt]) {
+                    send(host, host.copyAt, host.disk[host.copyAt], true);
+                }
+                host.copyAt++;
+            }
+        } else if (host.writes.stream().noneMatch(write -> write.copy)) {
+            host.copyAt = Host.NOTHING;
+            host.copied = true;
+            host.peerInSync = true;
+            world.post(host, new Event.Copied());
+        }
+    }
+}
