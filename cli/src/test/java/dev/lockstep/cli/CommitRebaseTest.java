@@ -5,8 +5,8 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
@@ -28,8 +28,8 @@ import org.junit.jupiter.api.io.TempDir;
 @NeedsPeers
 class CommitRebaseTest {
 
-    @TempDir(factory = Folder.class)
-    private Path folder;
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
 
     /// An image of a chain, the lowest first.
     private record Layer(String name, String format, int size) {
@@ -44,7 +44,7 @@ class CommitRebaseTest {
         }
     }
 
-    private void create(Path place, Layer layer, String below, String belowFormat, Random random) throws Exception {
+    private void create(Path location, Layer layer, String below, String belowFormat, Random random) throws Exception {
         List<String> command = new ArrayList<>(List.of("qemu-img", "create", "-q", "-f", layer.format));
         if (layer.format.equals("qcow2")) {
             int bits = 9 + random.nextInt(9);
@@ -53,7 +53,7 @@ class CommitRebaseTest {
         if (!below.isEmpty()) {
             command.addAll(List.of("-b", below, "-F", belowFormat));
         }
-        Path image = place.resolve(layer.name);
+        Path image = location.resolve(layer.name);
         command.addAll(List.of(image.toString(), Integer.toString(layer.size)));
         Host.run(command.toArray(String[]::new));
         List<String> writes = new ArrayList<>(List.of("qemu-io", "-f", layer.format));
@@ -68,14 +68,14 @@ class CommitRebaseTest {
         Host.run(writes.toArray(String[]::new));
     }
 
-    private List<Layer> chain(Path place, Random random) throws Exception {
-        Files.createDirectory(place);
+    private List<Layer> chain(Path location, Random random) throws Exception {
+        Files.createDirectory(location);
         int count = 2 + random.nextInt(3);
         List<Layer> layers = new ArrayList<>();
         for (int index = 0; index < count; index++) {
             Layer layer = Layer.random(random, index, count);
             Layer below = index == 0 ? null : layers.getLast();
-            create(place, layer, below == null ? "" : below.name, below == null ? "" : below.format, random);
+            create(location, layer, below == null ? "" : below.name, below == null ? "" : below.format, random);
             layers.add(layer);
         }
         return layers;
@@ -121,8 +121,8 @@ class CommitRebaseTest {
         for (; more.test(rounds); rounds++) {
             long seed = seeds.nextLong();
             Random random = new Random(seed);
-            Path ours = folder.resolve("ours" + rounds);
-            Path theirs = folder.resolve("theirs" + rounds);
+            Path ours = directory.resolve("ours" + rounds);
+            Path theirs = directory.resolve("theirs" + rounds);
             List<Layer> layers = chain(ours, random);
             Layer other = new Layer("other", "qcow2", (1 + random.nextInt(20)) * 65536);
             create(ours, other, "", "", random);
@@ -157,8 +157,8 @@ class CommitRebaseTest {
         assertEquals(chainOf(theirs, top), chainOf(ours, top), "info --backing-chain");
     }
 
-    private static byte[] raw(Path place, Layer layer) throws Exception {
-        Path raw = place.resolve("raw");
+    private static byte[] raw(Path location, Layer layer) throws Exception {
+        Path raw = location.resolve("raw");
         Host.run(
                 "qemu-img",
                 "convert",
@@ -166,12 +166,12 @@ class CommitRebaseTest {
                 layer.format,
                 "-O",
                 "raw",
-                place.resolve(layer.name).toString(),
+                location.resolve(layer.name).toString(),
                 raw.toString());
         return Files.readAllBytes(raw);
     }
 
-    private static String chainOf(Path place, Layer top) throws Exception {
+    private static String chainOf(Path location, Layer top) throws Exception {
         String chain = Host.run(
                 "qemu-img",
                 "info",
@@ -179,8 +179,8 @@ class CommitRebaseTest {
                 "--backing-chain",
                 "-f",
                 top.format,
-                place.resolve(top.name).toString());
-        return chain.replaceAll("\"actual-size\": \\d+,?", "").replace(place.toString(), "");
+                location.resolve(top.name).toString());
+        return chain.replaceAll("\"actual-size\": \\d+,?", "").replace(location.toString(), "");
     }
 
     private static void copy(Path from, Path to) throws IOException {
@@ -194,11 +194,11 @@ class CommitRebaseTest {
 
     @Test
     void what_is_copied_lies_in_order_and_zeroes_that_hide_data_take_no_space() throws Exception {
-        Path base = folder.resolve("base");
+        Path base = directory.resolve("base");
         byte[] data = new byte[32 << 20];
         Arrays.fill(data, (byte) 1);
         Files.write(base, data);
-        Path top = folder.resolve("top");
+        Path top = directory.resolve("top");
         String size = Integer.toString(data.length);
         Host.run("qemu-img", "create", "-q", "-f", "qcow2", "-b", "base", "-F", "raw", top + "");
         assertEquals(0, ours(List.of("rebase", "-b", ""), top));
@@ -207,7 +207,7 @@ class CommitRebaseTest {
         Host.run("qemu-img", "create", "-q", "-f", "qcow2", top.toString(), size);
         assertEquals(0, ours(List.of("rebase", "-b", "base", "-F", "raw"), top));
         assertEquals(0, number(top, "allocated-clusters"));
-        assertArrayEquals(new byte[data.length], raw(folder, new Layer("top", "qcow2", 0)));
+        assertArrayEquals(new byte[data.length], raw(directory, new Layer("top", "qcow2", 0)));
     }
 
     private static int number(Path image, String key) throws Exception {
@@ -221,14 +221,14 @@ class CommitRebaseTest {
         Random random = new Random(1);
         Layer base = new Layer("base", "raw", 1 << 20);
         Layer top = new Layer("top", "qcow2", 1 << 20);
-        create(folder, base, "", "", random);
-        create(folder, top, "base", "raw", random);
-        byte[] before = Files.readAllBytes(folder.resolve("top"));
-        Path image = folder.resolve("top");
+        create(directory, base, "", "", random);
+        create(directory, top, "base", "raw", random);
+        byte[] before = Files.readAllBytes(directory.resolve("top"));
+        Path image = directory.resolve("top");
         assertNotEquals(0, ours(List.of("commit", "-b", "nobody"), image));
         assertNotEquals(0, ours(List.of("commit", "-t", "sometimes"), image));
         assertNotEquals(0, ours(List.of("commit", "-r", "0"), image));
-        assertNotEquals(0, ours(List.of("commit", "-f", "raw"), folder.resolve("base")));
+        assertNotEquals(0, ours(List.of("commit", "-f", "raw"), directory.resolve("base")));
         assertNotEquals(0, ours(List.of("rebase"), image));
         assertNotEquals(0, ours(List.of("rebase", "-b", "base"), image));
         assertNotEquals(0, ours(List.of("rebase", "-b", "nobody", "-F", "raw"), image));
@@ -241,8 +241,8 @@ class CommitRebaseTest {
     void rebase_with_c_compresses_what_it_copies() throws Exception {
         byte[] data = new byte[(4 << 20) + 512];
         Arrays.fill(data, 4096, data.length, (byte) 1);
-        Files.write(folder.resolve("base"), data);
-        Path top = folder.resolve("top");
+        Files.write(directory.resolve("base"), data);
+        Path top = directory.resolve("top");
         Host.run(
                 "qemu-img",
                 "create",
@@ -259,7 +259,7 @@ class CommitRebaseTest {
         Host.run("qemu-io", "-c", "write -q -P 2 1M 4k", top.toString());
         Arrays.fill(data, 1 << 20, (1 << 20) + 4096, (byte) 2);
         assertEquals(0, ours(List.of("rebase", "-c", "-b", ""), top));
-        assertArrayEquals(data, raw(folder, new Layer("top", "qcow2", data.length)));
+        assertArrayEquals(data, raw(directory, new Layer("top", "qcow2", data.length)));
         assertTrue(Files.size(top) < 1 << 20);
         Host.run("qemu-img", "check", "-q", top.toString());
     }

@@ -113,8 +113,8 @@ class ControlCommandsTest {
         "colo failvoer, failover",
         "help colo swichover, switchover"
     })
-    void a_misspelling_is_reported_before_missing_options(String command, String meant) {
-        assertHas("did you mean '%s'?".formatted(meant), run(command));
+    void a_misspelling_is_reported_before_missing_options(String command, String suggestion) {
+        assertHas("did you mean '%s'?".formatted(suggestion), run(command));
     }
 
     @ParameterizedTest

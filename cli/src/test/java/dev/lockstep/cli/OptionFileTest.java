@@ -46,10 +46,10 @@ class OptionFileTest {
             "--buffers=ram");
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private List<String> read(byte[] content, String... more) throws IOException {
-        Path file = Files.write(folder.resolve("vm1.pair"), content);
+        Path file = Files.write(directory.resolve("vm1.pair"), content);
         List<String> line = List.of("colo", "node", "--config", file.toString());
         String[] whole = Stream.concat(line.stream(), List.of(more).stream()).toArray(String[]::new);
         List<String> read = List.of(OptionFile.insert(Main.commandLine(whole), whole));
@@ -91,7 +91,7 @@ class OptionFileTest {
     void what_is_wrong_is_named_with_its_line(String line, String sentence) {
         byte[] text = ("name = vm1\n\n" + line).getBytes(StandardCharsets.UTF_8);
         var refusal = assertThrows(ParameterException.class, () -> read(text));
-        assertEquals(folder.resolve("vm1.pair") + ", line 3: " + sentence, refusal.getMessage());
+        assertEquals(directory.resolve("vm1.pair") + ", line 3: " + sentence, refusal.getMessage());
     }
 
     @Test

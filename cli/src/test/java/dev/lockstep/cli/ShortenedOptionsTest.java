@@ -14,8 +14,8 @@ class ShortenedOptionsTest {
         assertCompleted("nbd --list -k s", "nbd --list -k s");
         assertCompleted("info --json --total nbd://h", "info --json --tot nbd://h");
         assertCompleted("img info --output=json a", "img info --out=json a");
-        UsageError unclear = assertThrows(UsageError.class, () -> complete("nbd --li"));
-        assertTrue(String.valueOf(unclear.getMessage()).contains("--list or --listen"));
+        UsageError ambiguous = assertThrows(UsageError.class, () -> complete("nbd --li"));
+        assertTrue(String.valueOf(ambiguous.getMessage()).contains("--list or --listen"));
     }
 
     @Test

@@ -30,7 +30,7 @@ import org.junit.jupiter.api.Test;
 
 /// Tests how the actor terminates, which the tests of whole nodes do not cover.
 class ActorTest {
-    private final List<Action> carriedOut = new CopyOnWriteArrayList<>();
+    private final List<Action> executed = new CopyOnWriteArrayList<>();
     private final BlockingQueue<Boolean> endedAtExit = new LinkedBlockingQueue<>();
 
     /// Counts the steps.
@@ -53,7 +53,7 @@ class ActorTest {
         Optional<String> why = Optional.of("internal error: java.lang.IllegalStateException: broken");
         assertTrue(endedAtExit.take());
         assertEquals(why, actor.awaitEnd());
-        assertEquals(List.<Action>of(new Action.Exit(why)), carriedOut);
+        assertEquals(List.<Action>of(new Action.Exit(why)), executed);
     }
 
     @Test
@@ -79,7 +79,7 @@ class ActorTest {
 
             @Override
             public void carryOut(Action action) {
-                carriedOut.add(action);
+                executed.add(action);
                 if (action instanceof Action.Exit) {
                     endedAtExit.add(actor.isEnded());
                 }

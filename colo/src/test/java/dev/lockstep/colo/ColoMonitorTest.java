@@ -34,21 +34,21 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 class ColoMonitorTest {
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     @TempDir
-    Path folder;
+    Path directory;
 
-    private final Recorder side = new Recorder();
+    private final Recorder replica = new Recorder();
     private final List<Event> events = new CopyOnWriteArrayList<>();
     private ColoMonitor monitor;
     private QmpClient client;
 
     @BeforeEach
     void start() throws Exception {
-        monitor = new ColoMonitor(() -> side);
-        Address address = monitor.listen(new Address.Unix(folder.resolve("mon")), PairTls.NONE);
-        client = QmpClient.connect(address, SOON, new QmpClient.Listener() {
+        monitor = new ColoMonitor(() -> replica);
+        Address address = monitor.listen(new Address.Unix(directory.resolve("mon")), PairTls.NONE);
+        client = QmpClient.connect(address, TIMEOUT, new QmpClient.Listener() {
             @Override
             public void event(Event event) {
                 events.add(event);
@@ -81,7 +81,7 @@ class ColoMonitorTest {
     @Test
     void replication_errors_show_as_qemu_shows_them() throws Exception {
         assertEquals("{\"error\":false}", run("query-xen-replication-status", "{}"));
-        side.error = "backup failed";
+        replica.error = "backup failed";
         assertEquals("{\"error\":true,\"desc\":\"backup failed\"}", run("query-xen-replication-status", "{}"));
     }
 
@@ -93,7 +93,7 @@ class ColoMonitorTest {
         run("xen-set-replication", "{'enable':false,'primary':false,'failover':true}");
         assertEquals("{\"droppedBytes\":4096,\"lastHeardMs\":5}", run("colo-failover", "{'to':'latest','force':true}"));
         run("colo-resync", "{'secondary':'nbd://h:1/vm1','secondary-monitor':'h:2','force':true}");
-        side.role = Role.PRIMARY;
+        replica.role = Role.PRIMARY;
         run("colo-switchover", "{}");
         assertEquals(
                 "{'endBytes':9,'diskBytes':90,'differing':[{'offset':4,'length':1}]}".replace('\'', '"'),
@@ -112,7 +112,7 @@ class ColoMonitorTest {
                         "switchover",
                         "go alone",
                         "go alone"),
-                side.calls);
+                replica.calls);
         assertTrue(monitor.daemon().isEnding());
     }
 
@@ -129,7 +129,7 @@ class ColoMonitorTest {
         }) {
             assertThrows(QmpException.class, () -> run(wrong[0], wrong[1]), wrong[1]);
         }
-        assertEquals(List.of(), side.calls);
+        assertEquals(List.of(), replica.calls);
     }
 
     @Test
@@ -140,7 +140,7 @@ class ColoMonitorTest {
 
     @Test
     void block_nodes_have_the_expected_names_on_a_secondary_and_a_primary() throws Exception {
-        Path file = Files.write(folder.resolve("d.raw"), new byte[1 << 20]);
+        Path file = Files.write(directory.resolve("d.raw"), new byte[1 << 20]);
         NullDevice inside = new NullDevice(1 << 20, Duration.ZERO, true);
         try (PairNodes pair = new PairNodes(monitor.daemon(), "vm1", Disks.lone(file, "raw"))) {
             Gate _ = pair.serve(inside, inside, new SecondaryOptions.Buffers.Ram());
@@ -190,7 +190,7 @@ class ColoMonitorTest {
 
     private String run(String command, String arguments) throws Exception {
         ObjectNode parsed = (ObjectNode) Json.parse(arguments);
-        return client.execute(command, parsed, SOON).toString();
+        return client.execute(command, parsed, TIMEOUT).toString();
     }
 
     /// A node stub that records the calls it receives.

@@ -49,7 +49,7 @@ class LinkProtocolTest {
     private final QmpServer server = new QmpServer(new QmpServer.Version(1, 0, 0), InstantSource.system());
     private final Deque<Message.Request> asked = new ArrayDeque<>();
     private final Deque<Message.Reply> replies = new ArrayDeque<>();
-    private final AtomicReference<Nonce> heard = new AtomicReference<>(A);
+    private final AtomicReference<Nonce> lastHeartbeat = new AtomicReference<>(A);
     private QmpClient client;
 
     private static final BufferUse USE = new BufferUse(30, 100);
@@ -69,7 +69,7 @@ class LinkProtocolTest {
 
                     @Override
                     public boolean heard(Nonce session, @Nullable Caller caller) {
-                        heard.set(session);
+                        lastHeartbeat.set(session);
                         return false;
                     }
 
@@ -140,11 +140,11 @@ class LinkProtocolTest {
         QmpException refusal =
                 assertThrows(QmpException.class, () -> client.execute(command.name(), command.arguments(), TIMEOUT));
         assertEquals("not today", refusal.description());
-        JsonNode told = client.execute(LinkProtocol.TICK, LinkProtocol.tick(B), TIMEOUT);
-        assertEquals(Optional.of(USE), LinkProtocol.bufferUse(told));
+        JsonNode tickReply = client.execute(LinkProtocol.TICK, LinkProtocol.tick(B), TIMEOUT);
+        assertEquals(Optional.of(USE), LinkProtocol.bufferUse(tickReply));
         assertEquals(Optional.empty(), LinkProtocol.bufferUse(Json.object()));
-        assertEquals(B, heard.get());
-        assertFalse(LinkProtocol.confirms(told));
+        assertEquals(B, lastHeartbeat.get());
+        assertFalse(LinkProtocol.confirms(tickReply));
     }
 
     @Test

@@ -31,7 +31,7 @@ class QmpDocumentTest {
             Path.of("..", "docs", "qmp.md").toAbsolutePath().normalize();
 
     @Test
-    void the_document_agrees_with_the_commands(@TempDir Path folder) throws IOException {
+    void the_document_agrees_with_the_commands(@TempDir Path directory) throws IOException {
         StringBuilder document = new StringBuilder("""
             # QMP commands
 
@@ -55,12 +55,12 @@ class QmpDocumentTest {
             section(
                     "Hub",
                     "The `lockstep hub` commands use these. See [hub.md](hub.md).",
-                    without(common, hubCommands(folder)),
+                    without(common, hubCommands(directory)),
                     document);
             section(
                     "Agent",
                     "`lockstep agent --monitor ADDRESS` accepts these commands.",
-                    without(common, agentCommands(folder)),
+                    without(common, agentCommands(directory)),
                     document);
         }
         if (Boolean.getBoolean("lockstep.write")) {
@@ -81,21 +81,21 @@ class QmpDocumentTest {
         }
     }
 
-    private static List<CommandType> hubCommands(Path folder) throws IOException {
+    private static List<CommandType> hubCommands(Path directory) throws IOException {
         try (Hub hub = Hub.start(new HubOptions(
-                folder,
+                directory,
                 Duration.ofHours(1),
                 Long.MAX_VALUE,
-                new Address.Unix(folder.resolve("agents")),
-                new Address.Unix(folder.resolve("exports")),
-                new Address.Unix(folder.resolve("monitor")),
+                new Address.Unix(directory.resolve("agents")),
+                new Address.Unix(directory.resolve("exports")),
+                new Address.Unix(directory.resolve("monitor")),
                 PairTls.NONE))) {
             return hub.monitor().commands();
         }
     }
 
-    private static List<CommandType> agentCommands(Path folder) {
-        AgentOptions options = AgentOptions.of("vm1", new Address.Unix(folder.resolve("agents")), null, null, false);
+    private static List<CommandType> agentCommands(Path directory) {
+        AgentOptions options = AgentOptions.of("vm1", new Address.Unix(directory.resolve("agents")), null, null, false);
         try (Agent agent = Agent.of(options, InstantSource.system());
                 QmpServer monitor = AgentMonitor.create(agent, Map.of(), () -> {})) {
             return monitor.commands();

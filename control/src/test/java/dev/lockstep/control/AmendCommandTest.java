@@ -24,13 +24,13 @@ class AmendCommandTest {
             "{'driver': 'luks', 'node-name': 'n', 'key-secret': '%s', 'file': {'driver': 'file', 'filename': '%s'}}";
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @Test
     @Slow
     void a_password_is_replaced_while_the_disk_is_in_use() throws Exception {
         Path file = volume("old");
-        try (Monitored daemon = new Monitored(folder)) {
+        try (Monitored daemon = new Monitored(directory)) {
             for (String password : new String[] {"old", "new"}) {
                 run(daemon, "object-add", "{'qom-type': 'secret', 'id': '%s', 'data': '%<s'}".formatted(password));
             }
@@ -54,7 +54,7 @@ class AmendCommandTest {
     }
 
     private Path volume(String password) throws Exception {
-        Path file = Files.write(folder.resolve("disk"), new byte[4 << 20]);
+        Path file = Files.write(directory.resolve("disk"), new byte[4 << 20]);
         try (FileDevice device = FileDevice.open(FileOptions.of(file))) {
             ByteBuffer bytes = ByteBuffer.wrap(password.getBytes(StandardCharsets.UTF_8));
             LuksLock lock = new LuksLock(bytes, Duration.ofMillis(1));

@@ -23,10 +23,10 @@ import org.junit.jupiter.api.io.TempDir;
 class BackupBitmapTest {
     private static final int UNIT = 64 << 10;
     private static final int SIZE = 64 * UNIT;
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     private final byte[] expected = new byte[SIZE];
     private Monitored daemon;
@@ -35,13 +35,13 @@ class BackupBitmapTest {
     @BeforeEach
     void serve() throws Exception {
         new Random(7).nextBytes(expected);
-        Files.write(folder.resolve("disk"), expected);
-        Files.write(folder.resolve("copy"), new byte[SIZE]);
-        daemon = new Monitored(folder);
+        Files.write(directory.resolve("disk"), expected);
+        Files.write(directory.resolve("copy"), new byte[SIZE]);
+        daemon = new Monitored(directory);
         for (String name : List.of("disk", "copy")) {
             run(
                     "blockdev-add",
-                    "{'driver': 'file', 'node-name': '%s', 'filename': '%s'}".formatted(name, folder.resolve(name)));
+                    "{'driver': 'file', 'node-name': '%s', 'filename': '%s'}".formatted(name, directory.resolve(name)));
         }
         run("block-export-add", "{'type': 'nbd', 'id': 'guest', 'node-name': 'disk', 'writable': true}");
         client = daemon.connect("disk");
@@ -66,7 +66,7 @@ class BackupBitmapTest {
     }
 
     private void awaitNoJob() {
-        await().atMost(SOON).until(() -> daemon.run("query-jobs", "{}").isEmpty());
+        await().atMost(TIMEOUT).until(() -> daemon.run("query-jobs", "{}").isEmpty());
     }
 
     private long done() throws Exception {
@@ -90,7 +90,7 @@ class BackupBitmapTest {
     @Test
     void a_backup_resumes_where_the_last_one_was_cancelled() throws Exception {
         backUp("copy", "full", 8 * UNIT);
-        await().atMost(SOON).until(() -> done() > 2 * UNIT);
+        await().atMost(TIMEOUT).until(() -> done() > 2 * UNIT);
         write(0);
         write(SIZE - 1);
         long least = SIZE - done();
@@ -101,7 +101,7 @@ class BackupBitmapTest {
         backUp("copy", "bitmap", 0);
         awaitNoJob();
         assertEquals(0, marked());
-        assertArrayEquals(expected, Files.readAllBytes(folder.resolve("copy")));
+        assertArrayEquals(expected, Files.readAllBytes(directory.resolve("copy")));
     }
 
     @Test
@@ -111,7 +111,7 @@ class BackupBitmapTest {
              'inject-error': [{'event': 'flush_to_disk'}]}\
             """);
         backUp("losing", "full", 8 * UNIT);
-        await().atMost(SOON).until(() -> done() > 2 * UNIT);
+        await().atMost(TIMEOUT).until(() -> done() > 2 * UNIT);
         run("job-cancel", "{'id': 'j'}");
         awaitNoJob();
         assertEquals(SIZE, marked());

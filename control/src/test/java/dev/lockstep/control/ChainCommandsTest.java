@@ -26,14 +26,14 @@ import org.junit.jupiter.params.provider.ValueSource;
 
 class ChainCommandsTest {
     @TempDir
-    private Path folder;
+    private Path directory;
 
-    /// @param softly whether the job completes successfully, leaving only the disk's images
+    /// @param graceful whether the job completes successfully, leaving only the disk's images
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
-    void a_base_is_read_only_again_when_a_commit_into_it_is_cancelled(boolean softly) throws Exception {
-        Path base = Files.write(folder.resolve("base"), new byte[1 << 20]);
-        try (Monitored daemon = new Monitored(folder)) {
+    void a_base_is_read_only_again_when_a_commit_into_it_is_cancelled(boolean graceful) throws Exception {
+        Path base = Files.write(directory.resolve("base"), new byte[1 << 20]);
+        try (Monitored daemon = new Monitored(directory)) {
             run(
                     daemon,
                     "blockdev-add",
@@ -43,14 +43,14 @@ class ChainCommandsTest {
                     daemon,
                     "blockdev-snapshot-sync",
                     "{'node-name': 'base', 'snapshot-file': '%s', 'snapshot-node-name': 'top'}"
-                            .formatted(folder.resolve("top")));
+                            .formatted(directory.resolve("top")));
             assertTrue(isReadOnly(daemon, base));
             run(daemon, "block-commit", "{'job-id': 'j', 'device': 'top'}");
             assertFalse(isReadOnly(daemon, base));
             await().atMost(Duration.ofMinutes(1))
                     .until(() -> daemon.events().stream()
                             .anyMatch(each -> each.name().equals("BLOCK_JOB_READY")));
-            run(daemon, "block-job-cancel", "{'device': 'j', 'force': %s}".formatted(!softly));
+            run(daemon, "block-job-cancel", "{'device': 'j', 'force': %s}".formatted(!graceful));
             awaitNoJob(daemon);
             assertTrue(isReadOnly(daemon, base));
         }
@@ -58,18 +58,18 @@ class ChainCommandsTest {
 
     @Test
     void images_are_committed_into_an_explicitly_added_node() throws Exception {
-        Path base = Files.write(folder.resolve("base"), new byte[1 << 20]);
-        try (Monitored daemon = new Monitored(folder)) {
+        Path base = Files.write(directory.resolve("base"), new byte[1 << 20]);
+        try (Monitored daemon = new Monitored(directory)) {
             chain(daemon, base, "low", "int", "top");
             run(
                     daemon,
                     "blockdev-add",
                     "{'driver': 'qcow2', 'node-name': 'low', 'file': {'driver': 'file', 'filename': '%s'}}"
-                            .formatted(folder.resolve("low")));
+                            .formatted(directory.resolve("low")));
             run(daemon, "blockdev-add", """
                 {'driver': 'qcow2', 'node-name': 'top', 'read-only': true, 'file': {'driver': 'file', 'filename': '%s'},
                  'backing': {'node-name': 'int', 'backing': 'low'}}\
-                """.formatted(folder.resolve("top")));
+                """.formatted(directory.resolve("top")));
             run(daemon, "block-commit", """
                 {'job-id': 'j', 'device': 'top', 'top-node': 'int', 'base-node': 'low',
                  'auto-dismiss': false}\
@@ -82,11 +82,11 @@ class ChainCommandsTest {
     @Test
     @NeedsPeers
     void images_are_found_by_the_relative_backing_names_in_their_overlays() throws Exception {
-        Host.run("qemu-img", "create", "-f", "qcow2", folder.resolve("low").toString(), "1M");
-        Path inner = Files.createDirectory(folder.resolve("inner"));
+        Host.run("qemu-img", "create", "-f", "qcow2", directory.resolve("low").toString(), "1M");
+        Path inner = Files.createDirectory(directory.resolve("inner"));
         Host.run("qemu-img", "create", "-f", "qcow2", "-F", "qcow2", "-b", "../low", inner + "/mid");
         Host.run("qemu-img", "create", "-f", "qcow2", "-F", "qcow2", "-b", "mid", inner + "/top");
-        try (Monitored daemon = new Monitored(folder)) {
+        try (Monitored daemon = new Monitored(directory)) {
             run(daemon, "blockdev-add", """
                 {'driver': 'qcow2', 'node-name': 'top', 'file': {'driver': 'file', 'filename': '%s/top'},
                  'backing': {'node-name': 'mid'}}\
@@ -110,13 +110,13 @@ class ChainCommandsTest {
 
     @Test
     void a_filter_above_the_committed_image_is_kept() throws Exception {
-        Path base = Files.write(folder.resolve("base"), new byte[1 << 20]);
-        try (Monitored daemon = new Monitored(folder)) {
+        Path base = Files.write(directory.resolve("base"), new byte[1 << 20]);
+        try (Monitored daemon = new Monitored(directory)) {
             chain(daemon, base, "top");
             run(daemon, "blockdev-add", """
                 {'driver': 'copy-on-read', 'node-name': 'filter', 'file': {'driver': 'qcow2', 'node-name': 'top',
                  'file': {'driver': 'file', 'filename': '%s'}}}\
-                """.formatted(folder.resolve("top")));
+                """.formatted(directory.resolve("top")));
             run(daemon, "block-export-add", "{'type': 'nbd', 'id': 'e', 'node-name': 'filter', 'writable': true}");
             run(daemon, "block-commit", "{'job-id': 'j', 'device': 'filter', 'top-node': 'top'}");
             awaitStatus(daemon, "ready");
@@ -131,24 +131,24 @@ class ChainCommandsTest {
         }
     }
 
-    /// @param letsGo the image that drops its backing image while the stream waits to finish
+    /// @param released the image that drops its backing image while the stream waits to finish
     @ParameterizedTest
     @CsvSource({"mid, , top", "top, low, mid"})
     @NeedsPeers
     void a_stream_completes_although_an_overlay_drops_its_backing_image(
-            String streamed, @Nullable String base, String letsGo) throws Exception {
+            String streamed, @Nullable String base, String released) throws Exception {
         String disk = "null";
         String shorter = "null";
         for (String name : List.of("low", "mid", "top")) {
-            Path file = folder.resolve(name);
+            Path file = directory.resolve(name);
             Host.run("qemu-img", "create", "-f", "qcow2", file.toString(), "1M");
             String image =
                     "{'driver': 'qcow2', 'node-name': '%s', 'file': {'driver': 'file', 'filename': '%s'}, 'backing': "
                             .formatted(name, file);
             disk = image + disk + "}";
-            shorter = image + (name.equals(letsGo) ? "null" : shorter) + "}";
+            shorter = image + (name.equals(released) ? "null" : shorter) + "}";
         }
-        try (Monitored daemon = new Monitored(folder)) {
+        try (Monitored daemon = new Monitored(directory)) {
             run(daemon, "blockdev-add", disk);
             run(daemon, "block-stream", """
                 {'job-id': 'j', 'device': '%s', %s 'auto-finalize': false, 'auto-dismiss': false}\
@@ -164,14 +164,14 @@ class ChainCommandsTest {
 
     @Test
     void stream_and_commit_work_on_an_implicitly_opened_backing_image() throws Exception {
-        Path base = Files.write(folder.resolve("base"), new byte[1 << 20]);
-        try (Monitored daemon = new Monitored(folder)) {
+        Path base = Files.write(directory.resolve("base"), new byte[1 << 20]);
+        try (Monitored daemon = new Monitored(directory)) {
             chain(daemon, base, "low", "mid", "high", "top");
             run(daemon, "blockdev-add", """
                 {'driver': 'qcow2', 'node-name': 'top', 'file': {'driver': 'file', 'filename': '%s'},
                  'backing': {'node-name': 'high',
                  'backing': {'node-name': 'mid', 'backing': {'node-name': 'low'}}}}\
-                """.formatted(folder.resolve("top")));
+                """.formatted(directory.resolve("top")));
             run(daemon, "block-commit", """
                 {'job-id': 'merge', 'device': 'top', 'top-node': 'mid', 'base-node': 'low',
                  'filter-node-name': 'merging', 'auto-finalize': false}\
@@ -187,10 +187,10 @@ class ChainCommandsTest {
             assertEquals(
                     List.of("high", "top"),
                     Stream.of("top", "high", "mid", "low")
-                            .filter(name -> isThere(daemon, name))
+                            .filter(name -> exists(daemon, name))
                             .sorted()
                             .toList());
-            assertTrue(isReadOnly(daemon, folder.resolve("high")));
+            assertTrue(isReadOnly(daemon, directory.resolve("high")));
             assertFalse(daemon.events().stream().anyMatch(event -> event.data().has("error")));
         }
     }
@@ -198,14 +198,14 @@ class ChainCommandsTest {
     @RepeatedTest(40)
     @Slow
     void a_stream_and_a_commit_below_it_that_finish_together_leave_one_chain() throws Exception {
-        Path base = Files.write(folder.resolve("base"), new byte[1 << 20]);
-        try (Monitored daemon = new Monitored(folder)) {
+        Path base = Files.write(directory.resolve("base"), new byte[1 << 20]);
+        try (Monitored daemon = new Monitored(directory)) {
             chain(daemon, base, "low", "mid", "high", "next", "top");
             run(daemon, "blockdev-add", """
                 {'driver': 'qcow2', 'node-name': 'top', 'file': {'driver': 'file', 'filename': '%s'},
                  'backing': {'node-name': 'next', 'backing': {'node-name': 'high',
                  'backing': {'node-name': 'mid', 'backing': {'node-name': 'low'}}}}}\
-                """.formatted(folder.resolve("top")));
+                """.formatted(directory.resolve("top")));
             run(daemon, "block-commit", """
                 {'job-id': 'merge', 'device': 'top', 'top-node': 'mid', 'base-node': 'low',
                  'filter-node-name': 'merging', 'auto-finalize': false}\
@@ -223,7 +223,7 @@ class ChainCommandsTest {
             for (JsonNode node : daemon.run("query-named-block-nodes", "{}")) {
                 if (node.get("node-name").asText().equals("next")) {
                     assertEquals(
-                            folder.resolve("low").toString(),
+                            directory.resolve("low").toString(),
                             node.at("/image/backing-image/filename").asText());
                 }
             }
@@ -232,15 +232,15 @@ class ChainCommandsTest {
 
     @Test
     void a_stream_into_a_read_only_file_is_rejected() throws Exception {
-        Path base = Files.write(folder.resolve("base"), new byte[1 << 20]);
-        try (Monitored daemon = new Monitored(folder)) {
+        Path base = Files.write(directory.resolve("base"), new byte[1 << 20]);
+        try (Monitored daemon = new Monitored(directory)) {
             chain(daemon, base, "top");
             run(daemon, "blockdev-add", """
                 {'driver': 'qcow2', 'node-name': 'top', 'read-only': true,
                  'file': {'driver': 'file', 'filename': '%s', 'read-only': true}}\
-                """.formatted(folder.resolve("top")));
+                """.formatted(directory.resolve("top")));
             assertEquals("Block node is read-only", daemon.refusal("block-stream", "{'job-id': 'j', 'device': 'top'}"));
-            assertTrue(isReadOnly(daemon, folder.resolve("top")));
+            assertTrue(isReadOnly(daemon, directory.resolve("top")));
         }
     }
 
@@ -253,7 +253,7 @@ class ChainCommandsTest {
                     daemon,
                     "blockdev-snapshot-sync",
                     "{'node-name': '%s', 'snapshot-file': '%s', 'snapshot-node-name': '%s'}"
-                            .formatted(below, folder.resolve(name), name));
+                            .formatted(below, directory.resolve(name), name));
             below = name;
         }
         for (String name : List.of(names).reversed()) {
@@ -262,7 +262,7 @@ class ChainCommandsTest {
         run(daemon, "blockdev-del", "{'node-name': 'base'}");
     }
 
-    private static boolean isThere(Monitored daemon, String name) {
+    private static boolean exists(Monitored daemon, String name) {
         try {
             for (JsonNode node : daemon.run("query-named-block-nodes", "{'flat': true}")) {
                 if (node.get("node-name").asText().equals(name)) {

@@ -25,13 +25,13 @@ class CommitTest {
     private static final int MIB = 1 << 20;
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     private Monitored daemon;
 
     @BeforeEach
     void start() throws Exception {
-        daemon = new Monitored(folder);
+        daemon = new Monitored(directory);
     }
 
     @AfterEach
@@ -54,7 +54,7 @@ class CommitTest {
             int longest = Math.max(before.limit(), Integer.parseInt(lengths.substring(0, 1)) * MIB);
             assertEquals(job.endsWith("'c'") ? longest : before.limit(), after.limit(), job);
             daemon.close();
-            daemon = new Monitored(folder);
+            daemon = new Monitored(directory);
         }
     }
 
@@ -169,7 +169,7 @@ class CommitTest {
     }
 
     private String file(String name) {
-        return folder.resolve(name).toString();
+        return directory.resolve(name).toString();
     }
 
     private void run(String command, String arguments) throws Exception {

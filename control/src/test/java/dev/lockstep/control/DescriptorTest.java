@@ -29,12 +29,12 @@ class DescriptorTest {
     private static final int O_RDWR = 2;
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @Test
     void a_file_that_the_daemon_cannot_open_by_path_is_served_from_its_fd_set() throws Exception {
-        Path file = Files.write(folder.resolve("disk"), new byte[1 << 20]);
-        try (Monitored daemon = new Monitored(folder);
+        Path file = Files.write(directory.resolve("disk"), new byte[1 << 20]);
+        try (Monitored daemon = new Monitored(directory);
                 Arena arena = Arena.ofConfined()) {
             MemorySegment pair = arena.allocate(ValueLayout.JAVA_INT, 2);
             assertEquals(0, Libc.call("socketpair", AF_UNIX, SOCK_STREAM, 0, pair.address()));
@@ -70,7 +70,7 @@ class DescriptorTest {
             JsonNode _ = daemon.run(
                     "blockdev-snapshot-sync",
                     "{'node-name': 'f', 'snapshot-file': '%s', 'snapshot-node-name': 'o'}"
-                            .formatted(folder.resolve("top")));
+                            .formatted(directory.resolve("top")));
             for (JsonNode node : daemon.run("query-named-block-nodes", "{}")) {
                 boolean covered = node.path("node-name").asText().equals("f");
                 assertEquals(covered, node.path("ro").asBoolean(), node::toString);
@@ -83,7 +83,7 @@ class DescriptorTest {
 
     @Test
     void a_monitor_that_connects_to_its_client_receives_descriptors() throws Exception {
-        Path path = folder.resolve("manager");
+        Path path = directory.resolve("manager");
         try (Arena arena = Arena.ofConfined();
                 QmpServer server = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
                 Daemon daemon = new Daemon(server)) {

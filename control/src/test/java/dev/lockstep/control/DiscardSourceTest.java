@@ -29,7 +29,7 @@ class DiscardSourceTest {
     private static final int SIZE = 64 * UNIT + 512;
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     private final byte[] before = new byte[SIZE];
     private Monitored daemon;
@@ -38,13 +38,13 @@ class DiscardSourceTest {
     @BeforeEach
     void serve() throws Exception {
         new Random(7).nextBytes(before);
-        daemon = new Monitored(folder);
+        daemon = new Monitored(directory);
         for (String name : List.of("disk", "old", "copy")) {
-            Files.write(folder.resolve(name), name.equals("disk") ? before : new byte[SIZE]);
+            Files.write(directory.resolve(name), name.equals("disk") ? before : new byte[SIZE]);
             run(
                     "blockdev-add",
                     "{'driver': 'file', 'node-name': '%s', 'filename': '%s', 'discard': 'unmap'}"
-                            .formatted(name, folder.resolve(name)));
+                            .formatted(name, directory.resolve(name)));
         }
         guest = export("disk");
     }
@@ -192,6 +192,6 @@ class DiscardSourceTest {
     }
 
     private byte[] file(String name) throws Exception {
-        return Files.readAllBytes(folder.resolve(name));
+        return Files.readAllBytes(directory.resolve(name));
     }
 }

@@ -43,19 +43,19 @@ final class GraphHistory implements AutoCloseable {
         REMOVE_CHILD
     }
 
-    private final Path folder;
+    private final Path directory;
     private final QmpServer monitor = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
     private final Daemon daemon = new Daemon(monitor);
     private final List<String> commands = new ArrayList<>();
 
     /// The stack of nodes, from top to bottom.
-    private final List<String> pile = new ArrayList<>(List.of("quorum"));
+    private final List<String> stack = new ArrayList<>(List.of("quorum"));
 
     private final List<String> moreChildren = new ArrayList<>();
     private int made;
 
-    GraphHistory(Path folder) {
-        this.folder = folder;
+    GraphHistory(Path directory) {
+        this.directory = directory;
     }
 
     /// Runs the steps in order.
@@ -63,7 +63,7 @@ final class GraphHistory implements AutoCloseable {
     /// @return the failure and the commands that preceded it, or empty on success
     String run(List<Step> steps, Random random) throws IOException, InterruptedException {
         begin();
-        NbdUri uri = NbdUri.parse("nbd+unix:///disk?socket=" + folder.resolve("nbd.sock"));
+        NbdUri uri = NbdUri.parse("nbd+unix:///disk?socket=" + directory.resolve("nbd.sock"));
         VerifiedLoad load = new VerifiedLoad(uri, random);
         String failure = "";
         try (load) {
@@ -97,7 +97,7 @@ final class GraphHistory implements AutoCloseable {
     private String address() {
         return """
             {"addr": {"type": "unix", "data": {"path": "%s"}}}\
-            """.formatted(folder.resolve("nbd.sock"));
+            """.formatted(directory.resolve("nbd.sock"));
     }
 
     private void apply(Step step) throws IOException, InterruptedException {
@@ -106,24 +106,24 @@ final class GraphHistory implements AutoCloseable {
                 String name = "filter" + made++;
                 execute("blockdev-add", """
                     {"driver": "copy-on-read", "node-name": "%s", "file": "%s"}\
-                    """.formatted(name, pile.getFirst()));
+                    """.formatted(name, stack.getFirst()));
                 reopen(top(name, "ignore"));
-                pile.addFirst(name);
+                stack.addFirst(name);
             }
             case UNFILTER -> {
-                if (pile.getFirst().startsWith("filter")) {
-                    reopen(top(pile.get(1), "ignore"));
-                    delete(pile.removeFirst());
+                if (stack.getFirst().startsWith("filter")) {
+                    reopen(top(stack.get(1), "ignore"));
+                    delete(stack.removeFirst());
                 }
             }
             case SNAPSHOT -> snapshot("overlay" + made++);
-            case REOPEN_TOP -> reopen(top(pile.getFirst(), "unmap"));
+            case REOPEN_TOP -> reopen(top(stack.getFirst(), "unmap"));
             case REOPEN_FILE -> reopen(description("bottom", ", \"discard\": \"unmap\""));
             case REOPEN_WRONGLY -> {
                 refuse("blockdev-reopen", options(top("nowhere", "ignore")));
-                pile.forEach(this::refuseToReopen);
+                stack.forEach(this::refuseToReopen);
             }
-            case DELETE_USED -> pileAndChildren().forEach(this::refuseToDelete);
+            case DELETE_USED -> usedNodes().forEach(this::refuseToDelete);
             case ADD_CHILD -> {
                 String name = "child" + made++;
                 file(name);
@@ -151,8 +151,8 @@ final class GraphHistory implements AutoCloseable {
             """, name + "-image", name);
         execute("blockdev-snapshot", """
             {"node": "%s", "overlay": "%s"}\
-            """, pile.getFirst(), name + "-image");
-        pile.addFirst(name + "-image");
+            """, stack.getFirst(), name + "-image");
+        stack.addFirst(name + "-image");
     }
 
     private void create(String name) throws BlockException {
@@ -165,8 +165,8 @@ final class GraphHistory implements AutoCloseable {
         }
     }
 
-    private List<String> pileAndChildren() {
-        List<String> used = new ArrayList<>(pile);
+    private List<String> usedNodes() {
+        List<String> used = new ArrayList<>(stack);
         used.addAll(moreChildren);
         used.add("disk");
         used.add("bottom");
@@ -192,7 +192,8 @@ final class GraphHistory implements AutoCloseable {
     }
 
     private void makeFile(String name) throws IOException {
-        try (RandomAccessFile file = new RandomAccessFile(folder.resolve(name).toFile(), "rw")) {
+        try (RandomAccessFile file =
+                new RandomAccessFile(directory.resolve(name).toFile(), "rw")) {
             file.setLength(SIZE);
         }
     }
@@ -200,7 +201,7 @@ final class GraphHistory implements AutoCloseable {
     private String description(String name, String more) {
         return """
             {"driver": "file", "node-name": "%s", "filename": "%s"%s}\
-            """.formatted(name, folder.resolve(name), more);
+            """.formatted(name, directory.resolve(name), more);
     }
 
     private static String top(String file, String discard) {

@@ -85,8 +85,8 @@ class JobRefusalsTest extends WrittenDisk {
 
     private void refused(String command, String arguments, String reason) throws Exception {
         JsonNode nodes = daemon.run("query-named-block-nodes", "{}");
-        String said = daemon.refusal(command, "{%s}".formatted(arguments));
-        assertTrue(said.contains(reason), said);
+        String output = daemon.refusal(command, "{%s}".formatted(arguments));
+        assertTrue(output.contains(reason), output);
         assertEquals(nodes.size(), daemon.run("query-named-block-nodes", "{}").size());
     }
 }

@@ -23,12 +23,12 @@ import org.junit.jupiter.api.Test;
 class LiveJobsTest extends WrittenDisk {
     @Test
     void a_backup_captures_the_disk_at_the_start_of_the_job() throws Exception {
-        byte[] moment = expected.clone();
+        byte[] pointInTime = expected.clone();
         run("blockdev-backup", "{'device': 'disk', 'target': 'target', 'sync': 'full', 'speed': 8388608}");
         Guest guest = new Guest();
-        awaitForgotten();
+        awaitDismissed();
         guest.stop();
-        assertArrayEquals(moment, Files.readAllBytes(folder.resolve("target")));
+        assertArrayEquals(pointInTime, Files.readAllBytes(directory.resolve("target")));
         assertArrayEquals(expected, seen());
     }
 
@@ -37,16 +37,16 @@ class LiveJobsTest extends WrittenDisk {
         run("blockdev-snapshot-sync", """
             {'node-name': 'source', 'snapshot-file': '%s', 'snapshot-node-name': 'overlay'}\
             """.formatted(file("overlay")));
-        byte[] before = Files.readAllBytes(folder.resolve("source"));
+        byte[] before = Files.readAllBytes(directory.resolve("source"));
         Guest guest = new Guest();
         run("block-stream", "{'job-id': 's', 'device': 'overlay', 'speed': 16777216}");
-        awaitForgotten();
+        awaitDismissed();
         guest.stop();
         assertArrayEquals(expected, seen());
         assertTrue(statuses().contains("pending"), statuses().toString());
-        assertArrayEquals(before, Files.readAllBytes(folder.resolve("source")));
+        assertArrayEquals(before, Files.readAllBytes(directory.resolve("source")));
         run("blockdev-del", "{'node-name': 'source'}");
-        Files.delete(folder.resolve("source"));
+        Files.delete(directory.resolve("source"));
         client.zero(0, 512, WriteFlag.NONE);
         Arrays.fill(expected, 0, 512, (byte) 0);
         assertArrayEquals(expected, seen());
@@ -65,16 +65,16 @@ class LiveJobsTest extends WrittenDisk {
         }
         Guest guest = new Guest();
         run("block-commit", "{'job-id': 'inner', 'device': 'third', 'top-node': 'second', 'base-node': 'first'}");
-        awaitForgotten();
+        awaitDismissed();
         assertEquals("[first, source, third]", nodes());
         daemon.events().clear();
         run("block-commit", "{'job-id': 'active', 'device': 'third'}");
         awaitEvent("BLOCK_JOB_READY");
         run("job-complete", "{'id': 'active'}");
-        awaitForgotten();
+        awaitDismissed();
         guest.stop();
         assertArrayEquals(expected, seen());
-        assertArrayEquals(expected, Files.readAllBytes(folder.resolve("source")));
+        assertArrayEquals(expected, Files.readAllBytes(directory.resolve("source")));
         assertEquals("[source]", nodes());
     }
 
@@ -97,7 +97,7 @@ class LiveJobsTest extends WrittenDisk {
     @Test
     void a_job_ends_without_affecting_the_guest_when_its_target_is_lost() throws Exception {
         Guest guest = new Guest();
-        Path elsewhere = Files.createDirectory(folder.resolve("elsewhere"));
+        Path elsewhere = Files.createDirectory(directory.resolve("elsewhere"));
         try (Monitored other = new Monitored(elsewhere)) {
             JsonNode _ =
                     other.run("blockdev-add", "{'driver': 'null-co', 'node-name': 'far', 'size': %d}".formatted(SIZE));
@@ -112,7 +112,7 @@ class LiveJobsTest extends WrittenDisk {
                 """);
             awaitEvent("BLOCK_JOB_READY");
         }
-        awaitForgotten();
+        awaitDismissed();
         guest.stop();
         assertTrue(daemon.events().stream()
                 .anyMatch(event -> event.name().equals("BLOCK_JOB_COMPLETED")
@@ -129,7 +129,7 @@ class LiveJobsTest extends WrittenDisk {
             """);
         Guest guest = new Guest();
         run("blockdev-backup", "{'device': 'disk', 'target': 'full', 'sync': 'none'}");
-        awaitForgotten();
+        awaitDismissed();
         guest.stop();
         assertArrayEquals(expected, seen());
         assertTrue(statuses().contains("aborting"));
@@ -148,26 +148,26 @@ class LiveJobsTest extends WrittenDisk {
               {'type': 'block-dirty-bitmap-add', 'data': {'node': 'overlay', 'name': 'b'}},
               {'type': 'blockdev-backup', 'data': %s}]}\
             """.formatted(full));
-        awaitForgotten();
-        byte[] copy = Files.readAllBytes(folder.resolve("target"));
+        awaitDismissed();
+        byte[] copy = Files.readAllBytes(directory.resolve("target"));
         assertArrayEquals(expected, copy);
         Guest guest = new Guest();
         for (int round = 0; round < 3; round++) {
             daemon.events().clear();
             int before = guest.writes();
-            await().atMost(SOON).until(() -> guest.writes() > before + 20);
+            await().atMost(TIMEOUT).until(() -> guest.writes() > before + 20);
             run("blockdev-backup", """
                 {'device': 'disk', 'target': 'target', 'sync': 'incremental', 'bitmap': 'b'}\
                 """);
-            awaitForgotten();
+            awaitDismissed();
         }
         guest.stop();
         daemon.events().clear();
         run("blockdev-backup", """
             {'device': 'disk', 'target': 'target', 'sync': 'incremental', 'bitmap': 'b'}\
             """);
-        awaitForgotten();
-        assertArrayEquals(expected, Files.readAllBytes(folder.resolve("target")));
+        awaitDismissed();
+        assertArrayEquals(expected, Files.readAllBytes(directory.resolve("target")));
         run("block-dirty-bitmap-remove", "{'node': 'overlay', 'name': 'b'}");
         assertEquals(
                 "Dirty bitmap 'b' not found",
@@ -178,7 +178,7 @@ class LiveJobsTest extends WrittenDisk {
     @Test
     void several_disks_are_backed_up_at_one_point_in_time() throws Exception {
         for (String name : List.of("second", "copy")) {
-            Files.write(folder.resolve(name), new byte[SIZE]);
+            Files.write(directory.resolve(name), new byte[SIZE]);
             run("blockdev-add", "{'driver': 'file', 'node-name': '%s', 'filename': '%s'}".formatted(name, file(name)));
         }
         run("block-export-add", "{'type': 'nbd', 'id': 'other', 'node-name': 'second', 'writable': true}");
@@ -196,7 +196,7 @@ class LiveJobsTest extends WrittenDisk {
                     }
                 }
             });
-            await().atMost(SOON).until(() -> count.get() > 100);
+            await().atMost(TIMEOUT).until(() -> count.get() > 100);
             run("transaction", """
                 {'actions': [
                   {'type': 'blockdev-backup',
@@ -205,15 +205,16 @@ class LiveJobsTest extends WrittenDisk {
                    'data': {'device': 'other', 'target': 'copy', 'sync': 'full'}}],
                  'properties': {'completion-mode': 'grouped'}}\
                 """);
-            await().atMost(SOON)
+            await().atMost(TIMEOUT)
                     .until(() -> statuses().stream().filter("null"::equals).count() == 2);
             count.set(Integer.MIN_VALUE);
             guest.join();
         }
         int first =
-                ByteBuffer.wrap(Files.readAllBytes(folder.resolve("target"))).getInt();
-        int second = ByteBuffer.wrap(Files.readAllBytes(folder.resolve("copy"))).getInt();
-        assertTrue(first >= 100, "%d at the moment".formatted(first));
+                ByteBuffer.wrap(Files.readAllBytes(directory.resolve("target"))).getInt();
+        int second =
+                ByteBuffer.wrap(Files.readAllBytes(directory.resolve("copy"))).getInt();
+        assertTrue(first >= 100, "%d at the point in time".formatted(first));
         assertTrue(first == second || first == second + 1, first + " and " + second);
     }
 
@@ -225,8 +226,8 @@ class LiveJobsTest extends WrittenDisk {
         assertEquals(
                 "Job ID 'disk' already in use", daemon.refusal("transaction", "{'actions': [%s]}".formatted(both)));
         run("transaction", "{'actions': [%s]}".formatted(backup.formatted("target")));
-        awaitForgotten();
-        assertArrayEquals(expected, Files.readAllBytes(folder.resolve("target")));
+        awaitDismissed();
+        assertArrayEquals(expected, Files.readAllBytes(directory.resolve("target")));
     }
 
     private static ByteBuffer number(int number) {
@@ -250,7 +251,7 @@ class LiveJobsTest extends WrittenDisk {
         assertTrue(daemon.refusal("blockdev-backup", named).startsWith("Invalid node-name: '1234'"));
         run("blockdev-backup", "{'device': 'disk', 'target': 'target', 'sync': 'full', 'speed': 65536}");
         run("block-job-pause", "{'device': 'disk'}");
-        await().atMost(SOON).until(() -> statuses().contains("paused"));
+        await().atMost(TIMEOUT).until(() -> statuses().contains("paused"));
         assertEquals("Job is already paused", daemon.refusal("job-pause", "{'id': 'disk'}"));
         assertEquals(
                 "Job 'disk' in state 'paused' cannot accept command verb 'complete'",
@@ -263,7 +264,7 @@ class LiveJobsTest extends WrittenDisk {
                 daemon.refusal("block_resize", "{'node-name': 'source', 'size': 16777216}"));
         assertEquals("Job not found", daemon.refusal("job-pause", "{'id': 'other'}"));
         run("job-cancel", "{'id': 'disk'}");
-        awaitForgotten();
+        awaitDismissed();
         awaitEvent("BLOCK_JOB_CANCELLED");
         assertTrue(statuses().contains("aborting"));
         run("blockdev-del", "{'node-name': 'target'}");
@@ -278,10 +279,10 @@ class LiveJobsTest extends WrittenDisk {
             """);
         awaitEvent("BLOCK_JOB_PENDING");
         run("job-finalize", "{'id': 'b'}");
-        await().atMost(SOON).until(() -> statuses().contains("concluded"));
+        await().atMost(TIMEOUT).until(() -> statuses().contains("concluded"));
         assertEquals("b", daemon.run("query-block-jobs", "{}").at("/0/device").asText());
         run("job-dismiss", "{'id': 'b'}");
         assertTrue(daemon.run("query-jobs", "{}").isEmpty());
-        assertArrayEquals(expected, Files.readAllBytes(folder.resolve("target")));
+        assertArrayEquals(expected, Files.readAllBytes(directory.resolve("target")));
     }
 }

@@ -30,12 +30,12 @@ class MirrorTest extends WrittenDisk {
                 "{'device': 'disk', 'target': 'target', 'sync': 'full', 'copy-mode': '%s'}".formatted(mode));
         awaitEvent("BLOCK_JOB_READY");
         run("job-complete", "{'id': 'disk'}");
-        awaitForgotten();
-        byte[] before = Files.readAllBytes(folder.resolve("source"));
+        awaitDismissed();
+        byte[] before = Files.readAllBytes(directory.resolve("source"));
         guest.stop();
         assertArrayEquals(expected, seen());
-        assertArrayEquals(expected, Files.readAllBytes(folder.resolve("target")));
-        assertArrayEquals(before, Files.readAllBytes(folder.resolve("source")));
+        assertArrayEquals(expected, Files.readAllBytes(directory.resolve("target")));
+        assertArrayEquals(before, Files.readAllBytes(directory.resolve("source")));
         assertEquals(List.of("created", "running", "ready", "waiting", "pending", "concluded", "null"), statuses());
         run("blockdev-del", "{'node-name': 'source'}");
         assertEquals(
@@ -54,17 +54,17 @@ class MirrorTest extends WrittenDisk {
         assertTrue(daemon.refusal("block-job-change", change.formatted("background"))
                 .contains("cannot go back"));
         run("block-job-set-speed", "{'device': 'disk', 'speed': 0}");
-        await().atMost(SOON)
+        await().atMost(TIMEOUT)
                 .until(() -> daemon.run("query-block-jobs", "{}")
                         .at("/0/actively-synced")
                         .asBoolean());
         guest.stop();
         awaitJobs("ready");
-        await().atMost(SOON).until(() -> Arrays.equals(expected, Files.readAllBytes(folder.resolve("target"))));
+        await().atMost(TIMEOUT).until(() -> Arrays.equals(expected, Files.readAllBytes(directory.resolve("target"))));
         run("job-pause", "{'id': 'disk'}");
         awaitJobs("standby");
         write(0);
-        assertArrayEquals(expected, Files.readAllBytes(folder.resolve("target")));
+        assertArrayEquals(expected, Files.readAllBytes(directory.resolve("target")));
     }
 
     @Test
@@ -80,7 +80,7 @@ class MirrorTest extends WrittenDisk {
                 daemon.run("query-block-jobs", "{}").at("/0/io-status").asText());
         run("job-resume", "{'id': 'disk'}");
         awaitJobs("ready");
-        assertArrayEquals(expected, Files.readAllBytes(folder.resolve("target")));
+        assertArrayEquals(expected, Files.readAllBytes(directory.resolve("target")));
     }
 
     @ParameterizedTest
@@ -92,7 +92,7 @@ class MirrorTest extends WrittenDisk {
                 "{'device': 'disk', 'target': '%s', 'format': '%s', 'sync': 'full'}".formatted(file("copy"), format));
         awaitJobs("ready");
         run("block-job-cancel", "{'device': 'disk'}");
-        awaitForgotten();
+        awaitDismissed();
         Host.run("qemu-img", "compare", "-U", "-f", "raw", "-F", format, file("source"), file("copy"));
     }
 
@@ -103,7 +103,7 @@ class MirrorTest extends WrittenDisk {
             {'device': 'disk', 'target': 'nbd:unix:%s:exportname=target', 'format': 'nbd', 'mode': 'existing', 'sync': 'full'}\
             """.formatted(file("nbd.sock")));
         awaitJobs("ready");
-        assertArrayEquals(expected, Files.readAllBytes(folder.resolve("target")));
+        assertArrayEquals(expected, Files.readAllBytes(directory.resolve("target")));
     }
 
     @Test
@@ -127,7 +127,7 @@ class MirrorTest extends WrittenDisk {
         awaitEvent("BLOCK_JOB_READY");
         write(5_000_000);
         run("job-complete", "{'id': 'disk'}");
-        awaitForgotten();
+        awaitDismissed();
         assertArrayEquals(expected, seen());
     }
 
@@ -149,7 +149,7 @@ class MirrorTest extends WrittenDisk {
         awaitEvent("BLOCK_JOB_READY");
         zero(5 << 20);
         run("job-complete", "{'id': 'disk'}");
-        awaitForgotten();
+        awaitDismissed();
         assertArrayEquals(expected, seen());
     }
 
@@ -177,7 +177,7 @@ class MirrorTest extends WrittenDisk {
 
     /// @param status the status of the only job, or empty for no job
     private void awaitJobs(String status) {
-        await().atMost(SOON)
+        await().atMost(TIMEOUT)
                 .until(() ->
                         daemon.run("query-jobs", "{}").at("/0/status").asText().equals(status));
     }
@@ -193,7 +193,7 @@ class MirrorTest extends WrittenDisk {
         awaitEvent("BLOCK_JOB_READY");
         run("block-export-add", "{'type': 'nbd', 'id': 'late', 'node-name': 'source', 'name': 'late'}");
         run("job-complete", "{'id': 'm'}");
-        awaitForgotten();
+        awaitDismissed();
         client.write(100, ByteBuffer.wrap(new byte[] {1, 2, 3}), WriteFlag.NONE);
         ByteBuffer found = ByteBuffer.allocate(3);
         try (RemoteDevice late = daemon.connect("late")) {
@@ -208,13 +208,13 @@ class MirrorTest extends WrittenDisk {
         awaitEvent("BLOCK_JOB_READY");
         client.write(100, ByteBuffer.wrap(new byte[] {1, 2, 3}), WriteFlag.NONE);
         run("block-job-cancel", "{'device': 'm'}");
-        awaitForgotten();
+        awaitDismissed();
         awaitEvent("BLOCK_JOB_COMPLETED");
         byte[] copy = seen();
-        assertArrayEquals(copy, Files.readAllBytes(folder.resolve("target")));
+        assertArrayEquals(copy, Files.readAllBytes(directory.resolve("target")));
         client.write(0, ByteBuffer.wrap(new byte[] {7}), WriteFlag.NONE);
-        assertArrayEquals(copy, Files.readAllBytes(folder.resolve("target")));
-        assertArrayEquals(seen(), Files.readAllBytes(folder.resolve("source")));
+        assertArrayEquals(copy, Files.readAllBytes(directory.resolve("target")));
+        assertArrayEquals(seen(), Files.readAllBytes(directory.resolve("source")));
     }
 
     @ParameterizedTest
@@ -235,7 +235,7 @@ class MirrorTest extends WrittenDisk {
         try (RemoteDevice late = daemon.connect("to-target")) {
             late.write(0, ByteBuffer.wrap(new byte[] {1}), WriteFlag.NONE);
             run("block-job-cancel", "{'device': 'j'}");
-            awaitForgotten();
+            awaitDismissed();
             late.write(0, ByteBuffer.wrap(new byte[] {2}), WriteFlag.NONE);
         }
         Host.run("qemu-io", "-rU", "-c", "read -P %d 0 1".formatted(job.equals("mirror") ? 1 : 0), file("copy"));
@@ -251,7 +251,7 @@ class MirrorTest extends WrittenDisk {
         run("job-complete", "{'id': 'disk'}");
         write(0);
         run("job-resume", "{'id': 'disk'}");
-        awaitForgotten();
-        assertArrayEquals(expected, Files.readAllBytes(folder.resolve("target")));
+        awaitDismissed();
+        assertArrayEquals(expected, Files.readAllBytes(directory.resolve("target")));
     }
 }

@@ -24,7 +24,7 @@ import java.util.concurrent.CopyOnWriteArrayList;
 
 /// Test fixture: a daemon with an NBD server, and a client connected to its monitor.
 final class Monitored implements AutoCloseable {
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     private final QmpServer server = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
     private final Daemon daemon;
@@ -32,16 +32,16 @@ final class Monitored implements AutoCloseable {
     private final Path nbd;
     private final QmpClient client;
 
-    /// @param folder the directory for the sockets, which also replaces `%s` in a command's arguments
-    Monitored(Path folder) throws IOException, InterruptedException {
-        this(folder, DiskAgent.Maker.NONE);
+    /// @param directory the directory for the sockets, which also replaces `%s` in a command's arguments
+    Monitored(Path directory) throws IOException, InterruptedException {
+        this(directory, DiskAgent.Maker.NONE);
     }
 
-    Monitored(Path folder, DiskAgent.Maker agents) throws IOException, InterruptedException {
+    Monitored(Path directory, DiskAgent.Maker agents) throws IOException, InterruptedException {
         daemon = new Daemon(server, agents);
-        nbd = folder.resolve("nbd.sock");
+        nbd = directory.resolve("nbd.sock");
         client = QmpClient.connect(
-                server.listen(new Address.Unix(folder.resolve("qmp.sock"))), SOON, new QmpClient.Listener() {
+                server.listen(new Address.Unix(directory.resolve("qmp.sock"))), TIMEOUT, new QmpClient.Listener() {
                     @Override
                     public void event(Event event) {
                         events.add(event);
@@ -54,7 +54,7 @@ final class Monitored implements AutoCloseable {
     ///
     /// @param arguments JSON, with apostrophes for quotation marks
     JsonNode run(String command, String arguments) throws IOException, InterruptedException {
-        return client.execute(command, (ObjectNode) Json.parse(arguments.replace('\'', '"')), SOON);
+        return client.execute(command, (ObjectNode) Json.parse(arguments.replace('\'', '"')), TIMEOUT);
     }
 
     /// Runs a command that is expected to fail, and returns the error.
@@ -78,7 +78,7 @@ final class Monitored implements AutoCloseable {
     }
 
     /// Shuts the daemon down once a client has sent `quit`, as the real program does.
-    void endWhenTold() {
+    void closeOnQuit() {
         Thread _ = Thread.ofVirtual().start(() -> {
             try {
                 daemon.awaitQuit();

@@ -22,18 +22,18 @@ class MovedFileTest {
     private static final int SIZE = 1 << 20;
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @ParameterizedTest
     @CsvSource({"raw, false", "raw, true", "qcow2, false", "qcow2, true"})
     void a_disk_keeps_its_files_after_they_are_renamed(String format, boolean replaced) throws Exception {
-        Path base = Files.write(folder.resolve("base"), new byte[SIZE]);
+        Path base = Files.write(directory.resolve("base"), new byte[SIZE]);
         if (format.equals("qcow2")) {
             makeOverlay(base);
         }
         boolean partly = format.equals("qcow2") && !replaced;
-        Path disk = folder.resolve(format.equals("raw") ? "base" : "disk");
-        try (Monitored daemon = new Monitored(folder)) {
+        Path disk = directory.resolve(format.equals("raw") ? "base" : "disk");
+        try (Monitored daemon = new Monitored(directory)) {
             run(
                     daemon,
                     "blockdev-add",
@@ -50,7 +50,7 @@ class MovedFileTest {
                         daemon,
                         "blockdev-snapshot-sync",
                         "{'device': 'e', 'snapshot-file': '%s', 'snapshot-node-name': 'o'}"
-                                .formatted(folder.resolve("top")));
+                                .formatted(directory.resolve("top")));
                 assertEquals(1, read(client));
                 write(client, 2);
                 if (partly) {
@@ -84,13 +84,13 @@ class MovedFileTest {
 
     /// Creates an image with `base` as its backing file.
     private void makeOverlay(Path base) throws Exception {
-        try (Monitored daemon = new Monitored(folder)) {
+        try (Monitored daemon = new Monitored(directory)) {
             run(daemon, "blockdev-add", "{'driver': 'file', 'node-name': 'b', 'filename': '%s'}".formatted(base));
             run(
                     daemon,
                     "blockdev-snapshot-sync",
                     "{'node-name': 'b', 'snapshot-file': '%s', 'snapshot-node-name': 'o'}"
-                            .formatted(folder.resolve("disk")));
+                            .formatted(directory.resolve("disk")));
         }
     }
 

@@ -22,22 +22,22 @@ class NodeBitmapsTest {
     private static final int KIB = 1024;
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     private Monitored daemon;
     private RemoteDevice client;
 
     @BeforeEach
     void serve() throws Exception {
-        daemon = new Monitored(folder);
+        daemon = new Monitored(directory);
         for (String name : List.of("disk", "other")) {
             try (RandomAccessFile file =
-                    new RandomAccessFile(folder.resolve(name).toString(), "rw")) {
+                    new RandomAccessFile(directory.resolve(name).toString(), "rw")) {
                 file.setLength(SIZE);
             }
             run(
                     "blockdev-add",
-                    "{'driver': 'file', 'node-name': '%s', 'filename': '%s'}".formatted(name, folder.resolve(name)));
+                    "{'driver': 'file', 'node-name': '%s', 'filename': '%s'}".formatted(name, directory.resolve(name)));
         }
         run("block-export-add", "{'type': 'nbd', 'id': 'e0', 'node-name': 'disk', 'writable': true}");
         client = daemon.connect("disk");
@@ -161,7 +161,7 @@ class NodeBitmapsTest {
         run(
                 "blockdev-reopen",
                 "{'options': [{'driver': 'file', 'node-name': 'disk', 'filename': '%s', 'cache': {'no-flush': true}}]}"
-                        .formatted(folder.resolve("disk")));
+                        .formatted(directory.resolve("disk")));
         write(SIZE / 2, 1);
         assertEquals(List.of("a 192 recording"), bitmaps("disk"));
     }

@@ -28,18 +28,18 @@ class NodesTest {
     private static final String DEVICE = "{'driver': 'virtio-blk', 'id': 'd', 'drive': 'n'}";
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     private Path file;
 
     @BeforeEach
     void make() throws IOException {
-        file = Files.write(folder.resolve("disk"), new byte[1 << 20]);
+        file = Files.write(directory.resolve("disk"), new byte[1 << 20]);
     }
 
     @Test
     void other_programs_are_locked_out_while_a_node_is_in_use() throws Exception {
-        try (Monitored daemon = new Monitored(folder)) {
+        try (Monitored daemon = new Monitored(directory)) {
             add(daemon, "n");
             FileDevice.open(FileOptions.of(file)).close();
             try (FileDevice other = FileDevice.open(FileOptions.of(file))) {
@@ -60,8 +60,8 @@ class NodesTest {
 
     @Test
     void disks_are_unlocked_once_quit_is_answered() throws Exception {
-        try (Monitored daemon = new Monitored(folder)) {
-            daemon.endWhenTold();
+        try (Monitored daemon = new Monitored(directory)) {
+            daemon.closeOnQuit();
             add(daemon, "n");
             JsonNode _ = daemon.run("device_add", DEVICE);
             JsonNode _ = daemon.run("quit", "{}");
@@ -71,21 +71,21 @@ class NodesTest {
 
     @Test
     void other_programs_can_read_what_an_overlay_covers() throws Exception {
-        try (Monitored daemon = new Monitored(folder)) {
+        try (Monitored daemon = new Monitored(directory)) {
             add(daemon, "n");
             JsonNode _ = daemon.run("device_add", DEVICE);
             FileOptions reading = FileOptions.of(file).asReadOnly();
             assertThrows(BlockException.class, () -> FileDevice.open(reading));
             JsonNode _ = daemon.run(
                     "blockdev-snapshot-sync",
-                    "{'device': 'd', 'snapshot-file': '%s'}".formatted(folder.resolve("overlay")));
+                    "{'device': 'd', 'snapshot-file': '%s'}".formatted(directory.resolve("overlay")));
             FileDevice.open(reading).close();
         }
     }
 
     @Test
     void a_disk_reports_its_limits() throws Exception {
-        try (Monitored daemon = new Monitored(folder)) {
+        try (Monitored daemon = new Monitored(directory)) {
             add(daemon, "n");
             JsonNode _ = daemon.run("device_add", DEVICE);
             JsonNode _ = daemon.run(
@@ -102,7 +102,7 @@ class NodesTest {
 
     @Test
     void nodes_keep_their_positions_and_names_when_reopened() throws Exception {
-        try (Monitored daemon = new Monitored(folder)) {
+        try (Monitored daemon = new Monitored(directory)) {
             add(daemon, "n");
             JsonNode before = daemon.run("query-named-block-nodes", "{}");
             String same =
@@ -114,8 +114,8 @@ class NodesTest {
 
     @Test
     void files_and_images_are_created_by_jobs_that_remain_until_dismissed() throws Exception {
-        try (Monitored daemon = new Monitored(folder)) {
-            String image = folder.resolve("new.qcow2").toString();
+        try (Monitored daemon = new Monitored(directory)) {
+            String image = directory.resolve("new.qcow2").toString();
             create(daemon, "{'driver': 'file', 'filename': '%s', 'size': 0}".formatted(image));
             String options = "{'driver': 'qcow2', 'size': 1048576, 'cluster-size': 4096, 'version': 'v2',"
                     + " 'file': {'driver': 'file', 'filename': '%s'}}";
@@ -145,13 +145,13 @@ class NodesTest {
         vpc       | 'force-size': true                               | (4194304 bytes)
         """)
     @NeedsPeers
-    void images_of_other_hypervisors_can_be_created(String format, String options, String told) throws Exception {
-        Host.run("qemu-img", "create", "-f", "vmdk", folder.resolve("below").toString(), "4M");
+    void images_of_other_hypervisors_can_be_created(String format, String options, String output) throws Exception {
+        Host.run("qemu-img", "create", "-f", "vmdk", directory.resolve("below").toString(), "4M");
         String image = "{'driver': '%s', 'size': %d, %s, 'file': {'driver': 'file', 'filename': '%s'}}";
-        try (Monitored daemon = new Monitored(folder)) {
+        try (Monitored daemon = new Monitored(directory)) {
             create(daemon, image.formatted(format, 4 << 20, options, file));
             String info = Host.run("qemu-img", "info", "-f", format, file.toString());
-            assertTrue(info.contains(told), info);
+            assertTrue(info.contains(output), info);
             for (String wrong : List.of(
                     image.formatted(format, 1L << 62, options, file),
                     image.formatted(format, -512, options, file),
@@ -169,7 +169,7 @@ class NodesTest {
     @Test
     @Slow
     void encrypted_images_are_created_and_opened_with_a_secret() throws Exception {
-        try (Monitored daemon = new Monitored(folder)) {
+        try (Monitored daemon = new Monitored(directory)) {
             JsonNode _ = daemon.run("object-add", "{'qom-type': 'secret', 'id': 's', 'data': 'password'}");
             String storage = "{'driver': 'file', 'filename': '%s'}".formatted(file);
             create(
@@ -207,7 +207,7 @@ class NodesTest {
 
     @Test
     void media_can_be_ejected_and_inserted_and_their_exports_end() throws Exception {
-        try (Monitored daemon = new Monitored(folder)) {
+        try (Monitored daemon = new Monitored(directory)) {
             add(daemon, "n");
             JsonNode _ = daemon.run("device_add", "{'driver': 'scsi-cd', 'id': 'cd', 'drive': 'n'}");
             JsonNode _ = daemon.run("nbd-server-add", "{'device': 'cd'}");
@@ -230,7 +230,7 @@ class NodesTest {
 
     @Test
     void users_that_require_different_iothreads_cannot_share_a_node() throws Exception {
-        try (Monitored daemon = new Monitored(folder)) {
+        try (Monitored daemon = new Monitored(directory)) {
             add(daemon, "n");
             String export =
                     "{'type': 'nbd', 'id': '%s', 'name': '%s', 'node-name': 'n', 'iothread': '%s', 'fixed-iothread':"

@@ -12,11 +12,11 @@ import org.junit.jupiter.api.io.TempDir;
 /// Tests objects as exposed by the QEMU object model (QOM), and disk access through text commands.
 class ObjectsTest {
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @Test
     void limits_can_be_read_and_changed_while_in_effect() throws Exception {
-        try (Monitored daemon = new Monitored(folder)) {
+        try (Monitored daemon = new Monitored(directory)) {
             JsonNode _ = daemon.run(
                     "object-add", "{'qom-type': 'throttle-group', 'id': 't', 'limits': {'iops-total': 100}}");
             assertEquals(
@@ -46,7 +46,7 @@ class ObjectsTest {
     @Test
     @NeedsPeers
     void a_node_can_be_read_and_written_with_text_commands() throws Exception {
-        try (Monitored daemon = new Monitored(folder)) {
+        try (Monitored daemon = new Monitored(directory)) {
             JsonNode _ = daemon.run("blockdev-add", """
                 {'driver': 'blkdebug', 'node-name': 'n',
                  'image': {'driver': 'null-co', 'size': 1048576, 'read-zeroes': true}}\

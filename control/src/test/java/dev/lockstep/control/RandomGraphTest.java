@@ -39,7 +39,7 @@ class RandomGraphTest {
     private static final Duration SHORTENING = Duration.ofMinutes(2);
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     private int runs;
 
@@ -63,7 +63,7 @@ class RandomGraphTest {
     private String shorten(List<Step> steps, long load, String failure) throws Exception {
         long end = System.nanoTime() + SHORTENING.toNanos();
         List<Step> needed = steps;
-        String told = failure;
+        String message = failure;
         for (int part = steps.size() / 2; part > 0; part /= 2) {
             for (int from = 0; from < needed.size() && System.nanoTime() < end; ) {
                 List<Step> fewer = new ArrayList<>(needed);
@@ -76,17 +76,17 @@ class RandomGraphTest {
                     from += part;
                 } else {
                     needed = fewer;
-                    told = again;
+                    message = again;
                 }
             }
         }
-        return told;
+        return message;
     }
 
     private String run(List<Step> steps, long load) throws Exception {
-        Path place = Files.createDirectory(folder.resolve("" + runs++));
+        Path location = Files.createDirectory(directory.resolve("" + runs++));
         CompletableFuture<String> outcome = new CompletableFuture<>();
-        Thread thread = Thread.ofPlatform().daemon().start(() -> outcome.complete(outcome(place, steps, load)));
+        Thread thread = Thread.ofPlatform().daemon().start(() -> outcome.complete(outcome(location, steps, load)));
         try {
             return outcome.get(STUCK.toSeconds(), TimeUnit.SECONDS);
         } catch (TimeoutException _) {
@@ -100,8 +100,8 @@ class RandomGraphTest {
         }
     }
 
-    private static String outcome(Path place, List<Step> steps, long load) {
-        try (GraphHistory history = new GraphHistory(place)) {
+    private static String outcome(Path location, List<Step> steps, long load) {
+        try (GraphHistory history = new GraphHistory(location)) {
             return history.run(steps, new Random(load));
         } catch (IOException | InterruptedException | RuntimeException e) {
             return "the end failed: " + e;

@@ -45,14 +45,14 @@ class RandomJobsTest {
             "qed cluster_size=65536");
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     private record Image(String file, String format, String kind) {}
 
     /// The backing chain, base first.
     private final List<Image> chain = new ArrayList<>();
 
-    private final List<String> story = new ArrayList<>();
+    private final List<String> trace = new ArrayList<>();
     private Random random;
     private Monitored daemon;
     private @Nullable Image opened;
@@ -77,7 +77,7 @@ class RandomJobsTest {
             }
             reopen();
         } catch (Exception | AssertionError e) {
-            throw new AssertionError("seed %d: %s after %s".formatted(seed, e, story), e);
+            throw new AssertionError("seed %d: %s after %s".formatted(seed, e, trace), e);
         } finally {
             daemon.close();
         }
@@ -138,9 +138,9 @@ class RandomJobsTest {
     private void backup() throws Exception {
         boolean shallow = chain.size() > 1 && random.nextBoolean();
         Image target = make(shallow ? chain.get(chain.size() - 2) : null, !shallow);
-        byte[] moment = expected.clone();
+        byte[] pointInTime = expected.clone();
         job("drive-backup", into(target) + ", 'sync': '%s'".formatted(shallow ? "top" : "full"), false);
-        assertArrayEquals(moment, stored(target));
+        assertArrayEquals(pointInTime, stored(target));
     }
 
     /// Takes a full backup and then incremental backups, with a daemon shutdown or a job between them.
@@ -155,9 +155,9 @@ class RandomJobsTest {
         for (int day = 0; day < 3; day++) {
             String sync = last == null ? "'full', 'bitmap-mode': 'on-success'" : "'incremental'";
             last = make(last, last == null);
-            byte[] moment = expected.clone();
+            byte[] pointInTime = expected.clone();
             job("drive-backup", into(last) + ", 'bitmap': '%s', 'sync': %s".formatted(bitmap, sync), false);
-            assertArrayEquals(moment, stored(last));
+            assertArrayEquals(pointInTime, stored(last));
             if (persistent && random.nextBoolean()) {
                 reopen();
             } else if (chain.size() > 2) {
@@ -249,14 +249,14 @@ class RandomJobsTest {
     }
 
     private void reopen() throws Exception {
-        story.add("reopen");
+        trace.add("reopen");
         daemon.close();
         assertArrayEquals(expected, stored(chain.getLast()));
         open();
     }
 
     private void open() throws Exception {
-        daemon = new Monitored(folder);
+        daemon = new Monitored(directory);
         Image top = chain.getLast();
         opened = top;
         run(
@@ -271,16 +271,16 @@ class RandomJobsTest {
                         ? "raw preallocation=off"
                         : KINDS.get(random.nextInt(KINDS.size())))
                 .split(" ", 2);
-        Image image = new Image(folder.resolve("image" + made++).toString(), kind[0], kind[1]);
+        Image image = new Image(directory.resolve("image" + made++).toString(), kind[0], kind[1]);
         String backing = below == null ? "" : ",backing_file=%s,backing_fmt=%s".formatted(below.file(), below.format());
-        story.add(kind[0] + " " + kind[1]);
+        trace.add(kind[0] + " " + kind[1]);
         Host.run(
                 "qemu-img", "create", "-u", "-f", kind[0], "-o", kind[1] + backing, image.file(), "" + expected.length);
         return image;
     }
 
     private byte[] stored(Image image) throws Exception {
-        Path copy = folder.resolve("copy");
+        Path copy = directory.resolve("copy");
         Host.run("qemu-img", "convert", "-U", "-f", image.format(), image.file(), copy.toString());
         return Files.readAllBytes(copy);
     }
@@ -311,7 +311,7 @@ class RandomJobsTest {
     }
 
     private void run(String command, String arguments) throws Exception {
-        story.add(command + " " + arguments.replace(folder + "/", ""));
+        trace.add(command + " " + arguments.replace(directory + "/", ""));
         JsonNode _ = daemon.run(command, "{" + arguments + "}");
     }
 }

@@ -25,7 +25,7 @@ class SnapshotTest {
     private static final int SIZE = 1 << 20;
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @SuppressWarnings("NullAway.Init")
     private Monitored daemon;
@@ -33,9 +33,9 @@ class SnapshotTest {
     /// Two raw disks, exported as `a` and `b`.
     @BeforeEach
     void start() throws Exception {
-        daemon = new Monitored(folder);
+        daemon = new Monitored(directory);
         for (String name : new String[] {"a", "b"}) {
-            Path file = folder.resolve(name + ".raw");
+            Path file = directory.resolve(name + ".raw");
             try (RandomAccessFile made = new RandomAccessFile(file.toFile(), "rw")) {
                 made.setLength(SIZE);
             }
@@ -127,7 +127,7 @@ class SnapshotTest {
         JsonNode _ = daemon.run(
                 "blockdev-snapshot-sync",
                 "{'node-name': 'a', 'snapshot-node-name': 'o', 'snapshot-file': '%s'}"
-                        .formatted(folder.resolve("one")));
+                        .formatted(directory.resolve("one")));
         JsonNode _ =
                 daemon.run("change-backing-file", "{'device': 'ea', 'image-node-name': 'o', 'backing-file': 'b.raw'}");
         try (RemoteDevice client = daemon.connect("b")) {
@@ -156,7 +156,7 @@ class SnapshotTest {
     }
 
     private String overlay(String device, String file) {
-        return "{'device': '%s', 'snapshot-file': '%s'}".formatted(device, folder.resolve(file));
+        return "{'device': '%s', 'snapshot-file': '%s'}".formatted(device, directory.resolve(file));
     }
 
     private static void write(RemoteDevice client, int value) throws IOException {
@@ -173,7 +173,7 @@ class SnapshotTest {
 
     /// Returns the first byte of an image that is opened by its file name alone.
     private int first(String file) throws IOException {
-        ImageSpec spec = new ImageSpec(folder.resolve(file).toString(), file.endsWith(".raw") ? "raw" : null, false);
+        ImageSpec spec = new ImageSpec(directory.resolve(file).toString(), file.endsWith(".raw") ? "raw" : null, false);
         try (OpenImage image = OpenImage.open(spec, Inherited.NOTHING.withReadOnly(true), Drivers.all())) {
             ByteBuffer bytes = ByteBuffer.allocate(1);
             image.connect(true).read(0, bytes);

@@ -20,11 +20,11 @@ class StatisticsTest {
     private static final int LARGE = 1 << 20;
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @Test
     void requests_are_counted_by_type_on_every_io_path() throws Exception {
-        try (Monitored daemon = new Monitored(folder)) {
+        try (Monitored daemon = new Monitored(directory)) {
             export(daemon, "{'driver': 'null-co', 'node-name': 'n', 'size': 4194304}");
             JsonNode _ =
                     daemon.run("block-latency-histogram-set", "{'id': 'e', 'boundaries-read': [1, 3600000000000]}");
@@ -58,7 +58,7 @@ class StatisticsTest {
 
     @Test
     void failed_requests_are_counted_separately() throws Exception {
-        try (Monitored daemon = new Monitored(folder)) {
+        try (Monitored daemon = new Monitored(directory)) {
             export(daemon, """
                 {'driver': 'blkdebug', 'node-name': 'n',
                  'image': {'driver': 'null-co', 'size': 1048576},
@@ -75,7 +75,7 @@ class StatisticsTest {
 
     @Test
     void a_write_beyond_the_threshold_is_reported_once() throws Exception {
-        try (Monitored daemon = new Monitored(folder)) {
+        try (Monitored daemon = new Monitored(directory)) {
             export(daemon, "{'driver': 'null-co', 'node-name': 'n', 'size': 1048576}");
             JsonNode _ = daemon.run("block-set-write-threshold", "{'node-name': 'n', 'write-threshold': 4096}");
             try (RemoteDevice client = daemon.connect("n")) {

@@ -23,10 +23,10 @@ import org.junit.jupiter.api.io.TempDir;
 /// Test fixture: a daemon with a disk that a guest writes to, and a file of the same size.
 abstract class WrittenDisk {
     static final int SIZE = 8 << 20;
-    static final Duration SOON = Duration.ofMinutes(1);
+    static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     @TempDir
-    Path folder;
+    Path directory;
 
     final byte[] expected = new byte[SIZE];
     Monitored daemon;
@@ -81,11 +81,11 @@ abstract class WrittenDisk {
     @BeforeEach
     void serve() throws Exception {
         new Random(5).nextBytes(expected);
-        Files.write(folder.resolve("source"), expected);
+        Files.write(directory.resolve("source"), expected);
         try (RandomAccessFile target = new RandomAccessFile(file("target"), "rw")) {
             target.setLength(SIZE);
         }
-        daemon = new Monitored(folder);
+        daemon = new Monitored(directory);
         for (String name : List.of("source", "target")) {
             run("blockdev-add", "{'driver': 'file', 'node-name': '%s', 'filename': '%s'}".formatted(name, file(name)));
         }
@@ -100,7 +100,7 @@ abstract class WrittenDisk {
     }
 
     String file(String name) {
-        return folder.resolve(name).toString();
+        return directory.resolve(name).toString();
     }
 
     void run(String command, String arguments) throws Exception {
@@ -108,7 +108,7 @@ abstract class WrittenDisk {
     }
 
     void awaitEvent(String name) {
-        await().atMost(SOON)
+        await().atMost(TIMEOUT)
                 .until(() ->
                         daemon.events().stream().anyMatch(event -> event.name().equals(name)));
     }
@@ -120,8 +120,8 @@ abstract class WrittenDisk {
                 .toList();
     }
 
-    void awaitForgotten() {
-        await().atMost(SOON).until(() -> statuses().contains("null"));
+    void awaitDismissed() {
+        await().atMost(TIMEOUT).until(() -> statuses().contains("null"));
     }
 
     byte[] seen() throws BlockException {

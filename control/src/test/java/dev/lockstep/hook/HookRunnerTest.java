@@ -14,10 +14,10 @@ import org.junit.jupiter.api.io.TempDir;
 
 class HookRunnerTest {
     @TempDir
-    private Path folder;
+    private Path directory;
 
     private void run(String script, Duration timeout) throws IOException, InterruptedException {
-        HookRunner.run(List.of("sh", "-c", script), Map.of("DIR", folder.toString()), timeout);
+        HookRunner.run(List.of("sh", "-c", script), Map.of("DIR", directory.toString()), timeout);
     }
 
     @Test
@@ -41,7 +41,7 @@ class HookRunnerTest {
             """;
         IOException failure = assertThrows(IOException.class, () -> run(script, Duration.ofSeconds(2)));
         assertEquals("timed out after 2 s", failure.getMessage());
-        List<String> pids = Files.readAllLines(folder.resolve("pids"));
+        List<String> pids = Files.readAllLines(directory.resolve("pids"));
         assertEquals(4, pids.size());
         assertEquals(List.of(), pids.stream().filter(HookRunnerTest::isRunning).toList());
     }

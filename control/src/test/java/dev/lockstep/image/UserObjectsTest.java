@@ -57,8 +57,8 @@ class UserObjectsTest {
     }
 
     @Test
-    void a_list_file_is_reloaded_when_it_changes(@TempDir Path folder) throws IOException {
-        Path file = folder.resolve("list.json");
+    void a_list_file_is_reloaded_when_it_changes(@TempDir Path directory) throws IOException {
+        Path file = directory.resolve("list.json");
         Files.writeString(file, """
             { "rules": [ { "match": "alice", "policy": "allow" },
                          { "match": "CN=*", "policy": "allow", "format": "glob" } ],
@@ -78,8 +78,8 @@ class UserObjectsTest {
     }
 
     @Test
-    void an_unreadable_list_file_is_reported_immediately(@TempDir Path folder) throws IOException {
-        Path file = folder.resolve("list.json");
+    void an_unreadable_list_file_is_reported_immediately(@TempDir Path directory) throws IOException {
+        Path file = directory.resolve("list.json");
         List<String> definition = List.of("authz-list-file,id=x,filename=" + file);
         assertThrows(IllegalArgumentException.class, () -> UserObjects.parse(definition));
         Files.writeString(file, "{ \"rules\": [ { \"policy\": \"allow\" } ] }");
@@ -101,8 +101,8 @@ class UserObjectsTest {
     }
 
     @Test
-    void a_secret_is_given_as_text_or_file_in_base64_or_encrypted_by_another(@TempDir Path folder) throws Exception {
-        Path file = Files.writeString(folder.resolve("word"), "open");
+    void a_secret_is_given_as_text_or_file_in_base64_or_encrypted_by_another(@TempDir Path directory) throws Exception {
+        Path file = Files.writeString(directory.resolve("word"), "open");
         Cipher cipher = Cipher.getInstance("AES/CBC/PKCS5Padding");
         cipher.init(Cipher.ENCRYPT_MODE, new SecretKeySpec(new byte[32], "AES"), new IvParameterSpec(new byte[16]));
         Base64.Encoder base64 = Base64.getEncoder();
@@ -110,7 +110,7 @@ class UserObjectsTest {
                 "secret,id=a,data=open",
                 "secret,id=b,file=" + file,
                 "secret,id=c,format=base64,file="
-                        + Files.writeString(folder.resolve("wrapped"), "\ufeffb3Bl\r\nbg==\r\n"),
+                        + Files.writeString(directory.resolve("wrapped"), "\ufeffb3Bl\r\nbg==\r\n"),
                 "secret,id=k,format=base64,data=" + base64.encodeToString(new byte[32]),
                 "secret,id=d,format=base64,keyid=k,iv=%s,data=%s"
                         .formatted(

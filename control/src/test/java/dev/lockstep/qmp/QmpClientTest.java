@@ -30,10 +30,10 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 class QmpClientTest {
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private final CountDownLatch mayEnd = new CountDownLatch(1);
     private final AtomicInteger gone = new AtomicInteger();
@@ -69,7 +69,7 @@ class QmpClientTest {
             caller.disconnect();
             return Json.object();
         });
-        address = server.listen(new Address.Unix(folder.resolve("mon")));
+        address = server.listen(new Address.Unix(directory.resolve("mon")));
     }
 
     @AfterEach
@@ -80,7 +80,7 @@ class QmpClientTest {
 
     @Test
     void each_of_many_threads_gets_its_own_reply() throws Exception {
-        try (QmpClient client = QmpClient.connect(address, SOON, listener)) {
+        try (QmpClient client = QmpClient.connect(address, TIMEOUT, listener)) {
             List<Thread> threads = new ArrayList<>();
             AtomicInteger right = new AtomicInteger();
             for (int number = 0; number < 200; number++) {
@@ -102,9 +102,9 @@ class QmpClientTest {
 
     @Test
     void an_error_reply_has_its_class_and_the_connection_stays_usable() throws Exception {
-        try (QmpClient client = QmpClient.connect(address, SOON, listener)) {
+        try (QmpClient client = QmpClient.connect(address, TIMEOUT, listener)) {
             QmpException unknown =
-                    assertThrows(QmpException.class, () -> client.execute("nothing", Json.object(), SOON));
+                    assertThrows(QmpException.class, () -> client.execute("nothing", Json.object(), TIMEOUT));
             assertEquals(ErrorClass.COMMAND_NOT_FOUND, unknown.errorClass());
             assertTrue(unknown.description().contains(address + " has no command 'nothing'"));
             assertEquals(8, twice(client, 4));
@@ -113,7 +113,7 @@ class QmpClientTest {
 
     @Test
     void a_late_reply_times_out_and_is_dropped() throws Exception {
-        try (QmpClient client = QmpClient.connect(address, SOON, listener)) {
+        try (QmpClient client = QmpClient.connect(address, TIMEOUT, listener)) {
             assertThrows(
                     SocketTimeoutException.class, () -> client.execute("slow", Json.object(), Duration.ofMillis(50)));
             mayEnd.countDown();
@@ -123,7 +123,7 @@ class QmpClientTest {
 
     @Test
     void events_arrive_in_order() throws Exception {
-        try (QmpClient client = QmpClient.connect(address, SOON, listener)) {
+        try (QmpClient client = QmpClient.connect(address, TIMEOUT, listener)) {
             for (int number = 0; number < 50; number++) {
                 server.event("E", Json.object().put("n", number));
             }
@@ -137,26 +137,26 @@ class QmpClientTest {
 
     @Test
     void connection_loss_is_reported_immediately_to_the_listener_and_to_pending_calls() throws Exception {
-        QmpClient client = QmpClient.connect(address, SOON, listener);
+        QmpClient client = QmpClient.connect(address, TIMEOUT, listener);
         IOException lost =
                 assertThrows(IOException.class, () -> client.execute("hang-up", Json.object(), Duration.ofMinutes(5)));
         assertTrue(lost.toString().contains("was lost"), lost::toString);
         await().until(() -> losses.size() == 1);
         assertFalse(client.isOpen());
-        assertThrows(IOException.class, () -> client.execute("slow", Json.object(), SOON));
+        assertThrows(IOException.class, () -> client.execute("slow", Json.object(), TIMEOUT));
         client.close();
         assertEquals(1, losses.size());
     }
 
     @Test
     void closing_fails_pending_calls_and_reports_no_connection_loss() throws Exception {
-        QmpClient client = QmpClient.connect(address, SOON, listener);
+        QmpClient client = QmpClient.connect(address, TIMEOUT, listener);
         CountDownLatch failed = new CountDownLatch(1);
         Thread.ofVirtual().start(() -> {
-            assertThrows(IOException.class, () -> client.execute("slow", Json.object(), SOON));
+            assertThrows(IOException.class, () -> client.execute("slow", Json.object(), TIMEOUT));
             failed.countDown();
         });
-        assertEquals(2, twice(QmpClient.connect(address, SOON, listener), 1));
+        assertEquals(2, twice(QmpClient.connect(address, TIMEOUT, listener), 1));
         client.close();
         failed.await();
         assertEquals(List.of(), losses);
@@ -164,17 +164,17 @@ class QmpClientTest {
 
     @Test
     void a_peer_without_a_qmp_greeting_is_rejected() throws Exception {
-        Address.Unix place = new Address.Unix(folder.resolve("other"));
-        try (ServerSocketChannel other = place.openServerSocket()) {
-            other.bind(place.socketAddress());
+        Address.Unix endpoint = new Address.Unix(directory.resolve("other"));
+        try (ServerSocketChannel other = endpoint.openServerSocket()) {
+            other.bind(endpoint.socketAddress());
             Thread.ofVirtual().start(() -> greet(other, "{\"hello\": 1}\r\n"));
-            IOException refused = assertThrows(IOException.class, () -> QmpClient.connect(place, SOON, listener));
+            IOException refused = assertThrows(IOException.class, () -> QmpClient.connect(endpoint, TIMEOUT, listener));
             assertTrue(refused.toString().contains("did not send a QMP greeting"), refused::toString);
             Thread.ofVirtual().start(() -> greet(other, "220 mail\r\n"));
-            refused = assertThrows(IOException.class, () -> QmpClient.connect(place, SOON, listener));
+            refused = assertThrows(IOException.class, () -> QmpClient.connect(endpoint, TIMEOUT, listener));
             assertTrue(refused.toString().contains("JSON object"), refused::toString);
             Thread.ofVirtual().start(() -> greet(other, "NBDMAGIC\0\0"));
-            refused = assertThrows(IOException.class, () -> QmpClient.connect(place, SOON, listener));
+            refused = assertThrows(IOException.class, () -> QmpClient.connect(endpoint, TIMEOUT, listener));
             assertTrue(refused.toString().contains("not a monitor"), refused::toString);
         }
     }
@@ -182,17 +182,17 @@ class QmpClientTest {
     @Test
     void a_silent_tcp_server_is_reported_as_possibly_expecting_tls() throws Exception {
         try (ServerSocket silent = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
-            Address place = Address.parse("127.0.0.1:" + silent.getLocalPort());
+            Address endpoint = Address.parse("127.0.0.1:" + silent.getLocalPort());
             IOException refused = assertThrows(
-                    SocketTimeoutException.class, () -> QmpClient.connect(place, Duration.ofMillis(50), listener));
+                    SocketTimeoutException.class, () -> QmpClient.connect(endpoint, Duration.ofMillis(50), listener));
             assertTrue(refused.toString().contains("it is very busy, or expects TLS"), refused::toString);
         }
     }
 
     @Test
     void an_absent_server_is_reported_in_one_sentence() {
-        Address nowhere = new Address.Unix(folder.resolve("nowhere"));
-        IOException refused = assertThrows(IOException.class, () -> QmpClient.connect(nowhere, SOON, listener));
+        Address nowhere = new Address.Unix(directory.resolve("nowhere"));
+        IOException refused = assertThrows(IOException.class, () -> QmpClient.connect(nowhere, TIMEOUT, listener));
         assertTrue(refused.toString().contains("cannot connect to unix:"), refused::toString);
     }
 
@@ -207,7 +207,7 @@ class QmpClientTest {
 
     private static long twice(QmpClient client, int n) {
         try {
-            return client.execute("twice", Json.object().put("n", n), SOON)
+            return client.execute("twice", Json.object().put("n", n), TIMEOUT)
                     .get("n")
                     .asLong();
         } catch (IOException | InterruptedException e) {

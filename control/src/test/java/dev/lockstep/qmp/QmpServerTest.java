@@ -30,7 +30,7 @@ class QmpServerTest {
     private static final Instant NOW = Instant.ofEpochSecond(1_700_000_000L, 123_456_789);
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private final CountDownLatch slowMayEnd = new CountDownLatch(1);
     private QmpServer server;
@@ -58,7 +58,7 @@ class QmpServerTest {
         server.register("bug", List.of(), (_, _) -> {
             throw new IllegalStateException("oops");
         });
-        address = server.listen(new Address.Unix(folder.resolve("mon")));
+        address = server.listen(new Address.Unix(directory.resolve("mon")));
     }
 
     @AfterEach
@@ -270,7 +270,7 @@ class QmpServerTest {
 
     @Test
     void a_client_that_reads_no_events_is_dropped_and_the_others_are_not() throws IOException {
-        try (RawClient deaf = RawClient.negotiated(address);
+        try (RawClient nonReading = RawClient.negotiated(address);
                 RawClient client = RawClient.negotiated(address)) {
             String text = "y".repeat(32 << 10);
             for (int number = 0; number < 100; number++) {
@@ -279,17 +279,17 @@ class QmpServerTest {
             }
             await().until(() -> server.connectionCount() == 1);
             assertEchoes(client);
-            assertTrue(deaf.channel.isOpen());
+            assertTrue(nonReading.channel.isOpen());
         }
     }
 
     @Test
     @Slow
     void a_client_that_reads_no_replies_gets_backpressure_until_it_is_dropped() throws IOException {
-        try (RawClient deaf = RawClient.negotiated(address);
+        try (RawClient nonReading = RawClient.negotiated(address);
                 RawClient client = RawClient.negotiated(address)) {
             for (int number = 0; number < 20; number++) {
-                deaf.send("{'execute':'big'}");
+                nonReading.send("{'execute':'big'}");
             }
             assertEchoes(client);
             await().atMost(Duration.ofMinutes(1)).until(() -> server.connectionCount() == 1);
@@ -335,17 +335,17 @@ class QmpServerTest {
 
     @Test
     void a_stale_socket_is_replaced_and_no_other_file_is_removed() throws IOException {
-        Path leftover = folder.resolve("left");
-        Address.Unix place = new Address.Unix(leftover);
-        place.openServerSocket().bind(place.socketAddress()).close();
+        Path leftover = directory.resolve("left");
+        Address.Unix endpoint = new Address.Unix(leftover);
+        endpoint.openServerSocket().bind(endpoint.socketAddress()).close();
         assertTrue(Files.exists(leftover));
-        server.listen(place);
-        try (RawClient client = RawClient.negotiated(place)) {
+        server.listen(endpoint);
+        try (RawClient client = RawClient.negotiated(endpoint)) {
             assertEchoes(client);
         }
-        IOException taken = assertThrows(IOException.class, () -> server.listen(place));
+        IOException taken = assertThrows(IOException.class, () -> server.listen(endpoint));
         assertTrue(taken.toString().contains("another program is listening on it"), taken::toString);
-        Path disk = Files.writeString(folder.resolve("disk.raw"), "precious");
+        Path disk = Files.writeString(directory.resolve("disk.raw"), "precious");
         assertThrows(IOException.class, () -> server.listen(new Address.Unix(disk)));
         server.close();
         assertFalse(Files.exists(leftover));

@@ -25,16 +25,16 @@ import org.junit.jupiter.api.io.TempDir;
 
 /// Tests the QMP monitor on connections that use TLS from the first byte.
 class QmpTlsTest {
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     private final QmpServer server = new QmpServer(new QmpServer.Version(1, 2, 3), InstantSource.system());
 
     @BeforeEach
     void writeKeys() throws IOException {
-        Files.writeString(folder.resolve("keys.psk"), "alice:0011223344556677\nbob:8899aabb\n");
+        Files.writeString(directory.resolve("keys.psk"), "alice:0011223344556677\nbob:8899aabb\n");
     }
 
     @AfterEach
@@ -43,18 +43,18 @@ class QmpTlsTest {
     }
 
     private Address listen(TlsAuthorization authorization) throws IOException {
-        TlsCredentials keys = TlsCredentials.psk(folder, Endpoint.SERVER, "");
+        TlsCredentials keys = TlsCredentials.psk(directory, Endpoint.SERVER, "");
         return server.listen(
                 Address.parse("127.0.0.1:0"), ServerTls.required(keys).withAuthorization(authorization));
     }
 
     private ClientTls key(String username) {
-        return ClientTls.required(TlsCredentials.psk(folder, Endpoint.CLIENT, username));
+        return ClientTls.required(TlsCredentials.psk(directory, Endpoint.CLIENT, username));
     }
 
     private static QmpClient connect(Address address, @Nullable ClientTls tls)
             throws IOException, InterruptedException {
-        return QmpClient.connect(address, SOON, tls, new QmpClient.Listener() {});
+        return QmpClient.connect(address, TIMEOUT, tls, new QmpClient.Listener() {});
     }
 
     @Test
@@ -67,7 +67,7 @@ class QmpTlsTest {
             String text = "x".repeat(200_000);
             assertEquals(
                     text,
-                    client.execute("echo", Json.object().put("text", text), SOON)
+                    client.execute("echo", Json.object().put("text", text), TIMEOUT)
                             .get("text")
                             .asText());
         }
@@ -80,7 +80,7 @@ class QmpTlsTest {
                 IOException.class,
                 () -> QmpClient.connect(address, Duration.ofMillis(300), new QmpClient.Listener() {})
                         .close());
-        await().atMost(SOON).until(() -> server.connectionCount() == 0);
+        await().atMost(TIMEOUT).until(() -> server.connectionCount() == 0);
     }
 
     @Test

@@ -37,14 +37,14 @@ class AgentIT {
             + " --create_on_open=1 --unlink_each_loop=1 --loops=100000 --directory=";
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @Test
     void recovery_points_survive_kills_of_hub_and_agent() throws Exception {
         long seed = Seeds.get();
         System.out.println("AgentIT: seed " + seed);
         try (RandomAccessFile disk =
-                new RandomAccessFile(folder.resolve("a.raw").toFile(), "rw")) {
+                new RandomAccessFile(directory.resolve("a.raw").toFile(), "rw")) {
             disk.setLength(DISK_BYTES);
         }
         try (Lockstep hub = startHub();
@@ -55,8 +55,8 @@ class AgentIT {
             int written = guest.history.size();
             await().until(() -> guest.history.size() > written + 500);
             try (Lockstep second = startHub()) {
-                judge(guest.history, "second", mark("second"));
-                judge(guest.history, "first", first);
+                verify(guest.history, "second", mark("second"));
+                verify(guest.history, "first", first);
                 agent.kill9();
                 guest.stop();
                 endsWithEqualDisks();
@@ -68,7 +68,7 @@ class AgentIT {
     @Test
     void a_disk_that_was_changed_without_its_agent_is_compared() throws Exception {
         try (RandomAccessFile disk =
-                        new RandomAccessFile(folder.resolve("a.raw").toFile(), "rw");
+                        new RandomAccessFile(directory.resolve("a.raw").toFile(), "rw");
                 Lockstep _ = startHub()) {
             disk.setLength(DISK_BYTES);
             try (Lockstep agent = startAgent()) {
@@ -95,7 +95,7 @@ class AgentIT {
             shell("test $(fincore -nbo RES a.raw) = 0");
             ByteBuffer kept = read("V1@later");
             assertEquals(2, kept.get(513));
-            assertEquals(ByteBuffer.wrap(Files.readAllBytes(folder.resolve("a.raw"))), kept);
+            assertEquals(ByteBuffer.wrap(Files.readAllBytes(directory.resolve("a.raw"))), kept);
         }
     }
 
@@ -118,9 +118,9 @@ class AgentIT {
                 try (Lockstep second = startHub()) {
                     awaitStatus("no free space");
                     assertFalse(second.errors().contains("damaged"), second::errors);
-                    Files.delete(folder.resolve("replicas/filler"));
+                    Files.delete(directory.resolve("replicas/filler"));
                     Cut _ = mark("second");
-                    assertEquals(ByteBuffer.wrap(Files.readAllBytes(folder.resolve("a.raw"))), read("V1@second"));
+                    assertEquals(ByteBuffer.wrap(Files.readAllBytes(directory.resolve("a.raw"))), read("V1@second"));
                 }
             }
         } finally {
@@ -129,7 +129,7 @@ class AgentIT {
     }
 
     private void awaitStatus(String part) {
-        try (Monitor hub = new Monitor("unix:" + folder.resolve("hub.mon"))) {
+        try (Monitor hub = new Monitor("unix:" + directory.resolve("hub.mon"))) {
             await().atMost(Lockstep.RUN_LIMIT)
                     .until(() -> hub.execute("hub-status", "{}").toString(), status -> status.contains(part));
         }
@@ -141,20 +141,20 @@ class AgentIT {
         shell("mkdir fuse guest then; truncate -s %d a.raw; mkfs.ext4 -q -b 4096 a.raw".formatted(DISK_BYTES));
         try (Lockstep hub = startHub();
                 Lockstep agent = startAgent()) {
-            Process fuse = Peer.start(folder.resolve("fuse.log"), "nbdfuse", folder + "/fuse/nbd", agent.uri());
+            Process fuse = Peer.start(directory.resolve("fuse.log"), "nbdfuse", directory + "/fuse/nbd", agent.uri());
             try {
-                await().until(() -> Files.exists(folder.resolve("fuse/nbd")));
+                await().until(() -> Files.exists(directory.resolve("fuse/nbd")));
                 shell("mount -o loop,errors=remount-ro fuse/nbd guest");
                 killUnderLoad(hub, agent);
             } finally {
-                Peer.run("umount", "-l", folder + "/guest", folder + "/fuse");
+                Peer.run("umount", "-l", directory + "/guest", directory + "/fuse");
                 fuse.destroyForcibly().waitFor();
             }
         }
     }
 
     private void killUnderLoad(Lockstep hub, Lockstep agent) throws Exception {
-        Process load = Peer.start(folder.resolve("load.log"), (LOAD + folder.resolve("guest")).split(" "));
+        Process load = Peer.start(directory.resolve("load.log"), (LOAD + directory.resolve("guest")).split(" "));
         try {
             shell(VERIFIED + "--directory=guest --name=first");
             Cut _ = mark("first");
@@ -163,12 +163,12 @@ class AgentIT {
             try (Lockstep _ = startHub()) {
                 Cut _ = mark("second");
                 shell(VERIFIED + "--directory=guest --name=third");
-                assertTrue(load.isAlive(), Files.readString(folder.resolve("load.log")));
+                assertTrue(load.isAlive(), Files.readString(directory.resolve("load.log")));
                 agent.kill9();
                 try (Lockstep _ = startAgent()) {
                     Cut _ = mark("third");
                 }
-                assertEquals(ByteBuffer.wrap(Files.readAllBytes(folder.resolve("a.raw"))), read("V1@third"));
+                assertEquals(ByteBuffer.wrap(Files.readAllBytes(directory.resolve("a.raw"))), read("V1@third"));
                 checkFileSystems();
             }
         } finally {
@@ -178,11 +178,13 @@ class AgentIT {
 
     /// Each recovery point must need only a journal replay. A named one must contain the file of that name.
     private void checkFileSystems() throws IOException {
-        try (Monitor hub = new Monitor("unix:" + folder.resolve("hub.mon"))) {
+        try (Monitor hub = new Monitor("unix:" + directory.resolve("hub.mon"))) {
             for (JsonNode point : hub.execute("hub-points", "{\"machine\": \"vm1\"}")) {
                 String name = point.get("name").asText();
-                String moment = name.isEmpty() ? point.get("time").asText() : name;
-                Files.write(folder.resolve("then.raw"), read("V1@" + moment).array());
+                String recoveryPoint = name.isEmpty() ? point.get("time").asText() : name;
+                Files.write(
+                        directory.resolve("then.raw"),
+                        read("V1@" + recoveryPoint).array());
                 String verify = name.isEmpty()
                         ? "true"
                         : VERIFIED + "--verify_only --allow_file_create=0 --directory=then --name=" + name;
@@ -194,7 +196,7 @@ class AgentIT {
     }
 
     private void shell(String commands) {
-        Peer.run(new ProcessBuilder("sh", "-ec", commands).directory(folder.toFile()), Lockstep.RUN_LIMIT)
+        Peer.run(new ProcessBuilder("sh", "-ec", commands).directory(directory.toFile()), Lockstep.RUN_LIMIT)
                 .expectSuccess();
     }
 
@@ -206,7 +208,7 @@ class AgentIT {
             guest.write(0, ByteBuffer.allocate(History.SECTOR).put(0, (byte) 1), WriteFlag.NONE);
             assertEquals(0, agent.terminate());
         }
-        assertEquals(ByteBuffer.wrap(Files.readAllBytes(folder.resolve("a.raw"))), read("V1"));
+        assertEquals(ByteBuffer.wrap(Files.readAllBytes(directory.resolve("a.raw"))), read("V1"));
     }
 
     private Lockstep startHub() {
@@ -214,13 +216,13 @@ class AgentIT {
                 "hub",
                 "serve",
                 "--dir",
-                folder.resolve("replicas").toString(),
+                directory.resolve("replicas").toString(),
                 "--listen",
-                "unix:" + folder.resolve("hub"),
+                "unix:" + directory.resolve("hub"),
                 "--export",
-                "unix:" + folder.resolve("past"),
+                "unix:" + directory.resolve("past"),
                 "--monitor",
-                "unix:" + folder.resolve("hub.mon"));
+                "unix:" + directory.resolve("hub.mon"));
     }
 
     private Lockstep startAgent(String... more) {
@@ -229,20 +231,20 @@ class AgentIT {
                 "--name",
                 "vm1",
                 "--hub",
-                "unix:" + folder.resolve("hub"),
+                "unix:" + directory.resolve("hub"),
                 "--disk",
-                "V1:raw=" + folder.resolve("a.raw"),
+                "V1:raw=" + directory.resolve("a.raw"),
                 "--export",
-                "unix:" + folder.resolve("vm1"),
+                "unix:" + directory.resolve("vm1"),
                 "--monitor",
-                "unix:" + folder.resolve("vm1.mon"));
+                "unix:" + directory.resolve("vm1.mon"));
         return Lockstep.start(Stream.concat(usual, Stream.of(more)).toArray(String[]::new));
     }
 
     /// Creates a named recovery point once the machine is protected.
     private Cut mark(String name) {
         awaitProtected();
-        try (Monitor hub = new Monitor("unix:" + folder.resolve("hub.mon"))) {
+        try (Monitor hub = new Monitor("unix:" + directory.resolve("hub.mon"))) {
             long before = System.nanoTime();
             JsonNode _ = hub.execute("hub-mark", "{\"machine\": \"vm1\", \"name\": \"%s\"}".formatted(name));
             return new Cut(before, System.nanoTime());
@@ -250,7 +252,7 @@ class AgentIT {
     }
 
     private void awaitProtected() {
-        try (Monitor agent = new Monitor("unix:" + folder.resolve("vm1.mon"))) {
+        try (Monitor agent = new Monitor("unix:" + directory.resolve("vm1.mon"))) {
             await().atMost(Duration.ofMinutes(1)).until(() -> {
                 JsonNode status = agent.execute("query-agent", "{}");
                 return status.get("state").asText().equals("protected")
@@ -259,12 +261,12 @@ class AgentIT {
         }
     }
 
-    private void judge(History guest, String moment, Cut cut) throws IOException {
-        assertEquals(List.of(), History.judge(read("V1@" + moment), guest, new History(), cut));
+    private void verify(History guest, String recoveryPoint, Cut cut) throws IOException {
+        assertEquals(List.of(), History.verify(read("V1@" + recoveryPoint), guest, new History(), cut));
     }
 
     private ByteBuffer read(String export) throws IOException {
-        NbdUri uri = NbdUri.parse("nbd+unix:///vm1/%s?socket=%s".formatted(export, folder.resolve("past")));
+        NbdUri uri = NbdUri.parse("nbd+unix:///vm1/%s?socket=%s".formatted(export, directory.resolve("past")));
         ByteBuffer bytes = ByteBuffer.allocate(DISK_BYTES);
         try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(uri))) {
             disk.read(0, bytes);

@@ -33,20 +33,20 @@ import org.junit.jupiter.api.io.TempDir;
 @NeedsRoot
 class ArbiterIT {
     private static final long SEED = Seeds.get();
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     private static final int SIZE = 16 << 20;
 
     private static final int RACES = 50;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private Etcd etcd;
 
     @BeforeEach
     void startEtcd() {
-        etcd = new Etcd(folder);
+        etcd = new Etcd(directory);
     }
 
     @AfterEach
@@ -61,7 +61,7 @@ class ArbiterIT {
         final int monitorPort = Pair.freePort();
 
         @SuppressWarnings("NullAway.Init")
-        Lockstep side;
+        Lockstep node;
 
         Host(String name) throws IOException {
             this.name = name;
@@ -76,7 +76,7 @@ class ArbiterIT {
                             + " --peer 127.0.0.1:%d --peer-monitor 127.0.0.1:%d")
                     .formatted(
                             disk(),
-                            folder.resolve(name + ".sock"),
+                            directory.resolve(name + ".sock"),
                             targetPort,
                             address(),
                             peer.targetPort,
@@ -84,11 +84,11 @@ class ArbiterIT {
             List<String> whole = new ArrayList<>(List.of(command.split(" ")));
             whole.addAll(etcd.options());
             whole.addAll(List.of(more));
-            side = Lockstep.start(whole.toArray(String[]::new));
+            node = Lockstep.start(whole.toArray(String[]::new));
         }
 
         Path disk() {
-            return folder.resolve(name + ".raw");
+            return directory.resolve(name + ".raw");
         }
 
         String address() {
@@ -101,32 +101,32 @@ class ArbiterIT {
                     && status.get("state").asText().equals(state);
         }
 
-        void awaitLead() {
-            await().atMost(SOON).until(() -> is("primary", "degraded"));
+        void awaitPrimary() {
+            await().atMost(TIMEOUT).until(() -> is("primary", "degraded"));
         }
 
         @Override
         public void close() {
-            side.close();
+            node.close();
         }
     }
 
     private static void awaitPair(Host primary, Host secondary) {
-        await().atMost(SOON).until(() -> primary.is("primary", "running") && secondary.is("secondary", "running"));
+        await().atMost(TIMEOUT).until(() -> primary.is("primary", "running") && secondary.is("secondary", "running"));
     }
 
     @Test
     void the_arbiter_authenticates_to_etcd_with_a_certificate_and_a_password() throws Exception {
         etcd.close();
-        etcd = Etcd.secured(Files.createDirectory(folder.resolve("secured")));
+        etcd = Etcd.secured(Files.createDirectory(directory.resolve("secured")));
         try (Host a = new Host("a");
                 Host b = new Host("b")) {
             a.start(b);
             b.start(a);
             Lockstep.succeed("colo", "failover", "--to", "latest", "--force", "--monitor", a.address());
             awaitPair(a, b);
-            a.side.kill9();
-            b.awaitLead();
+            a.node.kill9();
+            b.awaitPrimary();
         }
     }
 
@@ -134,18 +134,18 @@ class ArbiterIT {
     void a_host_that_cannot_be_fenced_is_not_replaced() throws Exception {
         try (Host a = new Host("a");
                 Host b = new Host("b")) {
-            Path fenced = folder.resolve("fenced");
+            Path fenced = directory.resolve("fenced");
             a.start(b);
             b.start(a, "--fence", "test -e " + fenced);
             Lockstep.succeed("colo", "failover", "--to", "latest", "--force", "--monitor", a.address());
             awaitPair(a, b);
-            a.side.kill9();
+            a.node.kill9();
             String reason = "'test -e %s' did not fence the primary: exit status 1".formatted(fenced);
-            await().atMost(SOON)
+            await().atMost(TIMEOUT)
                     .until(() -> Pair.status(b.address()).get("error").asText().contains(reason));
-            assertTrue(b.is("secondary", "degraded"), b.side::toString);
+            assertTrue(b.is("secondary", "degraded"), b.node::toString);
             Files.createFile(fenced);
-            b.awaitLead();
+            b.awaitPrimary();
         }
     }
 

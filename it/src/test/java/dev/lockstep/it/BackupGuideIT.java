@@ -27,11 +27,11 @@ import org.junit.jupiter.params.provider.ValueSource;
 @NeedsPeers
 class BackupGuideIT {
     private static final Path PAGE = Lockstep.ROOT.resolve("docs/backup.md");
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
     private static final int SIZE = NumberedBlocks.BLOCKS * NumberedBlocks.BLOCK;
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     private volatile boolean ends;
 
@@ -52,16 +52,16 @@ class BackupGuideIT {
     /// Runs the commands with smaller disks than the page uses.
     private void paste(String commands) {
         ProcessBuilder shell = new ProcessBuilder("sh", "-euc", commands.replace(" 64M\n", " %d\n".formatted(SIZE)))
-                .directory(folder.toFile());
+                .directory(directory.toFile());
         shell.environment().put("LOCKSTEP_MONITOR", "unix:qmp.sock");
         shell.environment().put("LOCKSTEP_NO_BUILD", "1");
         shell.environment().put("PATH", Lockstep.ROOT + ":/usr/bin:/bin");
-        Peer.run(shell, SOON).expectSuccess();
+        Peer.run(shell, TIMEOUT).expectSuccess();
     }
 
     private StorageDaemon serve(String format) throws IOException {
         return StorageDaemon.start(
-                folder,
+                directory,
                 StorageDaemon.OURS,
                 "--blockdev",
                 "driver=%s,node-name=disk,file.driver=file,file.filename=disk.%s".formatted(format, format),
@@ -84,12 +84,12 @@ class BackupGuideIT {
                 throw new UncheckedIOException(e);
             }
         });
-        await().atMost(SOON).until(() -> guest.last() > before + 50 || !writer.isAlive());
+        await().atMost(TIMEOUT).until(() -> guest.last() > before + 50 || !writer.isAlive());
         return writer;
     }
 
     private void assertSame(String one, String other) throws IOException {
-        assertEquals(-1, Files.mismatch(folder.resolve(one), folder.resolve(other)), one);
+        assertEquals(-1, Files.mismatch(directory.resolve(one), directory.resolve(other)), one);
     }
 
     @ParameterizedTest
@@ -98,7 +98,7 @@ class BackupGuideIT {
         long seed = Seeds.get();
         System.out.println("BackupGuideIT: seed " + seed);
         NumberedBlocks guest = new NumberedBlocks(new Random(seed));
-        Lockstep.runIn(folder, "img", "create", "-f", format, "disk." + format, "" + SIZE)
+        Lockstep.runIn(directory, "img", "create", "-f", format, "disk." + format, "" + SIZE)
                 .expectSuccess();
         List<String> steps = blocks("Another program makes the backup");
         paste(steps.get(3));
@@ -123,7 +123,7 @@ class BackupGuideIT {
             paste(steps.get(4));
             paste(reference);
             assertSame("reference.raw", "tuesday.raw");
-            assertFalse(Files.mismatch(folder.resolve("monday.raw"), folder.resolve("tuesday.raw")) < 0);
+            assertFalse(Files.mismatch(directory.resolve("monday.raw"), directory.resolve("tuesday.raw")) < 0);
             ends = true;
             writer.join();
         }

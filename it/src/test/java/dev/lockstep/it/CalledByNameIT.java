@@ -22,13 +22,13 @@ class CalledByNameIT {
     private static final List<String> NAMES = List.of("qemu-img", "qemu-nbd", "qemu-io");
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private Path links;
 
     @BeforeEach
     void linkNames() throws IOException {
-        links = Files.createDirectory(folder.resolve("bin"));
+        links = Files.createDirectory(directory.resolve("bin"));
         for (String name : NAMES) {
             Files.createSymbolicLink(links.resolve(name), Lockstep.ROOT.resolve("lockstep"));
         }
@@ -52,7 +52,7 @@ class CalledByNameIT {
 
     /// Runs a script in a directory that contains a raw and a qcow2 image.
     private Peer.Result run(String script, String name, String path) throws IOException {
-        Path home = Files.createTempDirectory(folder, name);
+        Path home = Files.createTempDirectory(directory, name);
         Peer.run("truncate", "-s", "2M", home.resolve("d.raw").toString()).expectSuccess();
         Peer.run(
                         "qemu-img",

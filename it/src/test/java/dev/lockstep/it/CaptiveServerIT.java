@@ -18,7 +18,7 @@ import org.junit.jupiter.api.io.TempDir;
 @NeedsPeers
 class CaptiveServerIT {
     @TempDir
-    Path folder;
+    Path directory;
 
     @Test
     void the_server_exits_with_the_status_of_its_run_command() {
@@ -54,8 +54,8 @@ class CaptiveServerIT {
 
     @Test
     void a_server_exits_with_its_parent() throws IOException {
-        Path pidFile = folder.resolve("pid");
-        Path socket = folder.resolve("socket");
+        Path pidFile = directory.resolve("pid");
+        Path socket = directory.resolve("socket");
         List<String> server = Stream.of(
                         Lockstep.ROOT.resolve("lockstep"),
                         "nbd -t -f raw --exit-with-parent --pid-file",

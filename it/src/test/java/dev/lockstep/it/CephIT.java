@@ -25,27 +25,27 @@ class CephIT extends StoredDisks {
 
     @Override
     String name(String image) {
-        return "rbd:rbd/%s:id=guest:conf=%s/ceph.conf".formatted(image, folder);
+        return "rbd:rbd/%s:id=guest:conf=%s/ceph.conf".formatted(image, directory);
     }
 
     @Test
     void a_snapshot_is_read() {
         ours("img", "create", "-q", "-f", "raw", name("customer/disk"), "64M");
         ours("io", "-f", "raw", "-c", "write -P 9 6M 1M", name("customer/disk"));
-        net.run("rbd", "-c", folder + "/ceph.conf", "snap", "create", "rbd/customer/disk@then")
+        net.run("rbd", "-c", directory + "/ceph.conf", "snap", "create", "rbd/customer/disk@then")
                 .expectSuccess();
         ours("io", "-f", "raw", "-c", "write -P 8 6M 1M", name("customer/disk"));
         ours("io", "-f", "raw", "-r", "-c", "read -P 9 6M 1M", name("customer/disk@then"));
     }
 
     private static String[] rbd(String arguments) {
-        return "rbd -c %s/ceph.conf %s".formatted(folder, arguments).split(" ", -1);
+        return "rbd -c %s/ceph.conf %s".formatted(directory, arguments).split(" ", -1);
     }
 
     @Test
     void an_image_cannot_be_removed_while_it_is_read() {
         net.run(rbd("create --size 1M rbd/watched")).expectSuccess();
-        Path socket = folder.resolve("reader");
+        Path socket = directory.resolve("reader");
         String[] reader = net.lockstep("nbd", "-t", "-r", "-f", "raw", "-k", socket.toString(), name("watched"));
         try (PeerServer _ = PeerServer.start(socket, reader)) {
             String refusal = net.run(rbd("rm --no-progress rbd/watched")).errors();
@@ -64,9 +64,9 @@ class CephIT extends StoredDisks {
     @Test
     void an_image_that_the_cluster_encrypts_is_unlocked() throws IOException {
         String password =
-                Files.writeString(folder.resolve("password"), "correct").toString();
+                Files.writeString(directory.resolve("password"), "correct").toString();
         ours("img", "create", "-q", "-f", "raw", name("secret"), "64M");
-        String conf = folder + "/ceph.conf";
+        String conf = directory + "/ceph.conf";
         net.run("rbd", "-c", conf, "encryption", "format", "rbd/secret", "luks2", password)
                 .expectSuccess();
         String object = "secret,id=s,file=" + password;
@@ -90,18 +90,18 @@ class CephIT extends StoredDisks {
                 image);
         ours("io", "--object", object, "-c", "read -P 9 48M 1M", "--image-opts", image);
         String[] peer = {"qemu-io", "--object", object, "-c", "read -P 7 1M 1M", "--image-opts", image};
-        String said = net.run(peer).expectSuccess().output();
-        assertFalse(said.contains("failed"), said);
+        String output = net.run(peer).expectSuccess().output();
+        assertFalse(output.contains("failed"), output);
     }
 
     @Test
     void open_failures_give_a_one_line_error() {
         assertEquals(
                 "lockstep img info: rbd:rbd/none: cannot open the image: No such file or directory",
-                Peer.run(net.lockstep("img", "info", name("none"))).expectOneSentence());
+                Peer.run(net.lockstep("img", "info", name("none"))).expectErrorLine());
         String[] create = net.lockstep("img", "create", "-q", "-f", "raw", name("once"), "1M");
         Peer.run(create).expectSuccess();
-        String refusal = Peer.run(create).expectOneSentence();
+        String refusal = Peer.run(create).expectErrorLine();
         assertTrue(refusal.endsWith("cannot create the image: File exists"), refusal);
         ours("img", "info", name("once"));
     }
@@ -113,8 +113,8 @@ class CephIT extends StoredDisks {
         try (PeerServer server = serve(name("guest") + ":rados_osd_op_timeout=3")) {
             writeThroughLossOf("ceph-osd -i 1 -f", server);
             net.kill("ceph-osd -i 0 -f");
-            String said = Guest.runFailing(server.uri(), "write -P 2 0 1M", "flush");
-            assertTrue(said.contains("failed"), said);
+            String output = Guest.runFailing(server.uri(), "write -P 2 0 1M", "flush");
+            assertTrue(output.contains("failed"), output);
             Peer.run("nbdinfo", "--size", server.uri()).expectSuccess();
         }
     }

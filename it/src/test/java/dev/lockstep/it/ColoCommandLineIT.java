@@ -29,16 +29,16 @@ import org.junit.jupiter.api.parallel.ExecutionMode;
 @NeedsPeers
 class ColoCommandLineIT {
     private static final long SIZE = 1 << 20;
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private Pair pair;
 
     @BeforeEach
     void make() {
-        pair = new Pair(folder, SIZE);
+        pair = new Pair(directory, SIZE);
     }
 
     @AfterEach
@@ -56,13 +56,13 @@ class ColoCommandLineIT {
         assertRefused("must be equal", pair.primaryCommand("--secondary", "nbd://[::1]:1/other"));
         assertRefused("none or full", pair.primaryCommand("--sync", "half"));
         assertRefused("--state", pair.secondaryCommand("--disk", "/dev/null"));
-        String none = folder.resolve("none.raw").toString();
+        String none = directory.resolve("none.raw").toString();
         assertRefused("No such file", pair.secondaryCommand("--disk", none));
         assertRefused("No such file", pair.primaryCommand("--disk", none));
         assertRefused("two listeners", pair.secondaryCommand("--monitor", "unix:s", "--export", "unix:s"));
-        String nowhere = folder.resolve("no/state").toString();
+        String nowhere = directory.resolve("no/state").toString();
         assertRefused("No such file", pair.primaryCommand("--state", nowhere));
-        try (var files = Files.list(folder)) {
+        try (var files = Files.list(directory)) {
             assertEquals(2, files.count(), "only the two disks");
         }
     }
@@ -70,7 +70,7 @@ class ColoCommandLineIT {
     @Test
     void sigterm_before_the_ready_line_exits_cleanly() throws Exception {
         try (ServerSocket silent = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
-            Path output = folder.resolve("output");
+            Path output = directory.resolve("output");
             Process primary = Lockstep.launch(
                     output,
                     pair.primaryCommand("--sync", "none", "--secondary-monitor", "127.0.0.1:" + silent.getLocalPort()));
@@ -83,12 +83,12 @@ class ColoCommandLineIT {
                 primary.destroyForcibly();
             }
         }
-        assertFalse(Files.exists(folder.resolve("p.mon")));
+        assertFalse(Files.exists(directory.resolve("p.mon")));
     }
 
     @Test
     void a_secondary_picks_free_ports_and_creates_its_directory() throws Exception {
-        Path buffers = folder.resolve("deep/buffers");
+        Path buffers = directory.resolve("deep/buffers");
         try (Lockstep secondary = Lockstep.start(pair.secondaryCommand(
                 "--listen",
                 "[::1]:0",
@@ -112,10 +112,10 @@ class ColoCommandLineIT {
             assertTrue(status.get("peer").isNull());
             assertTrue(status.get("generation").isNull());
             assertFalse(status.get("inSync").asBoolean());
-            String said = Guest.runFailing(secondary.uri(), "read 0 4k");
-            assertTrue(said.contains("Input/output error"), said);
-            said = Guest.runFailing(secondary.uri(), "write 0 4k");
-            assertTrue(said.contains("Input/output error"), said);
+            String printed = Guest.runFailing(secondary.uri(), "read 0 4k");
+            assertTrue(printed.contains("Input/output error"), printed);
+            printed = Guest.runFailing(secondary.uri(), "write 0 4k");
+            assertTrue(printed.contains("Input/output error"), printed);
             assertRefused("never in sync", "colo", "failover", "--monitor", monitor);
             startOn(status.get("listen").asText(), monitor);
             assertEquals(0, secondary.terminate(), secondary::errors);
@@ -136,15 +136,15 @@ class ColoCommandLineIT {
                 "--monitor",
                 "127.0.0.1:0"))) {
             Pair.awaitState(taken("--monitor", primary), "running");
-            await().atMost(SOON).until(() -> primary.errors().contains("100 %"));
+            await().atMost(TIMEOUT).until(() -> primary.errors().contains("100 %"));
             assertEquals(0, primary.terminate(), primary::errors);
         }
     }
 
     /// Returns the free port chosen for an option, as logged on standard error.
-    private static String taken(String option, Lockstep side) {
-        Matcher line = Pattern.compile(option + " \\S+ is (\\S+)").matcher(side.errors());
-        assertTrue(line.find(), side::errors);
+    private static String taken(String option, Lockstep node) {
+        Matcher line = Pattern.compile(option + " \\S+ is (\\S+)").matcher(node.errors());
+        assertTrue(line.find(), node::errors);
         return line.group(1);
     }
 
@@ -154,9 +154,9 @@ class ColoCommandLineIT {
         Lockstep primary = pair.startPrimary("--sync", "full", "--checkpoint-every", "0.2");
         Pair.awaitState(pair.primaryMonitor(), "running");
         long epoch = pair.primaryStatus().get("epoch").asLong();
-        await().atMost(SOON).until(() -> pair.primaryStatus().get("epoch").asLong() > epoch + 2);
+        await().atMost(TIMEOUT).until(() -> pair.primaryStatus().get("epoch").asLong() > epoch + 2);
         assertRefused("ask the primary", "colo", "checkpoint", "--monitor", pair.secondaryMonitor());
-        assertTrue(pair.failover().expectOneSentence().contains("still connected"));
+        assertTrue(pair.failover().expectErrorLine().contains("still connected"));
         assertRefused("already the primary", "colo", "failover", "--monitor", pair.primaryMonitor());
         assertRefused(
                 "only a degraded primary",
@@ -169,8 +169,8 @@ class ColoCommandLineIT {
                 "--monitor",
                 pair.primaryMonitor());
         for (Path disk : List.of(pair.primaryDisk, pair.secondaryDisk)) {
-            String said = Guest.runFailing(disk.toString(), "read 0 4k");
-            assertTrue(said.contains("lock"), said);
+            String printed = Guest.runFailing(disk.toString(), "read 0 4k");
+            assertTrue(printed.contains("lock"), printed);
         }
         JsonNode status = pair.primaryStatus();
         assertEquals("primary", status.get("role").asText());
@@ -189,7 +189,7 @@ class ColoCommandLineIT {
 
     @Test
     void incompatible_disks_are_rejected_with_a_one_line_error() throws Exception {
-        Path large = Files.write(folder.resolve("large.raw"), new byte[2 << 20]);
+        Path large = Files.write(directory.resolve("large.raw"), new byte[2 << 20]);
         pair.startSecondary();
         assertRefused(
                 "same --name", pair.primaryCommand("--sync", "full", "--name", "vm2", "--secondary", otherName()));
@@ -198,14 +198,14 @@ class ColoCommandLineIT {
         assertRefused(
                 "export for guests",
                 pair.primaryCommand(
-                        "--sync", "full", "--secondary", "nbd+unix:///vm1?socket=" + folder.resolve("s.sock")));
+                        "--sync", "full", "--secondary", "nbd+unix:///vm1?socket=" + directory.resolve("s.sock")));
         assertRefused(
                 "not a monitor",
                 pair.primaryCommand("--sync", "full", "--secondary-monitor", "127.0.0.1:" + pair.targetPort()));
         assertRefused("differ in size", pair.primaryCommand("--sync", "full", "--disk", large.toString()));
-        Path socket = folder.resolve("qemu.sock");
+        Path socket = directory.resolve("qemu.sock");
         Process qemu = Peer.start(
-                folder.resolve("qemu.log"),
+                directory.resolve("qemu.log"),
                 "qemu-nbd",
                 "-f",
                 "raw",
@@ -214,7 +214,7 @@ class ColoCommandLineIT {
                 socket.toString(),
                 pair.primaryDisk.toString());
         try {
-            await().atMost(SOON).until(() -> Files.exists(socket));
+            await().atMost(TIMEOUT).until(() -> Files.exists(socket));
             assertRefused("lock", pair.primaryCommand("--sync", "full"));
         } finally {
             qemu.destroy();
@@ -235,7 +235,7 @@ class ColoCommandLineIT {
             assertEquals(0, secondary.terminate(), secondary::errors);
         }
         pair.startSecondary();
-        Path other = Files.write(folder.resolve("other.raw"), new byte[(int) SIZE]);
+        Path other = Files.write(directory.resolve("other.raw"), new byte[(int) SIZE]);
         Peer.Result refused =
                 Lockstep.run(pair.primaryCommand("--disk", "" + other, "--state", pair.primaryDisk + ".lockstep"));
         assertEquals(1, refused.exit());
@@ -252,9 +252,9 @@ class ColoCommandLineIT {
         Guest.run(primary.uri(), "write -P 1 0 4k");
         secondary.kill9();
         Pair.awaitState(pair.primaryMonitor(), "degraded");
-        Process held =
-                Peer.start(folder.resolve("held.log"), "qemu-io", "-f", "raw", primary.uri(), "-c", "write -P 2 0 4k");
-        try (Pair next = new Pair(Files.createDirectory(folder.resolve("next")), SIZE)) {
+        Process held = Peer.start(
+                directory.resolve("held.log"), "qemu-io", "-f", "raw", primary.uri(), "-c", "write -P 2 0 4k");
+        try (Pair next = new Pair(Files.createDirectory(directory.resolve("next")), SIZE)) {
             assertFalse(held.waitFor(1, TimeUnit.SECONDS), "the write was not held");
             next.startSecondary();
             Lockstep.succeed(
@@ -307,7 +307,7 @@ class ColoCommandLineIT {
         }
         Pair.awaitState(pair.secondaryMonitor(), "degraded");
         assertEquals("primary", pair.secondaryStatus().get("role").asText());
-        assertTrue(pair.failover("--force").expectOneSentence().contains("already the primary"));
+        assertTrue(pair.failover("--force").expectErrorLine().contains("already the primary"));
         assertEquals(0, secondary.terminate(), secondary::errors);
         Lockstep again = pair.startSecondary();
         assertEquals("primary", pair.secondaryStatus().get("role").asText());
@@ -332,20 +332,20 @@ class ColoCommandLineIT {
                 "--secondary",
                 "nbd://127.0.0.1:1/vm1",
                 "--secondary-monitor",
-                "unix:" + folder.resolve("nobody"),
+                "unix:" + directory.resolve("nobody"),
                 "--monitor",
                 pair.primaryMonitor());
         String peer = pair.primaryStatus().get("peer").get("address").asText();
         assertEquals("127.0.0.1:" + pair.monitorLink.port(), peer);
-        assertTrue(pair.failover().expectOneSentence().contains("is outdated"));
+        assertTrue(pair.failover().expectErrorLine().contains("is outdated"));
         assertEquals(0, primary.terminate(), primary::errors);
         assertRefused("its peer", pair.secondaryCommand("--disk", pair.primaryDisk.toString()));
     }
 
     private static void assertRefused(String reason, String... command) {
         Peer.Result result = Lockstep.run(command);
-        String said = result.expectOneSentence();
-        assertTrue(said.contains(reason), said);
+        String printed = result.expectErrorLine();
+        assertTrue(printed.contains(reason), printed);
         assertEquals("", result.output());
     }
 }

@@ -22,13 +22,13 @@ class CommandLineIT {
     private static final int SIZE = 1 << 20;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private Path disk;
 
     @BeforeEach
     void makeDisk() throws IOException {
-        disk = folder.resolve("d.raw");
+        disk = directory.resolve("d.raw");
         try (RandomAccessFile file = new RandomAccessFile(disk.toFile(), "rw")) {
             file.setLength(SIZE);
         }
@@ -70,10 +70,11 @@ class CommandLineIT {
 
     @Test
     void open_and_connection_failures_give_a_one_line_error() throws IOException {
-        assertRefused("No such file", "nbd", "-f", "raw", folder.resolve("none").toString());
-        assertRefused("directory", "nbd", "-f", "raw", folder.toString());
-        assertRefused("cannot connect to unix:", "colo", "status", "--monitor", "unix:" + folder.resolve("none"));
-        Path image = folder.resolve("image");
+        assertRefused(
+                "No such file", "nbd", "-f", "raw", directory.resolve("none").toString());
+        assertRefused("directory", "nbd", "-f", "raw", directory.toString());
+        assertRefused("cannot connect to unix:", "colo", "status", "--monitor", "unix:" + directory.resolve("none"));
+        Path image = directory.resolve("image");
         Files.writeString(image, "Bochs Virtual HD Image" + "\0".repeat(1002));
         assertRefused("is a bochs image", "nbd", image.toString());
     }
@@ -86,10 +87,10 @@ class CommandLineIT {
                         "-c",
                         "LOCKSTEP_NO_BUILD=1 \"$0\" img create \"$1\"/$'caf\\xe9' 1M",
                         launcher,
-                        folder.toString())
-                .expectOneSentence();
+                        directory.toString())
+                .expectErrorLine();
         assertTrue(sentence.contains("is not valid UTF-8"), sentence);
-        assertTrue(Files.notExists(folder.resolve("caf\ufffd")));
+        assertTrue(Files.notExists(directory.resolve("caf\ufffd")));
     }
 
     @Test
@@ -107,7 +108,7 @@ class CommandLineIT {
                 "--listen",
                 "127.0.0.1:0",
                 "--export",
-                "unix:" + folder.resolve("s"),
+                "unix:" + directory.resolve("s"),
                 "--monitor",
                 "0.0.0.0:0");
     }
@@ -125,7 +126,7 @@ class CommandLineIT {
 
     @Test
     void a_persistent_nbd_server_ends_with_sigterm_and_status_0() throws IOException {
-        Path pidFile = folder.resolve("pid");
+        Path pidFile = directory.resolve("pid");
         try (Lockstep server = Lockstep.start(
                 "nbd",
                 "-f",
@@ -153,12 +154,12 @@ class CommandLineIT {
 
     @Test
     void a_probed_format_causes_a_warning_and_protects_the_first_sector() throws IOException {
-        Path mark = Files.write(folder.resolve("mark"), new byte[] {'Q', 'F', 'I', (byte) 0xfb});
+        Path mark = Files.write(directory.resolve("mark"), new byte[] {'Q', 'F', 'I', (byte) 0xfb});
         try (Lockstep server = Lockstep.start("nbd", "-t", "-k", socket(), disk.toString())) {
             assertTrue(server.errors().contains("probing guessed raw"), server.errors());
             Guest.run(server.uri(), "write -P 1 0 4k");
-            String said = Guest.runFailing(server.uri(), "write -s %s 0 512".formatted(mark));
-            assertTrue(said.contains("write failed"), said);
+            String output = Guest.runFailing(server.uri(), "write -s %s 0 512".formatted(mark));
+            assertTrue(output.contains("write failed"), output);
             Guest.run(server.uri(), "read -P 1 0 4k");
         }
     }
@@ -168,18 +169,18 @@ class CommandLineIT {
         try (Lockstep server = Lockstep.start("nbd", "-f", "raw", "-t", "-k", socket(), disk.toString())) {
             server.signal("INT");
             assertEquals(0, server.await(), server::errors);
-            await().atMost(Duration.ofMinutes(1)).until(() -> !Files.exists(folder.resolve("sock")));
+            await().atMost(Duration.ofMinutes(1)).until(() -> !Files.exists(directory.resolve("sock")));
         }
     }
 
     private String socket() {
-        return folder.resolve("sock").toString();
+        return directory.resolve("sock").toString();
     }
 
     private static void assertRefused(String reason, String... command) {
         Peer.Result result = Lockstep.run(command);
-        String said = result.expectOneSentence();
-        assertTrue(said.contains(reason), said);
+        String output = result.expectErrorLine();
+        assertTrue(output.contains(reason), output);
         assertEquals("", result.output());
     }
 }

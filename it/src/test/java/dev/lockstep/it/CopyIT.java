@@ -25,14 +25,14 @@ class CopyIT {
     private static final int DATA = 1 << 20;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private Path source;
 
     /// Creates a sparse file with two data ranges.
     @BeforeEach
     void makeSource() throws IOException {
-        source = folder.resolve("source.raw");
+        source = directory.resolve("source.raw");
         byte[] data = new byte[DATA];
         new Random(1).nextBytes(data);
         try (RandomAccessFile file = new RandomAccessFile(source.toFile(), "rw")) {
@@ -46,9 +46,9 @@ class CopyIT {
 
     @Test
     void between_servers_and_files_every_byte_arrives_and_holes_stay_holes() throws IOException {
-        Path middle = folder.resolve("middle.qcow2");
-        Path result = folder.resolve("result.raw");
-        Path nbdcopys = folder.resolve("nbdcopy.raw");
+        Path middle = directory.resolve("middle.qcow2");
+        Path result = directory.resolve("result.raw");
+        Path nbdcopys = directory.resolve("nbdcopy.raw");
         Peer.run("qemu-img", "create", "-q", "-f", "qcow2", middle.toString(), "32M")
                 .expectSuccess();
         try (ToolServer from = serve(source);
@@ -65,7 +65,7 @@ class CopyIT {
 
     @Test
     void a_larger_destination_keeps_its_tail_unless_it_is_a_file() throws IOException {
-        Path longer = folder.resolve("longer.raw");
+        Path longer = directory.resolve("longer.raw");
         byte[] before = new byte[SIZE + DATA];
         new Random(2).nextBytes(before);
         Files.write(longer, before);
@@ -81,7 +81,7 @@ class CopyIT {
 
     @Test
     void pipes_carry_every_byte_in_order() throws IOException {
-        Path result = folder.resolve("result.raw");
+        Path result = directory.resolve("result.raw");
         try (ToolServer from = serve(source)) {
             shell("$lockstep copy '%s' - | $lockstep copy - %s".formatted(from.uri(), result));
         }
@@ -95,7 +95,7 @@ class CopyIT {
 
     @Test
     void the_allocated_option_allocates_the_whole_destination() throws IOException {
-        Path result = folder.resolve("result.raw");
+        Path result = directory.resolve("result.raw");
         copy("--allocated", source.toString(), result.toString());
         assertArrayEquals(Files.readAllBytes(source), Files.readAllBytes(result));
         assertTrue(kibibytes(result) >= SIZE / 1024);
@@ -103,10 +103,10 @@ class CopyIT {
 
     @Test
     void progress_is_reported_in_machine_and_human_readable_form() throws IOException {
-        Path told = folder.resolve("told");
-        Files.createFile(told);
-        shell("$lockstep copy --progress=3 %s null: 3>>%s".formatted(source, told));
-        List<String> lines = Files.readAllLines(told);
+        Path progressFile = directory.resolve("told");
+        Files.createFile(progressFile);
+        shell("$lockstep copy --progress=3 %s null: 3>>%s".formatted(source, progressFile));
+        List<String> lines = Files.readAllLines(progressFile);
         assertEquals("100/100", lines.getLast());
         Peer.Result bar = Lockstep.run("copy", "-p", source.toString(), "null:").expectSuccess();
         assertTrue(bar.errors().contains("100% ["), bar.errors());
@@ -114,14 +114,14 @@ class CopyIT {
 
     @Test
     void an_invalid_option_leaves_the_destination_unchanged() throws IOException {
-        Path precious = Files.writeString(folder.resolve("precious.raw"), "precious");
-        assertRefused("not an open file", "--progress=99", source.toString(), precious.toString());
-        assertEquals("precious", Files.readString(precious));
+        Path existing = Files.writeString(directory.resolve("precious.raw"), "precious");
+        assertRefused("not an open file", "--progress=99", source.toString(), existing.toString());
+        assertEquals("precious", Files.readString(existing));
     }
 
     @Test
     void the_connection_count_is_capped_at_the_maximum() throws IOException {
-        Path result = folder.resolve("result.raw");
+        Path result = directory.resolve("result.raw");
         try (ToolServer from = serve(source)) {
             copy("--conn=64", from.uri(), result.toString());
         }
@@ -130,11 +130,11 @@ class CopyIT {
 
     @Test
     void copy_failures_give_a_one_line_error() {
-        try (ToolServer small = ToolServer.start(folder, "", "nbdkit", "-f", "-U", "SOCKET", "memory", "1M")) {
+        try (ToolServer small = ToolServer.start(directory, "", "nbdkit", "-f", "-U", "SOCKET", "memory", "1M")) {
             assertRefused("must not be smaller", source.toString(), small.uri());
         }
         assertRefused("same file", source.toString(), source.toString());
-        assertRefused("No such file", folder.resolve("none").toString(), "null:");
+        assertRefused("No such file", directory.resolve("none").toString(), "null:");
         assertRefused("the path is empty", "", "null:");
         assertRefused("null: can only be a destination", "null:", source.toString());
         assertRefused("No space left", source.toString(), "/dev/full");
@@ -144,7 +144,7 @@ class CopyIT {
 
     @Test
     void verify_detects_a_server_that_drops_writes() {
-        try (ToolServer forgetful = ToolServer.start(folder, "", "nbdkit", "-f", "-U", "SOCKET", "null", "32M")) {
+        try (ToolServer forgetful = ToolServer.start(directory, "", "nbdkit", "-f", "-U", "SOCKET", "null", "32M")) {
             assertRefused(
                     "differs from %s at offset %d".formatted(source, 4 << 20),
                     "--verify",
@@ -156,7 +156,7 @@ class CopyIT {
     @Test
     void a_copy_fails_if_the_server_rejects_some_requests() {
         try (ToolServer from = ToolServer.start(
-                folder,
+                directory,
                 "",
                 "nbdkit",
                 "-f",
@@ -168,30 +168,39 @@ class CopyIT {
                 "error-pread=ENOSPC",
                 "error-pread-rate=50%")) {
             // 128 reads, so that one fails.
-            String result = folder.resolve("r").toString();
+            String result = directory.resolve("r").toString();
             assertRefused("is incomplete", "--no-extents", from.uri(), result);
         }
     }
 
     @Test
     void a_server_crash_during_a_copy_gives_a_one_line_error() throws Exception {
-        Path result = folder.resolve("result.raw");
+        Path result = directory.resolve("result.raw");
         try (ToolServer from = ToolServer.start(
-                folder, "", "nbdkit", "-f", "-U", "SOCKET", "--filter=delay", "file", source.toString(), "rdelay=1")) {
-            Path said = folder.resolve("said");
+                directory,
+                "",
+                "nbdkit",
+                "-f",
+                "-U",
+                "SOCKET",
+                "--filter=delay",
+                "file",
+                source.toString(),
+                "rdelay=1")) {
+            Path logFile = directory.resolve("said");
             Process copying = Lockstep.launch(
-                    said, "copy", "--no-extents", "--allocated", "-C1", "-R1", from.uri(), result.toString());
+                    logFile, "copy", "--no-extents", "--allocated", "-C1", "-R1", from.uri(), result.toString());
             await().atMost(Duration.ofMinutes(1)).until(() -> kibibytes(result) > 0);
             from.process().destroyForcibly();
             assertEquals(1, copying.waitFor());
-            List<String> lines = Files.readAllLines(said);
+            List<String> lines = Files.readAllLines(logFile);
             assertEquals(1, lines.size(), lines.toString());
             assertTrue(lines.getFirst().endsWith("result.raw is incomplete"), lines.getFirst());
         }
     }
 
     private ToolServer serve(Path disk) {
-        return ToolServer.start(folder, "", "nbdkit", "-f", "-U", "SOCKET", "file", disk.toString());
+        return ToolServer.start(directory, "", "nbdkit", "-f", "-U", "SOCKET", "file", disk.toString());
     }
 
     private ToolServer qemuNbd(Path disk) {
@@ -204,7 +213,7 @@ class CopyIT {
 
     private ToolServer qemuNbd(String format, Path disk) {
         return ToolServer.start(
-                folder,
+                directory,
                 "",
                 "qemu-nbd",
                 "-f",
@@ -227,8 +236,8 @@ class CopyIT {
         if (!Files.exists(file)) {
             return 0;
         }
-        String said = Peer.run("du", "-k", file.toString()).expectSuccess().output();
-        return Long.parseLong(said.substring(0, said.indexOf('\t')));
+        String logFile = Peer.run("du", "-k", file.toString()).expectSuccess().output();
+        return Long.parseLong(logFile.substring(0, logFile.indexOf('\t')));
     }
 
     private static void copy(String... arguments) {
@@ -236,8 +245,8 @@ class CopyIT {
     }
 
     private static void assertRefused(String words, String... arguments) {
-        String said = Lockstep.run(command(arguments)).expectOneSentence();
-        assertTrue(said.contains(words), said);
+        String logFile = Lockstep.run(command(arguments)).expectErrorLine();
+        assertTrue(logFile.contains(words), logFile);
     }
 
     private static void shell(String script) {

@@ -15,7 +15,7 @@ final class Debian13 {
 
     /// Returns the path of a Debian 13 program, which [Peer] can run like any other.
     static String program(String name) {
-        return Folder.PATH.resolve("bin").resolve(name).toString();
+        return Root.PATH.resolve("bin").resolve(name).toString();
     }
 
     /// Runs a Debian 13 program to completion.
@@ -27,7 +27,7 @@ final class Debian13 {
     }
 
     /// Unpacked on first use.
-    private static final class Folder {
+    private static final class Root {
         private static final Path PATH =
                 Path.of(Peer.run(new ProcessBuilder(RIGS.resolve("debian13").toString()), UNPACKING_LIMIT)
                         .expectSuccess()

@@ -26,14 +26,14 @@ class Debian13IT {
     private static final int DATA_BYTES = 4 << 20;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private Path disk;
     private Lockstep server;
 
     @BeforeEach
     void serve() throws IOException {
-        disk = folder.resolve("disk.raw");
+        disk = directory.resolve("disk.raw");
         make(disk, SIZE);
         server = Lockstep.start(
                 "nbd",
@@ -46,7 +46,7 @@ class Debian13IT {
                 "-x",
                 "disk",
                 "-k",
-                folder.resolve("s").toString(),
+                directory.resolve("s").toString(),
                 disk.toString());
     }
 
@@ -94,7 +94,7 @@ class Debian13IT {
 
     @Test
     void qemu_img_10_and_nbdcopy_1_22_copy_a_sparse_disk_both_ways() throws IOException {
-        Path copy = folder.resolve("copy.raw");
+        Path copy = directory.resolve("copy.raw");
         run("qemu-img", "convert", "-f", "raw", "-O", "raw", server.uri(), copy.toString());
         assertSame(server.uri(), copy.toString());
         assertSparse(copy);
@@ -102,7 +102,7 @@ class Debian13IT {
         run("nbdcopy", server.uri(), copy.toString());
         assertSame(server.uri(), copy.toString());
         assertSparse(copy);
-        Path other = folder.resolve("other.raw");
+        Path other = directory.resolve("other.raw");
         make(other, SIZE);
         run("nbdcopy", "--flush", other.toString(), server.uri());
         assertSame(other.toString(), server.uri());
@@ -111,9 +111,9 @@ class Debian13IT {
 
     @Test
     void our_client_copies_from_and_to_qemu_nbd_10() throws IOException {
-        Path file = folder.resolve("theirs.raw");
+        Path file = directory.resolve("theirs.raw");
         make(file, SIZE);
-        Path socket = folder.resolve("theirs");
+        Path socket = directory.resolve("theirs");
         try (PeerServer peer = PeerServer.start(
                 socket,
                 Debian13.program("qemu-nbd"),
@@ -133,9 +133,9 @@ class Debian13IT {
 
     @Test
     void our_client_copies_from_and_to_nbdkit_1_42() throws IOException {
-        Path file = folder.resolve("theirs.raw");
+        Path file = directory.resolve("theirs.raw");
         make(file, SIZE);
-        Path socket = folder.resolve("theirs");
+        Path socket = directory.resolve("theirs");
         try (PeerServer peer = PeerServer.start(
                 socket, Debian13.program("nbdkit"), "-f", "-U", socket.toString(), "file", file.toString())) {
             copyFromAndTo(peer.uri(), file);
@@ -144,7 +144,7 @@ class Debian13IT {
     }
 
     private void copyFromAndTo(String uri, Path file) throws IOException {
-        Path copy = folder.resolve("copy.raw");
+        Path copy = directory.resolve("copy.raw");
         Lockstep.succeed("copy", uri, copy.toString());
         assertSame(file.toString(), copy.toString());
         assertSparse(copy);

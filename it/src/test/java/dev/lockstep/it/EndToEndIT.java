@@ -29,13 +29,13 @@ class EndToEndIT {
     private static final int WRITES = 12_000;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private final Random random = new Random(Seeds.next("EndToEndIT"));
 
     @Test
     void a_killed_server_loses_no_flushed_write() throws Exception {
-        String image = folder.resolve("disk.qcow2").toString();
+        String image = directory.resolve("disk.qcow2").toString();
         Lockstep.succeed("img", "create", "-f", "qcow2", image, Integer.toString(SIZE));
         History history;
         try (Lockstep server = serve(image, "first.sock");
@@ -47,7 +47,7 @@ class EndToEndIT {
             server.kill9();
         }
 
-        Path copy = folder.resolve("copy.raw");
+        Path copy = directory.resolve("copy.raw");
         try (Lockstep server = serve(image, "second.sock")) {
             Lockstep.succeed("copy", server.uri(), copy.toString());
             assertEquals(0, server.terminate(), server::errors);
@@ -58,7 +58,7 @@ class EndToEndIT {
 
     @Test
     void a_failover_to_the_latest_state_loses_no_acknowledged_write() throws Exception {
-        try (Pair pair = new Pair(folder, SIZE);
+        try (Pair pair = new Pair(directory, SIZE);
                 Lockstep secondary = Lockstep.start(SHIPPED_JIT, pair.secondaryCommand())) {
             Lockstep primary = pair.startPrimary(SHIPPED_JIT, "--sync", "none");
             try (Writers guest = new Writers(primary.uri(), random)) {
@@ -78,7 +78,7 @@ class EndToEndIT {
 
     @Test
     void a_failover_to_the_checkpoint_discards_later_writes() throws Exception {
-        try (Pair pair = new Pair(folder, SIZE)) {
+        try (Pair pair = new Pair(directory, SIZE)) {
             byte[] initial = new byte[SIZE];
             random.nextBytes(initial);
             Files.write(pair.primaryDisk, initial);
@@ -108,7 +108,7 @@ class EndToEndIT {
                 "-e",
                 "0",
                 "-k",
-                folder.resolve(socket).toString(),
+                directory.resolve(socket).toString(),
                 image);
     }
 
@@ -136,7 +136,7 @@ class EndToEndIT {
 
     private static void assertHolds(ByteBuffer disk, History history) {
         assertEquals(SIZE, disk.remaining());
-        List<String> findings = History.judge(disk, history, new History(), History.Cut.AT_THE_END);
+        List<String> findings = History.verify(disk, history, new History(), History.Cut.AT_THE_END);
         assertEquals(List.of(), findings.stream().limit(10).toList());
     }
 }

@@ -16,32 +16,32 @@ final class Etcd implements AutoCloseable {
     private static final String USER = "vm1";
     private static final String PASSWORD = "correct";
 
-    private final Path folder;
+    private final Path directory;
     private final int port = Pair.freePort();
     private final int peerPort = Pair.freePort();
     private final boolean secured;
     private Process process;
     private String data = "etcd";
 
-    Etcd(Path folder) {
-        this(folder, false);
+    Etcd(Path directory) {
+        this(directory, false);
     }
 
-    private Etcd(Path folder, boolean secured) {
-        this.folder = folder;
+    private Etcd(Path directory, boolean secured) {
+        this.directory = directory;
         this.secured = secured;
         process = start();
     }
 
     /// Starts a member that requires a client certificate and a password. Its tokens expire every second.
     ///
-    /// @param folder an empty directory
-    static Etcd secured(Path folder) throws IOException {
-        TlsPairIT.certificate(folder, "ca");
-        TlsPairIT.certificate(folder, "server", "-addext", "subjectAltName=IP:127.0.0.1");
-        TlsPairIT.certificate(folder, "client", "-subj", "/O=pairs");
-        Files.writeString(folder.resolve("password"), PASSWORD + "\r\n");
-        Etcd etcd = new Etcd(folder, true);
+    /// @param directory an empty directory
+    static Etcd secured(Path directory) throws IOException {
+        TlsPairIT.certificate(directory, "ca");
+        TlsPairIT.certificate(directory, "server", "-addext", "subjectAltName=IP:127.0.0.1");
+        TlsPairIT.certificate(directory, "client", "-subj", "/O=pairs");
+        Files.writeString(directory.resolve("password"), PASSWORD + "\r\n");
+        Etcd etcd = new Etcd(directory, true);
         etcd.control("user add root:secret");
         etcd.control("user grant-role root root");
         etcd.control("user add %s:%s".formatted(USER, PASSWORD));
@@ -58,9 +58,9 @@ final class Etcd implements AutoCloseable {
                 ? "--endpoints=https://127.0.0.1:%d --cacert=%s --cert=%s --key=%s "
                         .formatted(
                                 port,
-                                folder.resolve("ca-cert.pem"),
-                                folder.resolve("client-cert.pem"),
-                                folder.resolve("client-key.pem"))
+                                directory.resolve("ca-cert.pem"),
+                                directory.resolve("client-cert.pem"),
+                                directory.resolve("client-key.pem"))
                 : "--endpoints=127.0.0.1:%d ".formatted(port);
         return Peer.run(("etcdctl " + access + command).split(" ", -1))
                 .expectSuccess()
@@ -77,7 +77,7 @@ final class Etcd implements AutoCloseable {
     void restore(Path snapshot) {
         data += "-restored";
         control("snapshot restore %s --data-dir=%s --initial-cluster=default=%3$s --initial-advertise-peer-urls=%3$s"
-                .formatted(snapshot, folder.resolve(data), "http://127.0.0.1:" + peerPort));
+                .formatted(snapshot, directory.resolve(data), "http://127.0.0.1:" + peerPort));
         restart();
     }
 
@@ -89,9 +89,9 @@ final class Etcd implements AutoCloseable {
                         "--arbiter",
                         "etcd://" + USER + "@" + members,
                         "--arbiter-password",
-                        folder.resolve("password").toString(),
+                        directory.resolve("password").toString(),
                         "--arbiter-certificates",
-                        folder.toString())
+                        directory.toString())
                 : List.of("--arbiter", "etcd://" + members);
     }
 
@@ -111,7 +111,7 @@ final class Etcd implements AutoCloseable {
         String client = (secured ? "https" : "http") + "://127.0.0.1:" + port;
         List<String> command = new ArrayList<>(List.of(
                 "etcd",
-                "--data-dir=" + folder.resolve(data),
+                "--data-dir=" + directory.resolve(data),
                 "--heartbeat-interval=20",
                 "--election-timeout=200",
                 "--listen-client-urls=" + client,
@@ -122,12 +122,12 @@ final class Etcd implements AutoCloseable {
         if (secured) {
             command.addAll(List.of(
                     "--client-cert-auth",
-                    "--trusted-ca-file=" + folder.resolve("ca-cert.pem"),
-                    "--cert-file=" + folder.resolve("server-cert.pem"),
-                    "--key-file=" + folder.resolve("server-key.pem"),
+                    "--trusted-ca-file=" + directory.resolve("ca-cert.pem"),
+                    "--cert-file=" + directory.resolve("server-cert.pem"),
+                    "--key-file=" + directory.resolve("server-key.pem"),
                     "--auth-token-ttl=1"));
         }
-        Process started = Peer.start(folder.resolve("etcd.log"), command.toArray(String[]::new));
+        Process started = Peer.start(directory.resolve("etcd.log"), command.toArray(String[]::new));
         await().atMost(Duration.ofMinutes(1)).until(this::answers);
         return started;
     }

@@ -37,7 +37,7 @@ class EtcdFaultsIT {
     private static final Claim SECONDARY = new Claim(SHARED, Role.SECONDARY, Terms.UNLESS_TAKEN);
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private Etcd etcd;
     private Arbiter primary;
@@ -45,7 +45,7 @@ class EtcdFaultsIT {
 
     @BeforeEach
     void start() throws Exception {
-        etcd = new Etcd(folder);
+        etcd = new Etcd(directory);
         primary = arbiter();
         secondary = arbiter();
         awaitEtcd();
@@ -75,7 +75,7 @@ class EtcdFaultsIT {
 
     @Test
     void a_restored_etcd_does_not_promote_a_secondary_that_lacks_writes() throws Exception {
-        Path snapshot = folder.resolve("snapshot");
+        Path snapshot = directory.resolve("snapshot");
         etcd.control("snapshot save " + snapshot);
         primary.grant(PRIMARY);
         etcd.restore(snapshot);

@@ -21,10 +21,10 @@ import org.junit.jupiter.api.io.TempDir;
 @NeedsPeers
 class FailureCasesIT {
     private static final long SIZE = 16 << 20;
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private Pair pair;
     private Lockstep secondary;
@@ -32,10 +32,11 @@ class FailureCasesIT {
 
     @BeforeEach
     void start() {
-        pair = new Pair(folder, SIZE);
+        pair = new Pair(directory, SIZE);
         Guest.run(pair.primaryDisk.toString(), "write -P 1 0 16M");
         Guest.run(pair.secondaryDisk.toString(), "write -P 1 0 16M");
-        secondary = pair.startSecondary("--buffers", folder.resolve("buffers").toString());
+        secondary =
+                pair.startSecondary("--buffers", directory.resolve("buffers").toString());
         primary = pair.startPrimary("--sync", "none", "--io-timeout", "5");
     }
 
@@ -47,8 +48,8 @@ class FailureCasesIT {
     @Test
     void case_1_an_error_on_the_primary_disk_goes_to_the_guest() {
         try (Fault _ = Fault.inject(primary.pid(), pair.primaryDisk, Fault.WRITES, "error=EIO")) {
-            String said = Guest.runFailing(primary.uri(), "write -P 2 0 64k");
-            assertTrue(said.contains("Input/output error"), said);
+            String output = Guest.runFailing(primary.uri(), "write -P 2 0 64k");
+            assertTrue(output.contains("Input/output error"), output);
         }
         Guest.run(primary.uri(), "write -P 3 0 64k", "flush", "read -P 3 0 64k");
     }
@@ -91,8 +92,8 @@ class FailureCasesIT {
     void case_5_an_error_on_the_active_disk_goes_to_the_guest_of_the_secondary() throws IOException {
         Path active = bufferFile("active");
         try (Fault _ = Fault.inject(secondary.pid(), active, Fault.WRITES, "error=EIO")) {
-            String said = Guest.runFailing(secondary.uri(), "write -P 2 0 64k");
-            assertTrue(said.contains("Input/output error"), said);
+            String output = Guest.runFailing(secondary.uri(), "write -P 2 0 64k");
+            assertTrue(output.contains("Input/output error"), output);
         }
         Guest.run(secondary.uri(), "read -P 1 0 64k");
         Guest.run(primary.uri(), "write -P 3 0 64k", "flush");
@@ -103,8 +104,8 @@ class FailureCasesIT {
     void case_6_buffers_that_cannot_be_renewed_are_reported() throws IOException {
         Guest.run(primary.uri(), "write -P 2 0 64k");
         long epoch = pair.secondaryStatus().get("epoch").asLong();
-        Path buffers = folder.resolve("buffers");
-        Path aside = folder.resolve("aside");
+        Path buffers = directory.resolve("buffers");
+        Path aside = directory.resolve("aside");
         Files.move(buffers, aside);
         Files.createFile(buffers);
         Peer.Result taken = askForCheckpoint();
@@ -116,7 +117,7 @@ class FailureCasesIT {
             Guest.run(primary.uri(), "write -P 3 0 64k");
             taken = askForCheckpoint();
         }
-        taken.expectOneSentence();
+        taken.expectErrorLine();
         assertReported(pair.secondaryMonitor(), true);
         assertEquals(epoch, pair.secondaryStatus().get("epoch").asLong());
         primary.kill9();
@@ -140,10 +141,10 @@ class FailureCasesIT {
             assertReported(pair.secondaryMonitor(), true);
             assertEquals("failing-over", pair.secondaryStatus().get("state").asText());
             Guest.run(secondary.uri(), "read -P 2 0 1M", "read -P 4 2M 1M");
-            String said = Guest.runFailing(secondary.uri(), "write -P 5 8M 64k");
-            assertTrue(said.contains("Input/output error"), said);
+            String output = Guest.runFailing(secondary.uri(), "write -P 5 8M 64k");
+            assertTrue(output.contains("Input/output error"), output);
         }
-        await().atMost(SOON)
+        await().atMost(TIMEOUT)
                 .until(() -> pair.secondaryStatus().get("state").asText().equals("degraded"));
         Guest.run(secondary.uri(), "write -P 5 8M 64k", "flush");
         assertEquals(0, secondary.terminate(), secondary::errors);
@@ -169,7 +170,7 @@ class FailureCasesIT {
     void a_failover_completes_even_if_durable_buffers_cannot_be_flushed() throws IOException {
         secondary.close();
         primary.close();
-        Path buffers = folder.resolve("durable");
+        Path buffers = directory.resolve("durable");
         secondary = pair.startSecondary("--buffers", buffers.toString(), "--durable");
         primary = pair.startPrimary("--sync", "none");
         Guest.run(primary.uri(), "write -P 3 0 1M");
@@ -186,7 +187,7 @@ class FailureCasesIT {
     }
 
     private void awaitCommitted() {
-        await().atMost(SOON).untilAsserted(() -> {
+        await().atMost(TIMEOUT).untilAsserted(() -> {
             JsonNode status = pair.secondaryStatus();
             assertEquals("primary", status.get("role").asText());
             assertEquals("degraded", status.get("state").asText(), status::toString);
@@ -195,7 +196,7 @@ class FailureCasesIT {
 
     /// Finds a buffer file, which is unlinked, by its former name among the secondary's open files.
     private Path bufferFile(String kind) throws IOException {
-        Path buffers = folder.resolve("buffers");
+        Path buffers = directory.resolve("buffers");
         try (var files = Files.list(Path.of("/proc/%d/fd".formatted(secondary.pid())))) {
             for (Path link : files.toList()) {
                 String target = Files.readSymbolicLink(link).toString();
@@ -209,7 +210,7 @@ class FailureCasesIT {
 
     private static void assertReported(String address, boolean error) {
         try (Monitor monitor = new Monitor(address)) {
-            await().atMost(SOON).untilAsserted(() -> {
+            await().atMost(TIMEOUT).untilAsserted(() -> {
                 JsonNode status = monitor.execute("query-xen-replication-status", "{}");
                 assertEquals(error, status.get("error").asBoolean(), status::toString);
             });

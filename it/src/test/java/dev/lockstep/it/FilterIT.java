@@ -24,10 +24,10 @@ class FilterIT {
     private static final long DISCARD = 4;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private Path image() {
-        Path image = folder.resolve("image");
+        Path image = directory.resolve("image");
         Peer.run("qemu-img", "create", "-q", "-f", "qcow2", image.toString(), "64M")
                 .expectSuccess();
         return image;
@@ -45,7 +45,7 @@ class FilterIT {
     @Test
     void a_filter_stack_is_served_and_leaves_a_valid_image_and_a_log() throws IOException {
         Path image = image();
-        Path log = Files.createFile(folder.resolve("log"));
+        Path log = Files.createFile(directory.resolve("log"));
         String below = "file.file.image.file";
         String options = String.join(
                 ",",
@@ -64,7 +64,7 @@ class FilterIT {
                 below + ".file.flush-latency=20",
                 below + ".file.file.driver=file",
                 below + ".file.file.filename=" + image);
-        String socket = folder.resolve("socket").toString();
+        String socket = directory.resolve("socket").toString();
         try (Lockstep server = Lockstep.start("nbd", "-k", socket, "--image-opts", options)) {
             Peer.Result result = qemuIo(
                     server.uri(),
@@ -75,10 +75,10 @@ class FilterIT {
                     "read -P 0 64k 64k",
                     "discard 128k 128k");
             assertEquals(0, result.exit(), result.output() + result.errors());
-            assertTrue(Files.size(image) > 4 << 20, "it has room");
+            assertTrue(Files.size(image) > 4 << 20, "space is preallocated");
             assertEquals(0, server.terminate(), server.errors());
         }
-        assertTrue(Files.size(image) < 4 << 20, "the room is given back");
+        assertTrue(Files.size(image) < 4 << 20, "the preallocated space is released");
         Peer.run("qemu-img", "check", image.toString()).expectSuccess();
         assertTrue(Files.size(log) > 1 << 20, "what was written is in the log");
     }
@@ -87,11 +87,11 @@ class FilterIT {
     void the_write_log_of_a_killed_server_replays_to_an_image_at_each_flush() throws IOException {
         Path image = image();
         byte[] disk = Files.readAllBytes(image);
-        Path log = Files.createFile(folder.resolve("log"));
+        Path log = Files.createFile(directory.resolve("log"));
         String options =
                 "driver=qcow2,file.driver=blklogwrites,file.file.driver=file,file.file.filename=%s,file.log.driver=file,file.log.filename=%s"
                         .formatted(image, log);
-        String socket = folder.resolve("socket").toString();
+        String socket = directory.resolve("socket").toString();
         List<String> commands = new ArrayList<>();
         for (int step = 1; step <= 5; step++) {
             commands.add("write -P %d %dk 200k".formatted(step, step * 1000));
@@ -104,7 +104,7 @@ class FilterIT {
             server.kill9();
         }
         int found = 0;
-        Path cut = folder.resolve("cut");
+        Path cut = directory.resolve("cut");
         ByteBuffer entries = ByteBuffer.wrap(Files.readAllBytes(log));
         entries.order(ByteOrder.LITTLE_ENDIAN).position(SECTOR);
         while (entries.remaining() >= SECTOR) {
@@ -142,7 +142,7 @@ class FilterIT {
 
     @Test
     void filter_file_names_are_parsed_as_in_qemu() throws IOException {
-        Path rules = folder.resolve("rules");
+        Path rules = directory.resolve("rules");
         Files.writeString(rules, """
             [inject-error]
             event = "write_aio"
@@ -150,7 +150,7 @@ class FilterIT {
             once = "on"
             """);
         Path image = image();
-        Path raw = folder.resolve("raw");
+        Path raw = directory.resolve("raw");
         try (RandomAccessFile file = new RandomAccessFile(raw.toFile(), "rw")) {
             file.setLength(64 << 20);
         }

@@ -46,15 +46,15 @@ class FirstUseIT {
         """;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private Path home;
     private Path user;
 
     @BeforeEach
     void make_a_source_tree() throws IOException {
-        home = Files.createDirectory(folder.resolve("a tree"));
-        user = Files.createDirectory(folder.resolve("user"));
+        home = Files.createDirectory(directory.resolve("a tree"));
+        user = Files.createDirectory(directory.resolve("user"));
         for (String module : List.of("block-core", "nbd-server", "colo")) {
             Files.createDirectories(home.resolve(module).resolve("src/main"));
             Files.createFile(home.resolve(module).resolve("pom.xml"));
@@ -159,11 +159,12 @@ class FirstUseIT {
     void an_old_maven_is_replaced_from_the_mirror_that_the_settings_name() throws IOException {
         program("mvn", MAVEN + "3.6.3; exit 1");
         String top = "apache-maven-3";
-        script(folder.resolve(top).resolve("bin/mvn"), MAVEN + "3; " + BUILD);
+        script(directory.resolve(top).resolve("bin/mvn"), MAVEN + "3; " + BUILD);
         Path archive = user.resolve("archive");
         String jar = Path.of(System.getProperty("java.home"), "bin/jar").toString();
         script(home.resolve("jdk/bin/jar"), "exec " + jar + " \"$@\"");
-        Peer.run(jar, "-cMf", archive.toString(), "-C", folder.toString(), top).expectSuccess();
+        Peer.run(jar, "-cMf", archive.toString(), "-C", directory.toString(), top)
+                .expectSuccess();
         trust(WRAPPER, "Sum=.*", "Sum=" + sum(archive));
         Files.createDirectories(user.resolve(".m2"));
         Files.writeString(user.resolve(".m2/settings.xml"), """
@@ -196,9 +197,9 @@ class FirstUseIT {
 
     /// Creates a JDK archive and returns its checksum.
     private String archiveOfJdk() throws IOException {
-        jdk(folder.resolve("jdk-250"), 250);
+        jdk(directory.resolve("jdk-250"), 250);
         Path archive = user.resolve("archive");
-        Peer.run("tar", "-czf", archive.toString(), "-C", folder.toString(), "jdk-250")
+        Peer.run("tar", "-czf", archive.toString(), "-C", directory.toString(), "jdk-250")
                 .expectSuccess();
         return sum(archive);
     }

@@ -25,7 +25,7 @@ class ForeignDisksIT {
     private static final int DISK_BYTES = 9 << 20;
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @ParameterizedTest
     @CsvSource({
@@ -75,7 +75,7 @@ class ForeignDisksIT {
                 img("qemu-img", List.of("map", "-f", format), "disk")
                         .expectSuccess()
                         .output(),
-                Lockstep.runIn(folder, "img", "map", "-f", format, "disk")
+                Lockstep.runIn(directory, "img", "map", "-f", format, "disk")
                         .expectSuccess()
                         .output());
     }
@@ -86,7 +86,7 @@ class ForeignDisksIT {
         byte[] noise = new byte[700_000];
         random.nextBytes(noise);
         try (FileChannel raw =
-                FileChannel.open(folder.resolve("disk.raw"), StandardOpenOption.CREATE, StandardOpenOption.WRITE)) {
+                FileChannel.open(directory.resolve("disk.raw"), StandardOpenOption.CREATE, StandardOpenOption.WRITE)) {
             raw.write(ByteBuffer.wrap(noise), 100_000);
             raw.write(ByteBuffer.wrap(noise), DISK_BYTES - noise.length);
         }
@@ -96,21 +96,27 @@ class ForeignDisksIT {
     @CsvSource({"vdi", "vpc", "vhdx", "vmdk", "parallels", "qcow"})
     void a_server_that_is_killed_leaves_an_image_with_what_was_flushed(String format) throws IOException {
         tool("qemu-img", List.of("create", "-q", "-f", format, "disk"), "64M");
-        String socket = folder.resolve("disk.sock").toString();
+        String socket = directory.resolve("disk.sock").toString();
         Lockstep server = Lockstep.start(
-                "nbd", "-t", "-f", format, "-k", socket, folder.resolve("disk").toString());
+                "nbd",
+                "-t",
+                "-f",
+                format,
+                "-k",
+                socket,
+                directory.resolve("disk").toString());
         List<String> writes = new ArrayList<>(List.of("-f", "raw"));
-        for (int place = 1; place < 60; place += 7) {
-            writes.addAll(List.of("-c", "write -P %d %dM 100k".formatted(place, place)));
+        for (int offset = 1; offset < 60; offset += 7) {
+            writes.addAll(List.of("-c", "write -P %d %dM 100k".formatted(offset, offset)));
         }
         writes.addAll(List.of("-c", "flush", "-c", "write -P 99 30M 5M"));
         tool("qemu-io", writes, "nbd+unix:///?socket=" + socket);
         server.kill9();
         server.close();
         List<String> reads = new ArrayList<>(List.of("-f", format));
-        for (int place = 1; place < 60; place += 7) {
-            if (place < 30 || place >= 35) {
-                reads.addAll(List.of("-c", "read -P %d %dM 100k".formatted(place, place)));
+        for (int offset = 1; offset < 60; offset += 7) {
+            if (offset < 30 || offset >= 35) {
+                reads.addAll(List.of("-c", "read -P %d %dM 100k".formatted(offset, offset)));
             }
         }
         tool("qemu-io", reads, "disk");
@@ -126,14 +132,14 @@ class ForeignDisksIT {
                 "qemu-img",
                 List.of("convert", "-O", "vmdk", "-o", "subformat=twoGbMaxExtentFlat", "disk.raw"),
                 "Disk.vmdk");
-        Files.move(folder.resolve("Disk-f001.vmdk"), folder.resolve("DISK-F001.VMDK"));
-        try (StorageDaemon daemon =
-                StorageDaemon.start(folder, StorageDaemon.OURS, "--nbd-server", "addr.type=unix,addr.path=nbd.sock")) {
+        Files.move(directory.resolve("Disk-f001.vmdk"), directory.resolve("DISK-F001.VMDK"));
+        try (StorageDaemon daemon = StorageDaemon.start(
+                directory, StorageDaemon.OURS, "--nbd-server", "addr.type=unix,addr.path=nbd.sock")) {
             daemon.monitor()
                     .execute(
                             "blockdev-add",
                             "{'driver': 'vmdk', 'node-name': 'd', 'file': {'driver': 'file', 'filename': '%s'}}"
-                                    .formatted(folder.resolve("Disk.vmdk")));
+                                    .formatted(directory.resolve("Disk.vmdk")));
             daemon.monitor()
                     .execute(
                             "block-export-add",
@@ -150,14 +156,14 @@ class ForeignDisksIT {
         List<String> command = new ArrayList<>(List.of(program));
         command.addAll(arguments);
         command.add(last);
-        return Peer.run(new ProcessBuilder(command).directory(folder.toFile()), Lockstep.RUN_LIMIT);
+        return Peer.run(new ProcessBuilder(command).directory(directory.toFile()), Lockstep.RUN_LIMIT);
     }
 
     private void ours(String command, List<String> arguments, String last) {
         List<String> words = new ArrayList<>(List.of(command));
         words.addAll(arguments);
         words.add(last);
-        Peer.Result result = Lockstep.runIn(folder, words.toArray(new String[0]));
+        Peer.Result result = Lockstep.runIn(directory, words.toArray(new String[0]));
         assertEquals(0, result.exit(), Arrays.toString(new Object[] {words, result}));
     }
 }

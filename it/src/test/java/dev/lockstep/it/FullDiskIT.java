@@ -19,17 +19,17 @@ class FullDiskIT {
     private static final long SIZE = 8 << 20;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private Path small;
     private Pair pair;
 
     @BeforeEach
     void mount() throws IOException {
-        small = Files.createDirectory(folder.resolve("small"));
+        small = Files.createDirectory(directory.resolve("small"));
         Peer.run("mount", "-t", "tmpfs", "-o", "size=2m", "lockstep-test", small.toString())
                 .expectSuccess();
-        pair = new Pair(folder, SIZE);
+        pair = new Pair(directory, SIZE);
     }
 
     @AfterEach
@@ -41,7 +41,7 @@ class FullDiskIT {
     @Test
     void a_full_secondary_disk_fails_the_secondary_but_not_the_guest() throws IOException {
         moveToSmall(pair.secondaryDisk);
-        pair.startSecondary("--state", folder.resolve("S.state").toString());
+        pair.startSecondary("--state", directory.resolve("S.state").toString());
         Lockstep primary = pair.startPrimary("--sync", "none");
         Guest.run(primary.uri(), "write -P 1 0 4M", "flush", "read -P 1 0 4M");
         Pair.awaitState(pair.primaryMonitor(), "degraded");
@@ -57,14 +57,14 @@ class FullDiskIT {
         // Zeroes need no space, because no overwritten data had to be preserved.
         Guest.run(primary.uri(), "write -P 2 0 4M", "flush", "read -P 2 0 4M");
         assertTrue(secondary.isAlive() && primary.isAlive());
-        String said = Guest.runFailing(secondary.uri(), "write -P 3 4M 4M");
-        assertTrue(said.contains("failed"), said);
+        String output = Guest.runFailing(secondary.uri(), "write -P 3 4M 4M");
+        assertTrue(output.contains("failed"), output);
     }
 
     @Test
     void checkpoints_keep_the_buffers_from_filling_up() throws IOException {
         long size = 256 << 20;
-        try (Pair large = new Pair(Files.createDirectory(folder.resolve("large")), size)) {
+        try (Pair large = new Pair(Files.createDirectory(directory.resolve("large")), size)) {
             Guest.run(large.primaryDisk.toString(), "write -P 1 0 256M");
             Peer.run("cp", large.primaryDisk.toString(), large.secondaryDisk.toString())
                     .expectSuccess();
@@ -90,9 +90,9 @@ class FullDiskIT {
         Files.createSymbolicLink(pair.secondaryDisk, small.resolve("S.raw"));
         Peer.run("truncate", "-s", "8M", small.resolve("S.raw").toString()).expectSuccess();
         fillSmall();
-        pair.startSecondary("--state", folder.resolve("S.state").toString());
-        String said = pair.resync("--wait").expectOneSentence();
-        assertTrue(said.contains("No space left"), said);
+        pair.startSecondary("--state", directory.resolve("S.state").toString());
+        String output = pair.resync("--wait").expectErrorLine();
+        assertTrue(output.contains("No space left"), output);
     }
 
     @Test
@@ -100,9 +100,9 @@ class FullDiskIT {
         moveToSmall(pair.primaryDisk);
         pair.startSecondary();
         Lockstep primary = pair.startPrimary(
-                "--sync", "none", "--state", folder.resolve("P.st").toString());
-        String said = Guest.runFailing(primary.uri(), "write -P 1 0 4M");
-        assertTrue(said.contains("No space left on device"), said);
+                "--sync", "none", "--state", directory.resolve("P.st").toString());
+        String output = Guest.runFailing(primary.uri(), "write -P 1 0 4M");
+        assertTrue(output.contains("No space left on device"), output);
         assertEquals("running", pair.primaryStatus().get("state").asText());
         pair.checkpoint();
         assertEquals(-1, Files.mismatch(pair.primaryDisk, pair.secondaryDisk));
@@ -160,8 +160,8 @@ class FullDiskIT {
             Files.createDirectory(next);
         }
         pair.targetLink.sever();
-        String said = Guest.runFailing(primary.uri(), "write -P 2 0 64k");
-        assertTrue(said.contains("failed"), said);
+        String output = Guest.runFailing(primary.uri(), "write -P 2 0 64k");
+        assertTrue(output.contains("failed"), output);
         Pair.awaitState(pair.primaryMonitor(), "failed");
         String error = pair.primaryStatus().get("error").asText();
         assertTrue(error.contains("P.st"), error);

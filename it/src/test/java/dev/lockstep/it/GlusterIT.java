@@ -58,9 +58,9 @@ class GlusterIT extends StoredDisks {
     void a_daemon_makes_a_file_and_mirrors_a_disk_to_it() throws IOException {
         byte[] noise = new byte[8 << 20];
         new Random(4).nextBytes(noise);
-        Path local = folder.resolve("local.raw");
+        Path local = directory.resolve("local.raw");
         Files.write(local, noise);
-        Path socket = folder.resolve("qmp");
+        Path socket = directory.resolve("qmp");
         String chardev = "socket,path=%s,server=on,wait=off,id=c".formatted(socket);
         String place = """
             "driver": "gluster", "volume": "v3", "path": "mirror.raw",
@@ -74,7 +74,7 @@ class GlusterIT extends StoredDisks {
                   {"driver": "gluster", "size": 8388608, "location": {%s}}}
                 """.formatted(place).replace('\n', ' '));
             awaitJob(monitor, "make", "concluded");
-            assertEquals(noise.length, Files.size(folder.resolve("b1/mirror.raw")));
+            assertEquals(noise.length, Files.size(directory.resolve("b1/mirror.raw")));
             monitor.execute(
                     "blockdev-add",
                     "{\"driver\": \"file\", \"node-name\": \"disk\", \"filename\": \"%s\"}".formatted(local));
@@ -126,7 +126,7 @@ class GlusterIT extends StoredDisks {
                 "raw",
                 "-O",
                 "raw",
-                Files.write(folder.resolve("full"), noise).toString(),
+                Files.write(directory.resolve("full"), noise).toString(),
                 disk);
         try (PeerServer server = serve(disk);
                 RemoteDevice device = connect(server);
@@ -158,7 +158,7 @@ class GlusterIT extends StoredDisks {
         command.addAll(List.of(net.lockstep("img", "info", uri("v1", "log.raw"))));
         Peer.run(command.toArray(String[]::new)).expectSuccess();
 
-        Path log = folder.resolve("client.log");
+        Path log = directory.resolve("client.log");
         String image = "driver=gluster,filename=%s,debug=8,logfile=%s".formatted(uri("v1", "log.raw"), log);
         ours("io", "-c", "write 0 4k", "--image-opts", image);
         assertTrue(Files.readString(log)
@@ -171,7 +171,7 @@ class GlusterIT extends StoredDisks {
         String disk = uri("v3", "disk.raw");
         ours("img", "create", "-q", "-f", "raw", disk, "" + SIZE);
         try (PeerServer server = serve(disk)) {
-            writeThroughLossOf(folder.resolve("b2").toString().replace('/', '-'), server);
+            writeThroughLossOf(directory.resolve("b2").toString().replace('/', '-'), server);
         }
     }
 
@@ -182,9 +182,9 @@ class GlusterIT extends StoredDisks {
         PeerServer server = serve(disk);
         try (server) {
             Guest.run(server.uri(), "write -P 1 0 1M", "flush");
-            net.kill(folder.resolve("lost").toString().replace('/', '-'));
-            String said = Guest.runFailing(server.uri(), "write -P 2 0 1M", "flush");
-            assertTrue(said.contains("error") || said.contains("failed"), said);
+            net.kill(directory.resolve("lost").toString().replace('/', '-'));
+            String output = Guest.runFailing(server.uri(), "write -P 2 0 1M", "flush");
+            assertTrue(output.contains("error") || output.contains("failed"), output);
             Peer.run("nbdinfo", "--size", server.uri()).expectSuccess();
         }
     }
@@ -200,7 +200,7 @@ class GlusterIT extends StoredDisks {
         String[] whole = new String[command.length + 6];
         System.arraycopy(new String[] {"unshare", "-m", "bash", "-c", hidden, "-"}, 0, whole, 0, 6);
         System.arraycopy(command, 0, whole, 6, command.length);
-        String missing = Peer.run(whole).expectOneSentence();
+        String missing = Peer.run(whole).expectErrorLine();
         assertTrue(missing.endsWith("install the package libgfapi0"), missing);
     }
 }

@@ -33,14 +33,14 @@ import org.junit.jupiter.params.provider.ValueSource;
 @NeedsPeers
 class GroupIT {
     private static final long SEED = Seeds.get();
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
     private static final List<String> NAMES = List.of("vda", "vdb", "vdc");
     private static final List<Long> SIZES = List.of(8L << 20, 32L << 20, (5L << 20) + 512);
     private static final int BLOCK = 4096;
     private static final int BLOCKS = 1024;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private final List<Lockstep> started = new ArrayList<>();
     private final AtomicInteger acknowledged = new AtomicInteger();
@@ -60,11 +60,11 @@ class GroupIT {
         List<RemoteDevice> guest = attach(primary, SIZES);
         Thread writer = Thread.ofVirtual().start(() -> write(guest));
         int enough = 300 + new Random(SEED).nextInt(2000);
-        await().atMost(SOON).pollInterval(Duration.ofMillis(1)).until(() -> acknowledged.get() >= enough);
+        await().atMost(TIMEOUT).pollInterval(Duration.ofMillis(1)).until(() -> acknowledged.get() >= enough);
         primary.kill9();
         writer.join();
         guest.forEach(RemoteDevice::close);
-        await().atMost(SOON).until(() -> !hearsPeer());
+        await().atMost(TIMEOUT).until(() -> !receivesHeartbeats());
         Lockstep.succeed("colo", "failover", "--to", to, "--monitor", at("s.mon"));
 
         List<RemoteDevice> disks = attach(secondary, SIZES);
@@ -86,7 +86,7 @@ class GroupIT {
     void disks_grown_on_both_nodes_resume_without_a_resync() throws Exception {
         List<String> near = disks("p");
         List<String> far = disks("s");
-        String[] durable = {"--buffers", folder.resolve("buffers").toString(), "--durable"};
+        String[] durable = {"--buffers", directory.resolve("buffers").toString(), "--durable"};
         Lockstep secondary = startSecondary(far, durable);
         Lockstep primary = startPrimary(near, "--sync", "full");
         Pair.awaitState(at("p.mon"), "running");
@@ -98,10 +98,16 @@ class GroupIT {
         assertEquals(0, primary.terminate());
         assertEquals(0, secondary.terminate());
 
-        for (String side : List.of("p", "s")) {
+        for (String node : List.of("p", "s")) {
             Lockstep.succeed(
-                    "img", "resize", "-f", "raw", folder.resolve(side + "0.raw").toString(), "16M");
-            Lockstep.succeed("img", "resize", folder.resolve(side + "1.qcow2").toString(), "40M");
+                    "img",
+                    "resize",
+                    "-f",
+                    "raw",
+                    directory.resolve(node + "0.raw").toString(),
+                    "16M");
+            Lockstep.succeed(
+                    "img", "resize", directory.resolve(node + "1.qcow2").toString(), "40M");
         }
         List<Long> longer = List.of(16L << 20, 40L << 20, SIZES.getLast());
         Lockstep _ = startSecondary(far, durable);
@@ -167,13 +173,13 @@ class GroupIT {
         return last;
     }
 
-    private boolean hearsPeer() {
+    private boolean receivesHeartbeats() {
         return Pair.status(at("s.mon")).path("peer").path("connected").asBoolean();
     }
 
-    private static List<RemoteDevice> attach(Lockstep side, List<Long> sizes) throws BlockException {
+    private static List<RemoteDevice> attach(Lockstep node, List<Long> sizes) throws BlockException {
         List<RemoteDevice> disks = new ArrayList<>();
-        for (String uri : side.uri().split(" ", -1)) {
+        for (String uri : node.uri().split(" ", -1)) {
             disks.add(RemoteDevice.open(RemoteOptions.of(NbdUri.parse(uri))));
         }
         assertEquals(sizes, disks.stream().map(RemoteDevice::size).toList());
@@ -181,11 +187,11 @@ class GroupIT {
     }
 
     /// Creates a node's disks and returns the options that name them.
-    private List<String> disks(String side) throws IOException {
+    private List<String> disks(String node) throws IOException {
         List<String> options = new ArrayList<>();
         for (int index = 0; index < NAMES.size(); index++) {
             String format = index == 1 ? "qcow2" : "raw";
-            Path file = folder.resolve(side + index + "." + format);
+            Path file = directory.resolve(node + index + "." + format);
             if (index == 1) {
                 String size = SIZES.get(index).toString();
                 Peer.run("qemu-img", "create", "-q", "-f", format, file.toString(), size)
@@ -214,27 +220,27 @@ class GroupIT {
         List<String> command = new ArrayList<>(List.of(more));
         command.addAll(List.of(
                 "--secondary",
-                "nbd+unix:///vm1?socket=" + folder.resolve("s.target"),
+                "nbd+unix:///vm1?socket=" + directory.resolve("s.target"),
                 "--secondary-monitor",
                 at("s.mon")));
         return command("primary", "p", disks, command.toArray(String[]::new));
     }
 
-    private String[] command(String role, String side, List<String> disks, String... more) {
+    private String[] command(String role, String node, List<String> disks, String... more) {
         List<String> command = new ArrayList<>(List.of("colo", role, "--name", "vm1"));
         disks.forEach(disk -> command.addAll(List.of(disk.split(" ", -1))));
-        command.addAll(List.of("--export", at(side + ".sock"), "--monitor", at(side + ".mon")));
+        command.addAll(List.of("--export", at(node + ".sock"), "--monitor", at(node + ".mon")));
         command.addAll(List.of(more));
         return command.toArray(String[]::new);
     }
 
     private Lockstep start(String... command) {
-        Lockstep side = Lockstep.start(command);
-        started.add(side);
-        return side;
+        Lockstep node = Lockstep.start(command);
+        started.add(node);
+        return node;
     }
 
     private String at(String socket) {
-        return "unix:" + folder.resolve(socket);
+        return "unix:" + directory.resolve(socket);
     }
 }

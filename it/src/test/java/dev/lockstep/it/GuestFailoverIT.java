@@ -51,7 +51,7 @@ class GuestFailoverIT {
             }""";
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private final List<AutoCloseable> started = new ArrayList<>();
 
@@ -72,8 +72,8 @@ class GuestFailoverIT {
 
     @Test
     void qemu_keeps_its_disk_through_a_switchover_two_live_migrations_and_a_failover() throws IOException {
-        Node a = new Node("a", "unix:" + folder.resolve("a.sock"));
-        Node b = new Node("b", "unix:" + folder.resolve("b.sock"));
+        Node a = new Node("a", "unix:" + directory.resolve("a.sock"));
+        Node b = new Node("b", "unix:" + directory.resolve("b.sock"));
         startPair(a, b);
         KernelGuest guest = closeLater(KernelGuest.boot(a.qemuOptions()));
         startWriters(guest, "/dev/vda");
@@ -105,7 +105,7 @@ class GuestFailoverIT {
     }
 
     private void startPair(Node primary, Node secondary) {
-        Etcd etcd = closeLater(new Etcd(folder));
+        Etcd etcd = closeLater(new Etcd(directory));
         primary.start(secondary, etcd);
         secondary.start(primary, etcd);
         Lockstep.succeed("colo", "failover", "--monitor", primary.monitor);
@@ -133,7 +133,7 @@ class GuestFailoverIT {
     /// until the destination has written.
     private KernelGuest migrate(KernelGuest source, Node from, Node to) {
         KernelGuest destination = closeLater(KernelGuest.start(to.qemuOptions("-incoming", "defer")));
-        String channel = "{\"uri\": \"unix:%s\"}".formatted(folder.resolve(to.name + ".migration"));
+        String channel = "{\"uri\": \"unix:%s\"}".formatted(directory.resolve(to.name + ".migration"));
         try (Monitor sender = from.connectToQemu();
                 Monitor receiver = to.connectToQemu()) {
             receiver.execute("migrate-incoming", channel);
@@ -203,8 +203,8 @@ class GuestFailoverIT {
         Node(String name, String export) throws IOException {
             this.name = name;
             this.export = export;
-            disk = folder.resolve(name + ".raw");
-            qemuMonitor = "unix:" + folder.resolve(name + ".qmp");
+            disk = directory.resolve(name + ".raw");
+            qemuMonitor = "unix:" + directory.resolve(name + ".qmp");
             try (RandomAccessFile file = new RandomAccessFile(disk.toFile(), "rw")) {
                 file.setLength(SIZE);
             }

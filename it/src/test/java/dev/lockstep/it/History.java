@@ -105,7 +105,7 @@ final class History {
 
     /// Verifies that a disk holds the primary guest's writes up to the cut, overlaid with the secondary guest's
     /// later writes. Returns a message for each incorrect sector.
-    static List<String> judge(ByteBuffer disk, History primary, History secondary, Cut cut) {
+    static List<String> verify(ByteBuffer disk, History primary, History secondary, Cut cut) {
         int sectors = disk.capacity() / SECTOR;
         List<List<Write>> before = primary.bySector(sectors);
         List<List<Write>> since = secondary.bySector(sectors);
@@ -113,8 +113,8 @@ final class History {
         for (int sector = 0; sector < sectors; sector++) {
             ByteBuffer bytes = disk.slice(sector * SECTOR, SECTOR);
             long tag = bytes.getLong(0);
-            if (!isWhole(bytes, tag, sector)) {
-                findings.add("sector %d is a mixture that nobody wrote".formatted(sector));
+            if (!isIntact(bytes, tag, sector)) {
+                findings.add("sector %d is torn between writes".formatted(sector));
                 continue;
             }
             Set<Long> legal = legal(before.get(sector), since.get(sector), cut);
@@ -125,7 +125,7 @@ final class History {
         return findings;
     }
 
-    private static boolean isWhole(ByteBuffer bytes, long tag, long sector) {
+    private static boolean isIntact(ByteBuffer bytes, long tag, long sector) {
         long second = tag == ZEROES ? 0 : sector;
         for (int at = 0; at < SECTOR; at += 2 * Long.BYTES) {
             if (bytes.getLong(at) != tag || bytes.getLong(at + Long.BYTES) != second) {

@@ -16,17 +16,17 @@ class HistoryTest {
     @Test
     void an_acknowledged_write_that_is_missing_is_found() {
         History.Write write = write(primary, 0);
-        assertGuilty(History.Cut.AT_THE_END);
+        assertViolation(History.Cut.AT_THE_END);
         put(write);
-        assertInnocent(History.Cut.AT_THE_END);
+        assertNoViolation(History.Cut.AT_THE_END);
     }
 
     @Test
     void an_unacknowledged_write_may_be_there_or_not() {
         History.Write write = primary.begin(0, History.SECTOR);
-        assertInnocent(History.Cut.AT_THE_END);
+        assertNoViolation(History.Cut.AT_THE_END);
         put(write);
-        assertInnocent(History.Cut.AT_THE_END);
+        assertNoViolation(History.Cut.AT_THE_END);
     }
 
     @Test
@@ -34,9 +34,9 @@ class HistoryTest {
         History.Write older = write(primary, 0);
         History.Write newer = write(primary, 0);
         put(older);
-        assertGuilty(History.Cut.AT_THE_END);
+        assertViolation(History.Cut.AT_THE_END);
         put(newer);
-        assertInnocent(History.Cut.AT_THE_END);
+        assertNoViolation(History.Cut.AT_THE_END);
     }
 
     @Test
@@ -45,9 +45,9 @@ class HistoryTest {
         History.Cut cut = new History.Cut(System.nanoTime(), System.nanoTime());
         History.Write dropped = write(primary, 0);
         put(dropped);
-        assertGuilty(cut);
+        assertViolation(cut);
         put(kept);
-        assertInnocent(cut);
+        assertNoViolation(cut);
     }
 
     @Test
@@ -56,16 +56,16 @@ class HistoryTest {
         History.Cut cut = new History.Cut(System.nanoTime(), System.nanoTime());
         History.Write kept = write(secondary, 1);
         put(kept);
-        assertInnocent(cut);
+        assertNoViolation(cut);
         put(dropped);
-        assertGuilty(cut);
+        assertViolation(cut);
     }
 
     @Test
     void a_torn_sector_is_found() {
         put(write(primary, 0));
         disk.putLong(64, 99);
-        assertGuilty(History.Cut.AT_THE_END);
+        assertViolation(History.Cut.AT_THE_END);
     }
 
     @Test
@@ -73,7 +73,7 @@ class HistoryTest {
         History.Write write = write(primary, 0);
         disk.put(0, write.payload(), 0, History.SECTOR);
         disk.put(History.SECTOR, write.payload(), 0, History.SECTOR);
-        assertGuilty(History.Cut.AT_THE_END);
+        assertViolation(History.Cut.AT_THE_END);
     }
 
     private static History.Write write(History history, int sector) {
@@ -86,11 +86,11 @@ class HistoryTest {
         disk.put((int) write.offset, write.payload(), 0, write.length);
     }
 
-    private void assertInnocent(History.Cut cut) {
-        assertEquals(List.of(), History.judge(disk, primary, secondary, cut));
+    private void assertNoViolation(History.Cut cut) {
+        assertEquals(List.of(), History.verify(disk, primary, secondary, cut));
     }
 
-    private void assertGuilty(History.Cut cut) {
-        assertNotEquals(List.of(), History.judge(disk, primary, secondary, cut));
+    private void assertViolation(History.Cut cut) {
+        assertNotEquals(List.of(), History.verify(disk, primary, secondary, cut));
     }
 }

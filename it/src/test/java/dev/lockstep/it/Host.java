@@ -15,10 +15,10 @@ final class Host implements AutoCloseable {
 
     /// Boots the host.
     ///
-    /// @param folder an empty directory for its files
-    Host(Path folder) throws IOException {
-        Path log = folder.resolve("log");
-        rig = new ProcessBuilder(Debian13.RIGS.resolve("host").toString(), folder.toString())
+    /// @param directory an empty directory for its files
+    Host(Path directory) throws IOException {
+        Path log = directory.resolve("log");
+        rig = new ProcessBuilder(Debian13.RIGS.resolve("host").toString(), directory.toString())
                 .redirectError(log.toFile())
                 .start();
         systemd = rig.inputReader().readLine();
@@ -40,7 +40,7 @@ final class Host implements AutoCloseable {
     }
 
     /// Repeats the commands until they succeed. On a timeout the failure includes the services' logs.
-    void soon(String commands) {
+    void eventually(String commands) {
         await().atMost(Duration.ofMinutes(1))
                 .pollInterval(Duration.ofMillis(500))
                 .untilAsserted(() -> run(commands + " || { journalctl -n 40 -u 'lockstep@*'; false; }"));

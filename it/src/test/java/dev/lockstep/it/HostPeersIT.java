@@ -20,7 +20,7 @@ class HostPeersIT {
     private static final int SIZE = 32 << 20;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private Path disk;
     private Lockstep server;
@@ -60,7 +60,7 @@ class HostPeersIT {
 
     @Test
     void data_passes_through_an_nbdkit_proxy() throws IOException {
-        Path socket = folder.resolve("proxy");
+        Path socket = directory.resolve("proxy");
         try (PeerServer proxy =
                 PeerServer.start(socket, "nbdkit", "-f", "-U", socket.toString(), "nbd", server.uri())) {
             String output = run(
@@ -96,7 +96,7 @@ class HostPeersIT {
                 other.toString(),
                 server.uri());
         assertEquals(-1, Files.mismatch(other, disk));
-        Path copy = folder.resolve("copy.raw");
+        Path copy = directory.resolve("copy.raw");
         run("nbdcopy", "--connections=16", "--threads=16", server.uri(), copy.toString());
         assertEquals(-1, Files.mismatch(other, copy));
     }
@@ -104,7 +104,7 @@ class HostPeersIT {
     private Path random(String name, int seed) throws IOException {
         byte[] bytes = new byte[SIZE];
         new Random(seed).nextBytes(bytes);
-        return Files.write(folder.resolve(name), bytes);
+        return Files.write(directory.resolve(name), bytes);
     }
 
     private static String run(String... command) {

@@ -23,7 +23,7 @@ class ImgChangeIT {
     private static final ObjectMapper JSON = new ObjectMapper();
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @Test
     void bitmaps_are_edited_as_by_qemu_img_and_served_as_by_qemu_nbd() throws IOException {
@@ -59,14 +59,14 @@ class ImgChangeIT {
     }
 
     private List<String> served(String server, String image) throws IOException {
-        String path = folder.resolve(image).toString();
+        String path = directory.resolve(image).toString();
         if (server.equals("qemu-nbd")) {
             try (ToolServer theirs =
-                    ToolServer.start(folder, "", "qemu-nbd", "-r", "-t", "-k", "SOCKET", "-B", "b0", path)) {
+                    ToolServer.start(directory, "", "qemu-nbd", "-r", "-t", "-k", "SOCKET", "-B", "b0", path)) {
                 return dirty(theirs.uri());
             }
         }
-        String socket = folder.resolve("ours.sock").toString();
+        String socket = directory.resolve("ours.sock").toString();
         try (Lockstep ours = Lockstep.start("nbd", "-r", "-t", "-k", socket, "-B", "b0", path)) {
             return dirty(ours.uri());
         }
@@ -121,8 +121,8 @@ class ImgChangeIT {
         write("ours.qcow2", "write -P 1 0 1M", "write -z 1M 512k", "write -z 768k 192k");
         qemuImg("snapshot -c s ours.qcow2");
         write("ours.qcow2", "write -P 2 1M 64k", "write -z 1536k 64k");
-        Files.copy(folder.resolve("ours.qcow2"), folder.resolve("theirs.qcow2"));
-        Lockstep.succeed("img", "bitmap", "--add", folder + "/ours.qcow2", "b");
+        Files.copy(directory.resolve("ours.qcow2"), directory.resolve("theirs.qcow2"));
+        Lockstep.succeed("img", "bitmap", "--add", directory + "/ours.qcow2", "b");
         both("amend -f qcow2 -o compat=0.10 IMAGE");
         // It leaves wrong COPIED flags where a snapshot shares the place.
         qemuImg("check -q -r all theirs.qcow2");
@@ -144,7 +144,8 @@ class ImgChangeIT {
             assertTrue(Math.abs(kib("theirs.qcow2") - kib("ours.qcow2")) <= 128, mode);
             both("resize -q --shrink IMAGE -4608k");
             same();
-            assertTrue(Files.size(folder.resolve("ours.qcow2")) <= Files.size(folder.resolve("theirs.qcow2")), mode);
+            assertTrue(
+                    Files.size(directory.resolve("ours.qcow2")) <= Files.size(directory.resolve("theirs.qcow2")), mode);
         }
         bothRefuse("resize -q IMAGE 256k");
         bothRefuse("resize -q --shrink --preallocation=full IMAGE 256k");
@@ -170,7 +171,7 @@ class ImgChangeIT {
             io(format, "image", "write 2M 64k");
             assertEquals(
                     run("qemu-io", "-c map image").output(),
-                    Lockstep.runIn(folder, "io", "-c", "map", "image").output(),
+                    Lockstep.runIn(directory, "io", "-c", "map", "image").output(),
                     format);
         }
     }
@@ -179,7 +180,7 @@ class ImgChangeIT {
     void an_external_data_file_shrinks_with_its_disk() throws IOException {
         qemuImg("create -q -f qcow2 -o data_file=data ours.qcow2 8M");
         img("resize -q --shrink ours.qcow2 3M").expectSuccess();
-        assertEquals(3 << 20, Files.size(folder.resolve("data")));
+        assertEquals(3 << 20, Files.size(directory.resolve("data")));
         qemuImg("check -q ours.qcow2");
     }
 
@@ -232,17 +233,17 @@ class ImgChangeIT {
         }
         qemuImg("create -q -f qcow2 -b recorded -F qcow2 top");
         write("top", "write -P 7 1M 64k");
-        byte[] recorded = Files.readAllBytes(folder.resolve("recorded"));
+        byte[] recorded = Files.readAllBytes(directory.resolve("recorded"));
         String top = "img commit -q --image-opts driver=qcow2,file.filename=top,backing";
-        Lockstep.runIn(folder, (top + "=null").split(" ")).expectOneSentence();
-        Lockstep.runIn(folder, (top + ".file.filename=other").split(" ")).expectSuccess();
-        assertArrayEquals(recorded, Files.readAllBytes(folder.resolve("recorded")));
+        Lockstep.runIn(directory, (top + "=null").split(" ")).expectErrorLine();
+        Lockstep.runIn(directory, (top + ".file.filename=other").split(" ")).expectSuccess();
+        assertArrayEquals(recorded, Files.readAllBytes(directory.resolve("recorded")));
         write("other", "read -P 7 1M 64k", "read -P 0 0 1M");
     }
 
     @Test
     void commit_accepts_a_name_as_it_appears_in_the_chain() throws IOException {
-        Files.createDirectory(folder.resolve("below"));
+        Files.createDirectory(directory.resolve("below"));
         for (String name : List.of("base", "below/base")) {
             qemuImg("create -q -f qcow2 " + name + " 2M");
         }
@@ -264,7 +265,7 @@ class ImgChangeIT {
     }
 
     private long kib(String name) {
-        String path = folder.resolve(name).toString();
+        String path = directory.resolve(name).toString();
         String output = Peer.run("du", "-k", path).expectSuccess().output();
         return Long.parseLong(output.substring(0, output.indexOf('\t')));
     }
@@ -292,10 +293,10 @@ class ImgChangeIT {
     }
 
     private void bothRefuse(String arguments) throws IOException {
-        Path image = folder.resolve("ours.qcow2");
-        Path before = folder.resolve("before");
+        Path image = directory.resolve("ours.qcow2");
+        Path before = directory.resolve("before");
         Files.copy(image, before, StandardCopyOption.REPLACE_EXISTING);
-        img(arguments.replace("IMAGE", "ours.qcow2")).expectOneSentence();
+        img(arguments.replace("IMAGE", "ours.qcow2")).expectErrorLine();
         Peer.Result theirs = run("qemu-img", arguments.replace("IMAGE", "theirs.qcow2"));
         assertEquals(1, theirs.exit(), arguments);
         qemuImg("check -q ours.qcow2");
@@ -303,7 +304,7 @@ class ImgChangeIT {
     }
 
     private Peer.Result img(String arguments) {
-        return Lockstep.runIn(folder, ("img " + arguments).split(" +"));
+        return Lockstep.runIn(directory, ("img " + arguments).split(" +"));
     }
 
     private Peer.Result qemuImg(String arguments) {
@@ -321,13 +322,13 @@ class ImgChangeIT {
             words.addAll(List.of("-c", command));
         }
         words.add(image);
-        Peer.run(new ProcessBuilder(words).directory(folder.toFile()), Lockstep.RUN_LIMIT)
+        Peer.run(new ProcessBuilder(words).directory(directory.toFile()), Lockstep.RUN_LIMIT)
                 .expectSuccess();
     }
 
     private Peer.Result run(String program, String arguments) {
         List<String> words = new ArrayList<>(List.of(program));
         words.addAll(List.of(arguments.split(" +")));
-        return Peer.run(new ProcessBuilder(words).directory(folder.toFile()), Lockstep.RUN_LIMIT);
+        return Peer.run(new ProcessBuilder(words).directory(directory.toFile()), Lockstep.RUN_LIMIT);
     }
 }

@@ -31,7 +31,7 @@ class ImgCopyIT {
     private static final ObjectMapper JSON = new ObjectMapper();
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private final Random random = random();
 
@@ -87,7 +87,7 @@ class ImgCopyIT {
         img("dd -O qcow2 bs=64k skip=10 if=source of=ours");
         qemuImg("dd -O qcow2 bs=64k skip=10 if=source of=theirs");
         qemuImg("compare ours theirs");
-        run("dd if=source of=none blocks=7").expectOneSentence();
+        run("dd if=source of=none blocks=7").expectErrorLine();
         assertFalse(Files.exists(path("none")));
     }
 
@@ -111,9 +111,9 @@ class ImgCopyIT {
             assertTrue(qemuImg("compare ours before").contains("identical"));
         }
         assertEquals(qemuImg("measure -l one -O qcow2 source"), img("measure -l one -O qcow2 source"));
-        run("convert -l two source none").expectOneSentence();
-        run("convert -l one source source none").expectOneSentence();
-        run("convert -C -c -O qcow2 source none").expectOneSentence();
+        run("convert -l two source none").expectErrorLine();
+        run("convert -l one source source none").expectErrorLine();
+        run("convert -C -c -O qcow2 source none").expectErrorLine();
         assertFalse(Files.exists(path("none")));
     }
 
@@ -134,9 +134,9 @@ class ImgCopyIT {
         for (String bitmap : List.of("one", "two")) {
             assertEquals(marked("theirs", bitmap), marked("ours", bitmap));
         }
-        run("convert --bitmaps -O raw source none").expectOneSentence();
-        run("convert --bitmaps -O qcow2 source source none").expectOneSentence();
-        run("convert --skip-broken-bitmaps -O qcow2 source none").expectOneSentence();
+        run("convert --bitmaps -O raw source none").expectErrorLine();
+        run("convert --bitmaps -O qcow2 source source none").expectErrorLine();
+        run("convert --skip-broken-bitmaps -O qcow2 source none").expectErrorLine();
         assertFalse(Files.exists(path("none")));
     }
 
@@ -149,7 +149,7 @@ class ImgCopyIT {
     /// Returns a bitmap's dirty ranges, as a server reports them.
     private String marked(String image, String bitmap) throws IOException {
         try (ToolServer server = ToolServer.start(
-                folder,
+                directory,
                 "",
                 "qemu-nbd",
                 "-r",
@@ -177,9 +177,9 @@ class ImgCopyIT {
                 + path("disk")
                 + " skip=$4 count=$3 iflag=count_bytes,skip_bytes status=none";
         try (ToolServer server =
-                ToolServer.start(folder, "", "nbdkit", "-f", "-U", "SOCKET", "eval", "get_size=echo 64k", read)) {
+                ToolServer.start(directory, "", "nbdkit", "-f", "-U", "SOCKET", "eval", "get_size=echo 64k", read)) {
             String arguments = "-f raw %s ours".formatted(server.uri());
-            run("convert " + arguments).expectOneSentence();
+            run("convert " + arguments).expectErrorLine();
             assertFalse(Files.exists(path("ours")));
             Peer.Result salvaged = run("convert --salvage " + arguments).expectSuccess();
             assertTrue(salvaged.errors().contains("the bytes at 5120 are lost"), salvaged.errors());
@@ -220,11 +220,11 @@ class ImgCopyIT {
         await().atMost(Duration.ofMinutes(1))
                 .until(() -> Files.exists(path("ours")) && Files.size(path("ours")) > 1 << 20);
         Peer.run("kill", "-INT", Long.toString(converting.pid())).expectSuccess();
-        assertEquals(130, converting.waitFor(), () -> said());
+        assertEquals(130, converting.waitFor(), () -> transcript());
         assertEquals(there, Files.exists(path("ours")));
     }
 
-    private String said() {
+    private String transcript() {
         try {
             return Files.readString(path("said"));
         } catch (IOException e) {
@@ -233,7 +233,7 @@ class ImgCopyIT {
     }
 
     private Path path(String name) {
-        return folder.resolve(name);
+        return directory.resolve(name);
     }
 
     /// Creates a qcow2 image with a mix of data, zero and unallocated ranges.
@@ -253,7 +253,7 @@ class ImgCopyIT {
     private String qemuImg(String arguments) {
         List<String> words = new ArrayList<>(List.of("qemu-img"));
         words.addAll(List.of(arguments.split(" +")));
-        ProcessBuilder builder = new ProcessBuilder(words).directory(folder.toFile());
+        ProcessBuilder builder = new ProcessBuilder(words).directory(directory.toFile());
         return Peer.run(builder, Lockstep.RUN_LIMIT).expectSuccess().output();
     }
 
@@ -262,6 +262,6 @@ class ImgCopyIT {
     }
 
     private Peer.Result run(String arguments) {
-        return Lockstep.runIn(folder, ("img " + arguments).split(" +"));
+        return Lockstep.runIn(directory, ("img " + arguments).split(" +"));
     }
 }

@@ -30,7 +30,7 @@ class ImgIT {
     private static final ObjectMapper JSON = new ObjectMapper();
 
     @TempDir
-    Path folder;
+    Path directory;
 
     @ParameterizedTest
     @ValueSource(
@@ -100,21 +100,21 @@ class ImgIT {
             })
     void what_qemu_img_refuses_is_refused_in_one_sentence(String arguments) throws IOException {
         makeBase();
-        byte[] before = Files.readAllBytes(folder.resolve("base.raw"));
+        byte[] before = Files.readAllBytes(directory.resolve("base.raw"));
         assertNotEquals(0, qemuImg(arguments).exit());
-        Files.deleteIfExists(folder.resolve("ours"));
-        img(arguments).expectOneSentence();
-        assertArrayEquals(before, Files.readAllBytes(folder.resolve("base.raw")));
-        assertFalse(Files.exists(folder.resolve("ours")));
+        Files.deleteIfExists(directory.resolve("ours"));
+        img(arguments).expectErrorLine();
+        assertArrayEquals(before, Files.readAllBytes(directory.resolve("base.raw")));
+        assertFalse(Files.exists(directory.resolve("ours")));
     }
 
     @ParameterizedTest
     @ValueSource(strings = {"-S 1000", "-m 17", "-c -O raw", "-t nonsense", "-r 0"})
     void a_mistyped_option_destroys_no_image(String mistake) throws IOException {
         makeBase();
-        Files.writeString(folder.resolve("precious"), "data");
-        img("convert " + mistake + " base.raw precious").expectOneSentence();
-        assertEquals("data", Files.readString(folder.resolve("precious")));
+        Files.writeString(directory.resolve("precious"), "data");
+        img("convert " + mistake + " base.raw precious").expectErrorLine();
+        assertEquals("data", Files.readString(directory.resolve("precious")));
     }
 
     @Test
@@ -126,11 +126,11 @@ class ImgIT {
                 "write 0 1M",
                 "-c",
                 "sigraise 9",
-                folder.resolve("top.qcow2").toString());
+                directory.resolve("top.qcow2").toString());
         assertSame("info", "top.qcow2");
         assertSame("info --image-opts", "driver=qcow2,file.filename=top.qcow2");
         try (RandomAccessFile file =
-                new RandomAccessFile(folder.resolve("top.qcow2").toFile(), "rw")) {
+                new RandomAccessFile(directory.resolve("top.qcow2").toFile(), "rw")) {
             file.setLength(100_000);
         }
         assertSame("info", "top.qcow2");
@@ -171,18 +171,18 @@ class ImgIT {
     void a_damaged_image_is_checked_and_repaired_as_by_qemu_img() throws IOException {
         makeBase();
         qemuImg("convert -f raw -O qcow2 base.raw sound.qcow2").expectSuccess();
-        Files.copy(folder.resolve("sound.qcow2"), folder.resolve("leak.qcow2"));
+        Files.copy(directory.resolve("sound.qcow2"), directory.resolve("leak.qcow2"));
         try (RandomAccessFile file =
-                new RandomAccessFile(folder.resolve("leak.qcow2").toFile(), "rw")) {
+                new RandomAccessFile(directory.resolve("leak.qcow2").toFile(), "rw")) {
             long refcounts = firstRefcountBlock(file);
             long leaked = file.length() >> 16;
             file.setLength(file.length() + (1 << 16));
             file.seek(refcounts + 2 * leaked);
             file.writeShort(1);
         }
-        Files.copy(folder.resolve("sound.qcow2"), folder.resolve("corrupt.qcow2"));
+        Files.copy(directory.resolve("sound.qcow2"), directory.resolve("corrupt.qcow2"));
         try (RandomAccessFile file =
-                new RandomAccessFile(folder.resolve("corrupt.qcow2").toFile(), "rw")) {
+                new RandomAccessFile(directory.resolve("corrupt.qcow2").toFile(), "rw")) {
             file.seek(firstRefcountBlock(file) + 2 * 6);
             file.writeShort(0);
         }
@@ -219,21 +219,21 @@ class ImgIT {
         img("snapshot -d theirs disk.qcow2").expectSuccess();
         qemuImg("check disk.qcow2").expectSuccess();
         qemuImg("compare base.raw disk.qcow2").expectSuccess();
-        img("snapshot -a ours disk.qcow2").expectOneSentence();
+        img("snapshot -a ours disk.qcow2").expectErrorLine();
     }
 
     @Test
     void compare_matches_the_messages_and_exit_statuses_of_qemu_img() throws IOException {
         makeBase();
-        byte[] base = Files.readAllBytes(folder.resolve("base.raw"));
-        Files.write(folder.resolve("same"), base);
-        Files.write(folder.resolve("longer"), Arrays.copyOf(base, SIZE + 4096));
+        byte[] base = Files.readAllBytes(directory.resolve("base.raw"));
+        Files.write(directory.resolve("same"), base);
+        Files.write(directory.resolve("longer"), Arrays.copyOf(base, SIZE + 4096));
         byte[] other = base.clone();
         other[SIZE / 2 + 1000]++;
-        Files.write(folder.resolve("other"), other);
+        Files.write(directory.resolve("other"), other);
         byte[] tail = Arrays.copyOf(base, SIZE + 4096);
         tail[SIZE + 700] = 1;
-        Files.write(folder.resolve("tail"), tail);
+        Files.write(directory.resolve("tail"), tail);
         qemuImg("convert -f raw -O qcow2 base.raw image").expectSuccess();
         for (String second : List.of("same", "longer", "other", "tail", "image", "nowhere")) {
             for (String options : List.of("", "-q", "-p")) {
@@ -244,8 +244,8 @@ class ImgIT {
                 String progress = "\\(\\d+\\.\\d\\d/100%\\)|\\s";
                 assertEquals(
                         theirs.output().replaceAll(progress, ""), ours.output().replaceAll(progress, ""), arguments);
-                boolean told = options.equals("-p") && ours.exit() < 2;
-                assertEquals(told, ours.output().contains("/100%)"), arguments);
+                boolean showsProgress = options.equals("-p") && ours.exit() < 2;
+                assertEquals(showsProgress, ours.output().contains("/100%)"), arguments);
                 assertEquals(theirs.exit(), ours.exit(), arguments);
             }
         }
@@ -308,13 +308,13 @@ class ImgIT {
                 .expectSuccess();
         qemuImg("compare top ours").expectSuccess();
         qemuImg("compare -s top ours").expectSuccess();
-        assertTrue(Files.size(folder.resolve("nothing")) < 1 << 20, "the backing file was copied");
+        assertTrue(Files.size(directory.resolve("nothing")) < 1 << 20, "the backing file was copied");
     }
 
     @Test
     void servers_are_sources_and_targets() throws IOException {
         makeSparse(new Random(4), "source");
-        try (ToolServer server = ToolServer.start(folder, "", "nbdkit", "-f", "-U", "SOCKET", "memory", "8M")) {
+        try (ToolServer server = ToolServer.start(directory, "", "nbdkit", "-f", "-U", "SOCKET", "memory", "8M")) {
             img("convert", "-n", "-f", "raw", "-O", "raw", "source", server.uri())
                     .expectSuccess();
             img("compare", "-f", "raw", "-F", "raw", "source", server.uri()).expectSuccess();
@@ -354,11 +354,11 @@ class ImgIT {
         assertEquals(1 << 20, Files.size(path("base.raw")));
         img("resize -f raw --shrink base.raw 1500").expectSuccess();
         assertEquals(1500, Files.size(path("base.raw")));
-        img("resize image 10000000").expectOneSentence();
+        img("resize image 10000000").expectErrorLine();
     }
 
     private Path path(String name) {
-        return folder.resolve(name);
+        return directory.resolve(name);
     }
 
     private byte[] bytes(String name) throws IOException {
@@ -395,11 +395,11 @@ class ImgIT {
     void an_error_gives_only_the_reason() {
         assertEquals(
                 "lockstep img create: cannot make /sys/image: Permission denied",
-                img("create -q -f raw /sys/image 1M").expectOneSentence());
+                img("create -q -f raw /sys/image 1M").expectErrorLine());
         assertEquals(
                 "lockstep img info: '{\"driver\":\"qcow2\"' is not valid JSON: Unexpected end-of-input:"
                         + " expected close marker for Object",
-                img("info json:{\"driver\":\"qcow2\"").expectOneSentence());
+                img("info json:{\"driver\":\"qcow2\"").expectErrorLine());
     }
 
     private void qemuIo(String image, String... commands) {
@@ -430,7 +430,7 @@ class ImgIT {
     private Peer.Result qemuImg(String arguments) {
         List<String> words = new ArrayList<>(List.of("qemu-img"));
         words.addAll(List.of(arguments.split(" +")));
-        return Peer.run(new ProcessBuilder(words).directory(folder.toFile()), Lockstep.RUN_LIMIT);
+        return Peer.run(new ProcessBuilder(words).directory(directory.toFile()), Lockstep.RUN_LIMIT);
     }
 
     private Peer.Result img(String arguments) {
@@ -440,6 +440,6 @@ class ImgIT {
     private Peer.Result img(String... arguments) {
         List<String> words = new ArrayList<>(List.of("img"));
         words.addAll(List.of(arguments));
-        return Lockstep.runIn(folder, words.toArray(String[]::new));
+        return Lockstep.runIn(directory, words.toArray(String[]::new));
     }
 }

@@ -21,16 +21,16 @@ import org.junit.jupiter.api.io.TempDir;
 @NeedsPeers
 class ImgWorkflowIT {
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @Test
     void a_disk_in_use_gets_an_external_snapshot() {
         img("create -f qcow2 disk 1M").expectSuccess();
-        String socket = folder.resolve("socket").toString();
-        String disk = folder.resolve("disk").toString();
+        String socket = directory.resolve("socket").toString();
+        String disk = directory.resolve("disk").toString();
         try (Lockstep running = Lockstep.start("nbd", "-f", "qcow2", "-t", "-k", socket, disk)) {
             img("create -f qcow2 -b disk -F qcow2 overlay").expectSuccess();
-            String refused = img("info disk").expectOneSentence();
+            String refused = img("info disk").expectErrorLine();
             assertTrue(refused.contains(": Failed to get shared \"write\" lock"), refused);
             assertTrue(running.isAlive(), "its server has ended");
         }
@@ -75,31 +75,31 @@ class ImgWorkflowIT {
         write("qcow2", "disk", "write 0 1M");
         run("qemu-img", "bitmap --add disk b").expectSuccess();
         write("qcow2", "disk", "write 2M 128k", "write -z 5M 64k");
-        String disk = folder.resolve("disk").toString();
+        String disk = directory.resolve("disk").toString();
         try (ToolServer server =
-                ToolServer.start(folder, "", "qemu-nbd", "-r", "-t", "-k", "SOCKET", "-B", "b", disk)) {
+                ToolServer.start(directory, "", "qemu-nbd", "-r", "-t", "-k", "SOCKET", "-B", "b", disk)) {
             String map = "map --output=json --image-opts driver=nbd,server.type=unix,server.path=%s"
                             .formatted(server.socket())
                     + ",x-dirty-bitmap=qemu:dirty-bitmap:";
             assertEquals(
                     run("qemu-img", map + "b").expectSuccess().output(),
                     img(map + "b").expectSuccess().output());
-            assertTrue(img(map + "c").expectOneSentence().contains("qemu:dirty-bitmap:c"));
+            assertTrue(img(map + "c").expectErrorLine().contains("qemu:dirty-bitmap:c"));
         }
     }
 
     @Test
     void a_symbolic_link_to_an_image_is_always_preserved() throws IOException {
-        Path real = folder.resolve("real");
-        Path link = folder.resolve("link");
+        Path real = directory.resolve("real");
+        Path link = directory.resolve("link");
         Files.createSymbolicLink(link, Path.of("real"));
         img("create -f raw link 1M").expectSuccess();
         assertEquals(1 << 20, Files.size(real));
         Files.delete(real);
-        img("create -f qcow2 -b none -F raw link 1M").expectOneSentence();
-        img("convert -O qcow2 none link").expectOneSentence();
-        Files.createSymbolicLink(folder.resolve("loop"), Path.of("loop"));
-        img("create -f raw loop 1M").expectOneSentence();
+        img("create -f qcow2 -b none -F raw link 1M").expectErrorLine();
+        img("convert -O qcow2 none link").expectErrorLine();
+        Files.createSymbolicLink(directory.resolve("loop"), Path.of("loop"));
+        img("create -f raw loop 1M").expectErrorLine();
         assertTrue(Files.isSymbolicLink(link));
         assertTrue(Files.notExists(real));
     }
@@ -110,7 +110,8 @@ class ImgWorkflowIT {
         write("raw", "base", "write -P 7 0 1M");
         run("qemu-img", "create -q -f qcow2 -b base -F raw disk").expectSuccess();
         write("qcow2", "disk", "write -P 1 0 64k", "write -P 2 64k 64k");
-        try (RandomAccessFile file = new RandomAccessFile(folder.resolve("disk").toFile(), "rw")) {
+        try (RandomAccessFile file =
+                new RandomAccessFile(directory.resolve("disk").toFile(), "rw")) {
             file.setLength(file.length() - (64 << 10));
         }
         assertEquals(2, img("check disk").exit());
@@ -142,23 +143,23 @@ class ImgWorkflowIT {
         run("qemu-img", "create -q -f raw source 8M").expectSuccess();
         write("raw", "source", "write -P 5 0 8M");
         Process copying = Lockstep.launch(
-                folder.resolve("log"),
+                directory.resolve("log"),
                 "img",
                 "convert",
                 "-r",
                 "4M",
-                folder.resolve("source").toString(),
-                folder.resolve("copy").toString());
-        await().atMost(Duration.ofMinutes(1)).until(() -> Files.exists(folder.resolve("copy")));
+                directory.resolve("source").toString(),
+                directory.resolve("copy").toString());
+        await().atMost(Duration.ofMinutes(1)).until(() -> Files.exists(directory.resolve("copy")));
         Peer.run("kill", "-USR1", Long.toString(copying.pid())).expectSuccess();
-        assertEquals(0, copying.waitFor(), () -> "see " + folder.resolve("log"));
-        String log = Files.readString(folder.resolve("log"));
+        assertEquals(0, copying.waitFor(), () -> "see " + directory.resolve("log"));
+        String log = Files.readString(directory.resolve("log"));
         assertTrue(log.matches(" +\\(\\d+\\.\\d\\d/100%\\)\n"), log);
         run("qemu-img", "compare -f raw -F raw source copy").expectSuccess();
     }
 
     private Peer.Result img(String arguments) {
-        return Lockstep.runIn(folder, words("img", arguments).toArray(String[]::new));
+        return Lockstep.runIn(directory, words("img", arguments).toArray(String[]::new));
     }
 
     private Peer.Result tool(String name, String arguments) {
@@ -166,7 +167,8 @@ class ImgWorkflowIT {
     }
 
     private Peer.Result run(String program, String arguments) {
-        return Peer.run(new ProcessBuilder(words(program, arguments)).directory(folder.toFile()), Lockstep.RUN_LIMIT);
+        return Peer.run(
+                new ProcessBuilder(words(program, arguments)).directory(directory.toFile()), Lockstep.RUN_LIMIT);
     }
 
     private static List<String> words(String first, String others) {
@@ -182,7 +184,7 @@ class ImgWorkflowIT {
             words.addAll(List.of("-c", command));
         }
         words.add(image);
-        Peer.Result result = Peer.run(new ProcessBuilder(words).directory(folder.toFile()), Lockstep.RUN_LIMIT);
+        Peer.Result result = Peer.run(new ProcessBuilder(words).directory(directory.toFile()), Lockstep.RUN_LIMIT);
         result.expectSuccess();
         assertTrue(!result.output().contains("failed"), result.output());
     }

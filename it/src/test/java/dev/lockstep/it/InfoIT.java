@@ -22,7 +22,7 @@ class InfoIT {
     private static final ObjectMapper JSON = new ObjectMapper();
 
     @TempDir
-    Path folder;
+    Path directory;
 
     @Test
     void output_matches_nbdinfo_for_our_server() throws IOException {
@@ -39,7 +39,7 @@ class InfoIT {
                 "-D",
                 "some words",
                 "-k",
-                folder.resolve("s").toString(),
+                directory.resolve("s").toString(),
                 disk.toString())) {
             compare(server.uri(), "base:allocation");
         }
@@ -50,7 +50,7 @@ class InfoIT {
         Path disk = image("qcow2");
         Peer.run("qemu-img", "bitmap", "--add", disk.toString(), "b").expectSuccess();
         try (ToolServer server = ToolServer.start(
-                folder,
+                directory,
                 "x",
                 "qemu-nbd",
                 "-f",
@@ -84,7 +84,7 @@ class InfoIT {
                 "--degrade",
                 "no-structured",
                 "-k",
-                folder.resolve("s").toString(),
+                directory.resolve("s").toString(),
                 image("raw").toString())) {
             compareText(server.uri());
             compareAnswers(server.uri());
@@ -95,7 +95,7 @@ class InfoIT {
     void output_matches_nbdinfo_for_nbdkit() throws IOException {
         String[] empty = {"--", "[", "nbdkit", "memory", "0", "]"};
         assertEquals(Debian13.run("nbdinfo", empty).expectSuccess().output(), info(empty), "no bytes");
-        try (ToolServer server = ToolServer.start(folder, "", "nbdkit", "-f", "-U", "SOCKET", "memory", "1025")) {
+        try (ToolServer server = ToolServer.start(directory, "", "nbdkit", "-f", "-U", "SOCKET", "memory", "1025")) {
             compare(server.uri(), "base:allocation");
         }
     }
@@ -104,7 +104,7 @@ class InfoIT {
     void output_matches_nbdinfo_for_servers_that_cannot_be_queried() throws IOException {
         for (String old : List.of("--mask-handshake=0", "--oldstyle")) {
             try (ToolServer server =
-                    ToolServer.start(folder, "", "nbdkit", old, "-f", "-U", "SOCKET", "memory", "1M")) {
+                    ToolServer.start(directory, "", "nbdkit", old, "-f", "-U", "SOCKET", "memory", "1M")) {
                 compareText(server.uri());
                 compareJson(server.uri(), "--json");
             }
@@ -113,7 +113,7 @@ class InfoIT {
 
     @Test
     void every_address_of_a_host_is_tried_unless_options_restrict_them() throws IOException {
-        Path hosts = folder.resolve("hosts");
+        Path hosts = directory.resolve("hosts");
         Files.writeString(hosts, "127.0.0.1 both\n::1 both\n");
         try (Lockstep server = Lockstep.start(
                 "nbd", "-f", "raw", "-t", "-b", "::1", "-p", "0", image("raw").toString())) {
@@ -143,7 +143,7 @@ class InfoIT {
 
     @Test
     void failures_give_a_one_line_error() {
-        try (ToolServer server = ToolServer.start(folder, "", "nbdkit", "-f", "-U", "SOCKET", "memory", "1M")) {
+        try (ToolServer server = ToolServer.start(directory, "", "nbdkit", "-f", "-U", "SOCKET", "memory", "1M")) {
             String uri = server.uri();
             assertRefused("no metadata context 'a:b'", "--map=a:b", uri);
             assertRefused("unknown feature 'fly'", "--can", "fly", uri);
@@ -158,7 +158,7 @@ class InfoIT {
     void a_format_is_detected_from_its_first_bytes() throws IOException {
         Path disk = image("qcow2");
         try (ToolServer server =
-                ToolServer.start(folder, "", "nbdkit", "-f", "-U", "SOCKET", "file", disk.toString())) {
+                ToolServer.start(directory, "", "nbdkit", "-f", "-U", "SOCKET", "file", disk.toString())) {
             compareText(server.uri());
             assertTrue(info(server.uri()).contains("\tcontent: QEMU QCOW"));
         }
@@ -166,7 +166,7 @@ class InfoIT {
 
     @Test
     void an_endless_map_is_printed_until_the_reader_closes_the_pipe() {
-        String told = Peer.run(
+        String reported = Peer.run(
                         "/bin/bash",
                         "-c",
                         "LOCKSTEP_NO_BUILD=1 \"$1\" info --map -- [ nbdkit sparse-random 1T ] | head -2",
@@ -174,7 +174,7 @@ class InfoIT {
                         Lockstep.ROOT.resolve("lockstep").toString())
                 .expectSuccess()
                 .output();
-        assertEquals(2, told.lines().count(), told);
+        assertEquals(2, reported.lines().count(), reported);
     }
 
     @Test
@@ -190,7 +190,7 @@ class InfoIT {
 
     /// Creates an image with data, a hole, and data at the end.
     private Path image(String format) {
-        Path disk = folder.resolve("disk." + format);
+        Path disk = directory.resolve("disk." + format);
         Peer.run("qemu-img", "create", "-q", "-f", format, disk.toString(), "3M")
                 .expectSuccess();
         Peer.run("qemu-io", "-f", format, "-c", "write -P 1 0 64k", "-c", "write -P 2 2M 1M", disk.toString())
@@ -288,7 +288,7 @@ class InfoIT {
     private static void assertRefused(String words, String... arguments) {
         List<String> command = new ArrayList<>(List.of("info"));
         command.addAll(List.of(arguments));
-        String said = Lockstep.run(command.toArray(String[]::new)).expectOneSentence();
-        assertTrue(said.contains(words), said);
+        String output = Lockstep.run(command.toArray(String[]::new)).expectErrorLine();
+        assertTrue(output.contains(words), output);
     }
 }

@@ -27,7 +27,7 @@ import org.junit.jupiter.api.io.TempDir;
 @NeedsRoot
 class InstallIT {
     private static final long SEED = Seeds.get();
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
     private static final int SIZE = 16 << 20;
 
     /// Lists all files except the system's own bookkeeping.
@@ -38,7 +38,7 @@ class InstallIT {
     private static Path clone;
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     private final History history = new History();
 
@@ -57,7 +57,7 @@ class InstallIT {
             String before = host.run(FILES);
             for (String commands : blocks("install", "sh")) {
                 if (commands.startsWith("lockstep info")) {
-                    host.soon(commands);
+                    host.eventually(commands);
                 } else if (!commands.startsWith("./package")) {
                     host.run(commands);
                 }
@@ -89,9 +89,9 @@ class InstallIT {
                 systemctl start lockstep@{daemon,a,b}""");
             String a = " --monitor 127.0.0.1:4444 --tls-psk /etc/lockstep/keys.psk";
             String daemon = "lockstep ctl --monitor unix:/run/lockstep/qmp.sock ";
-            host.soon("lockstep colo status" + a);
-            host.soon(daemon + "query-version");
-            host.soon("lockstep colo failover --to latest --force" + a);
+            host.eventually("lockstep colo status" + a);
+            host.eventually(daemon + "query-version");
+            host.eventually("lockstep colo failover --to latest --force" + a);
             awaitPair(host, a);
             host.run("grep -q /daemon.aot /proc/$(systemctl show -P MainPID lockstep@daemon)/maps");
 
@@ -147,12 +147,12 @@ class InstallIT {
             awaitPair(host, a);
             NbdUri uri = NbdUri.parse("nbd+unix:///vm1?socket=" + host.file("run/lockstep/a.sock"));
             try (Writers guest =
-                    new Writers(RemoteOptions.of(uri).withReconnectDelay(SOON), new Random(SEED), history, SIZE)) {
+                    new Writers(RemoteOptions.of(uri).withReconnectDelay(TIMEOUT), new Random(SEED), history, SIZE)) {
                 awaitWrites(guest);
                 host.run("apt-get install -y ./dist/lockstep_*.deb; lockstep colo checkpoint" + a);
                 awaitWrites(guest);
                 host.run("systemctl restart lockstep@b");
-                host.soon("lockstep colo status --monitor 127.0.0.1:4444");
+                host.eventually("lockstep colo status --monitor 127.0.0.1:4444");
                 host.run("lockstep colo resync --wait" + a + peer);
                 awaitPair(host, a);
                 awaitWrites(guest);
@@ -163,11 +163,11 @@ class InstallIT {
                 assertEquals(List.of(), guest.failures());
             }
             host.run("lockstep colo checkpoint" + a);
-            for (String side : List.of("a", "b")) {
-                host.run("grep -q /cli/target/ /proc/$(systemctl show -P MainPID lockstep@%s)/cmdline".formatted(side));
-                ByteBuffer disk = ByteBuffer.wrap(Files.readAllBytes(host.file("var/lib/lockstep/" + side + ".raw")));
-                List<String> findings = History.judge(disk, history, new History(), History.Cut.AT_THE_END);
-                assertEquals(List.of(), findings.stream().limit(10).toList(), side);
+            for (String node : List.of("a", "b")) {
+                host.run("grep -q /cli/target/ /proc/$(systemctl show -P MainPID lockstep@%s)/cmdline".formatted(node));
+                ByteBuffer disk = ByteBuffer.wrap(Files.readAllBytes(host.file("var/lib/lockstep/" + node + ".raw")));
+                List<String> findings = History.verify(disk, history, new History(), History.Cut.AT_THE_END);
+                assertEquals(List.of(), findings.stream().limit(10).toList(), node);
             }
         }
     }
@@ -175,12 +175,12 @@ class InstallIT {
     @Test
     void another_project_builds_on_the_library() throws IOException {
         // A separate repository that shares everything except our modules with the user's.
-        shell(folder, """
+        shell(directory, """
             mkdir -p repository src/{main,test}/java
             for group in ~/.m2/repository/*; do [ "${group##*/}" = dev ] || ln -s "$group" repository; done""");
-        String repository = "export MAVEN_OPTS=-Dmaven.repo.local=%s/repository\n".formatted(folder);
+        String repository = "export MAVEN_OPTS=-Dmaven.repo.local=%s/repository\n".formatted(directory);
         shell(clone, repository + blocks("install", "sh").getLast());
-        Files.writeString(folder.resolve("pom.xml"), """
+        Files.writeString(directory.resolve("pom.xml"), """
             <project>
               <modelVersion>4.0.0</modelVersion>
               <groupId>example</groupId><artifactId>example</artifactId><version>1</version>
@@ -194,15 +194,15 @@ class InstallIT {
             </project>""".formatted(
                         blocks("install", "xml").getFirst()));
         List<String> examples = blocks("library", "java");
-        Files.writeString(folder.resolve("src/main/java/Serve.java"), examples.getFirst());
+        Files.writeString(directory.resolve("src/main/java/Serve.java"), examples.getFirst());
         Files.writeString(
-                folder.resolve("src/test/java/ReadTest.java"),
+                directory.resolve("src/test/java/ReadTest.java"),
                 examples.stream()
                                 .filter(code -> code.contains("class ReadTest"))
                                 .findFirst()
                                 .orElseThrow()
                         + "class ExampleTest { @Test void serves() throws Exception { Serve.main(new String[0]); } }");
-        String output = shell(folder, repository + """
+        String output = shell(directory, repository + """
             program=example here='%s'
             . "$here/cli/src/build/toolchain.sh"; need_jdk; need_maven
             ls repository/dev/lockstep/nbd-{server,junit}/*/*-{sources,javadoc}.jar
@@ -212,19 +212,19 @@ class InstallIT {
     }
 
     private Host boot() throws IOException {
-        Host host = new Host(folder);
+        Host host = new Host(directory);
         shell(clone, "cp -r dist " + host.file("root"));
         assertEquals("", host.run("command -v java || :"));
         return host;
     }
 
     private static void awaitPair(Host host, String monitor) {
-        host.soon("lockstep colo status --json" + monitor + " | grep '\"state\" *: *\"running\"'");
+        host.eventually("lockstep colo status --json" + monitor + " | grep '\"state\" *: *\"running\"'");
     }
 
     private void awaitWrites(Writers guest) {
         int writes = history.size() + 200;
-        await().atMost(SOON)
+        await().atMost(TIMEOUT)
                 .until(() -> history.size() >= writes || !guest.failures().isEmpty());
         assertEquals(List.of(), guest.failures());
     }
@@ -238,8 +238,8 @@ class InstallIT {
                 .toList();
     }
 
-    private static String shell(Path folder, String commands) {
-        ProcessBuilder shell = new ProcessBuilder("bash", "-ec", commands).directory(folder.toFile());
+    private static String shell(Path directory, String commands) {
+        ProcessBuilder shell = new ProcessBuilder("bash", "-ec", commands).directory(directory.toFile());
         shell.environment().remove("LOCKSTEP_NO_BUILD");
         return Peer.run(shell, Duration.ofMinutes(8)).expectSuccess().output();
     }

@@ -28,7 +28,7 @@ class IoIT {
     private static final int RANDOM_COMMANDS = 60;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     @ParameterizedTest
     @ValueSource(
@@ -64,7 +64,7 @@ class IoIT {
     @Test
     void writes_persist_however_the_script_ends() throws IOException {
         for (String how : List.of("write -P 7 0 1M", "write -c -P 7 64k 64k")) {
-            String image = folder.resolve("killed.qcow2").toString();
+            String image = directory.resolve("killed.qcow2").toString();
             Peer.run("qemu-img", "create", "-q", "-f", "qcow2", image, "2M").expectSuccess();
             Lockstep.run("io", "-c", how, "-c", "truncate 3M", "-c", "sigraise 9", image);
             Peer.run("qemu-io", "-c", "read -P 7 64k 64k", "-c", "read -P 0 2M 1M", image)
@@ -113,7 +113,7 @@ class IoIT {
                             theirs(),
                             "-F",
                             "raw",
-                            folder.resolve(top).toString())
+                            directory.resolve(top).toString())
                     .expectSuccess();
         }
         List<String> commands = List.of("map", "read -P 5 0 512", "read 192k 64k", "map", "alloc 0 1M", "info");
@@ -144,7 +144,7 @@ class IoIT {
 
     @Test
     void lines_come_from_standard_input_too() throws IOException {
-        Path lines = folder.resolve("lines");
+        Path lines = directory.resolve("lines");
         for (String text :
                 List.of("read 0 512\nfoo\n\nlength\n", "quit\nlength\n", "write -P 3 0 1k\nread -P 4 0 512")) {
             Files.writeString(lines, text);
@@ -159,7 +159,7 @@ class IoIT {
 
     @Test
     void reads_and_writes_an_nbd_server() {
-        try (ToolServer server = ToolServer.start(folder, "", "nbdkit", "-f", "-U", "SOCKET", "memory", "1M")) {
+        try (ToolServer server = ToolServer.start(directory, "", "nbdkit", "-f", "-U", "SOCKET", "memory", "1M")) {
             assertSame(
                     run("qemu-io", List.of("write -P 9 1000 5000", "read -P 9 1000 5000"), "-f", "raw", server.uri()),
                     run("", List.of("write -P 9 1000 5000", "read -P 9 1000 5000"), "-f", "raw", server.uri()));
@@ -185,7 +185,7 @@ class IoIT {
                 String[] words = (command + " " + mode + " " + ours()).split(" ");
                 Peer.Result result = Lockstep.run(words);
                 if (mode.equals("-i native")) {
-                    result.expectOneSentence();
+                    result.expectErrorLine();
                 } else {
                     result.expectSuccess();
                 }
@@ -194,11 +194,11 @@ class IoIT {
     }
 
     private String theirs() {
-        return folder.resolve("theirs").toString();
+        return directory.resolve("theirs").toString();
     }
 
     private String ours() {
-        return folder.resolve("ours").toString();
+        return directory.resolve("ours").toString();
     }
 
     /// Creates two identical disks with a pattern in their first 64 KiB.

@@ -27,15 +27,15 @@ class JobCrashIT {
     private static final int FLUSH_EVERY = 32;
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @ParameterizedTest
     @ValueSource(strings = {"block-stream", "block-commit", "drive-mirror", "drive-backup"})
     void a_chain_survives_a_kill_at_any_time(String command) throws Exception {
         String more = switch (command) {
             case "block-stream" -> "";
-            case "block-commit" -> ", 'top': '%s'".formatted(folder.resolve("middle.qcow2"));
-            default -> ", 'sync': 'full', 'target': '%s'".formatted(folder.resolve("copy"));
+            case "block-commit" -> ", 'top': '%s'".formatted(directory.resolve("middle.qcow2"));
+            default -> ", 'sync': 'full', 'target': '%s'".formatted(directory.resolve("copy"));
         };
         String arguments = "{'job-id': 'j', 'device': 'disk', 'speed': 8388608%s}"
                 .formatted(more)
@@ -44,7 +44,7 @@ class JobCrashIT {
         System.out.println("JobCrashIT: seed " + seed);
         Random random = new Random(seed);
         NumberedBlocks guest = new NumberedBlocks(random);
-        Files.write(folder.resolve("base.raw"), new byte[NumberedBlocks.BLOCKS * NumberedBlocks.BLOCK]);
+        Files.write(directory.resolve("base.raw"), new byte[NumberedBlocks.BLOCKS * NumberedBlocks.BLOCK]);
         create("middle.qcow2", "base.raw", "raw");
         create("top.qcow2", "middle.qcow2", "qcow2");
         for (int kill = 0; kill < KILLS; kill++) {
@@ -61,36 +61,37 @@ class JobCrashIT {
                         "-f",
                         "qcow2",
                         "-b",
-                        folder.resolve(backing).toString(),
+                        directory.resolve(backing).toString(),
                         "-F",
                         format,
-                        folder.resolve(image).toString())
+                        directory.resolve(image).toString())
                 .expectSuccess();
     }
 
     private void runUntilKilled(String command, String arguments, NumberedBlocks guest, Random random)
             throws Exception {
         boolean first = guest.last() == 0;
-        Path monitor = folder.resolve("qmp.sock");
+        Path monitor = directory.resolve("qmp.sock");
         Process daemon = Lockstep.launch(
-                folder.resolve("log"),
+                directory.resolve("log"),
                 "daemon",
                 "--chardev",
                 "socket,id=c,server=on,wait=off,path=" + monitor,
                 "--monitor",
                 "chardev=c",
                 "--blockdev",
-                "driver=qcow2,node-name=disk,file.driver=file,file.filename=" + folder.resolve("top.qcow2"),
+                "driver=qcow2,node-name=disk,file.driver=file,file.filename=" + directory.resolve("top.qcow2"),
                 "--nbd-server",
-                "addr.type=unix,addr.path=" + folder.resolve("nbd.sock"),
+                "addr.type=unix,addr.path=" + directory.resolve("nbd.sock"),
                 "--export",
                 "type=nbd,id=e,node-name=disk,writable=on",
                 "--pidfile",
-                folder.resolve("pid").toString());
+                directory.resolve("pid").toString());
         try {
-            await().atMost(Duration.ofMinutes(1)).until(() -> Files.exists(folder.resolve("pid")) || !daemon.isAlive());
-            assertTrue(daemon.isAlive(), () -> read(folder.resolve("log")));
-            String uri = "nbd+unix:///disk?socket=" + folder.resolve("nbd.sock");
+            await().atMost(Duration.ofMinutes(1))
+                    .until(() -> Files.exists(directory.resolve("pid")) || !daemon.isAlive());
+            assertTrue(daemon.isAlive(), () -> read(directory.resolve("log")));
+            String uri = "nbd+unix:///disk?socket=" + directory.resolve("nbd.sock");
             try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(NbdUri.parse(uri)));
                     Monitor client = new Monitor("unix:" + monitor)) {
                 guest.write(disk, 100, FLUSH_EVERY);
@@ -104,15 +105,21 @@ class JobCrashIT {
             }
         } finally {
             daemon.destroyForcibly().onExit().join();
-            Files.deleteIfExists(folder.resolve("pid"));
+            Files.deleteIfExists(directory.resolve("pid"));
         }
     }
 
     /// Returns a file with the guest-visible contents of the chain.
     private Path seen() {
-        Path seen = folder.resolve("seen.raw");
-        Lockstep.runIn(folder, "img", "check", "-r", "all", "top.qcow2");
-        Peer.run("qemu-img", "convert", "-O", "raw", folder.resolve("top.qcow2").toString(), seen.toString())
+        Path seen = directory.resolve("seen.raw");
+        Lockstep.runIn(directory, "img", "check", "-r", "all", "top.qcow2");
+        Peer.run(
+                        "qemu-img",
+                        "convert",
+                        "-O",
+                        "raw",
+                        directory.resolve("top.qcow2").toString(),
+                        seen.toString())
                 .expectSuccess();
         return seen;
     }

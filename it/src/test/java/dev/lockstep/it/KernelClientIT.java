@@ -21,7 +21,7 @@ class KernelClientIT {
     private static final int SHA256_DIGITS = 64;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private Path disk;
     private Lockstep server;
@@ -29,7 +29,7 @@ class KernelClientIT {
 
     @BeforeEach
     void boot() throws IOException {
-        disk = folder.resolve("disk.raw");
+        disk = directory.resolve("disk.raw");
         try (RandomAccessFile file = new RandomAccessFile(disk.toFile(), "rw")) {
             file.setLength(SIZE);
         }
@@ -136,7 +136,7 @@ class KernelClientIT {
             assertEquals(0, server.terminate(), server::errors);
         }
         Peer.run("/sbin/e2fsck", "-fn", disk.toString()).expectSuccess();
-        Path copy = folder.resolve(name);
+        Path copy = directory.resolve(name);
         String dump = "dump %s %s".formatted(name, copy);
         Peer.run("/sbin/debugfs", "-R", dump, disk.toString()).expectSuccess();
         String found = Peer.run("sha256sum", copy.toString()).expectSuccess().output();

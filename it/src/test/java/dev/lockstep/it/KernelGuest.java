@@ -76,7 +76,7 @@ final class KernelGuest implements AutoCloseable {
             output.append(line).append('\n');
         }
         String status = line.substring(END.length());
-        assertEquals("0", status, () -> command + "\n" + output + said());
+        assertEquals("0", status, () -> command + "\n" + output + transcript());
         return output.toString();
     }
 
@@ -97,13 +97,13 @@ final class KernelGuest implements AutoCloseable {
     private String nextLine(String awaited) {
         try {
             String line = lines.poll(ANSWER_SECONDS_MAX, TimeUnit.SECONDS);
-            return line != null ? line : fail("the guest did not answer: " + awaited + "\n" + said());
+            return line != null ? line : fail("the guest did not answer: " + awaited + "\n" + transcript());
         } catch (InterruptedException e) {
             throw new IllegalStateException(e);
         }
     }
 
-    private String said() {
+    private String transcript() {
         try {
             return Files.readString(messages, StandardCharsets.ISO_8859_1);
         } catch (NoSuchFileException _) {
@@ -119,6 +119,6 @@ final class KernelGuest implements AutoCloseable {
         } catch (IOException | UncheckedIOException e) {
             lines.add("the guest's output broke: " + e);
         }
-        lines.add("the guest has ended: " + said());
+        lines.add("the guest has ended: " + transcript());
     }
 }

@@ -25,21 +25,21 @@ class LauncherIT {
     private static final Path LAUNCHER = Lockstep.ROOT.resolve("lockstep");
 
     @TempDir
-    Path folder;
+    Path directory;
 
     @Test
     void the_launcher_runs_from_any_directory_and_through_links() throws IOException {
-        Path link = Files.createSymbolicLink(folder.resolve("link"), LAUNCHER);
-        Path second = Files.createSymbolicLink(folder.resolve("second"), Path.of("link"));
-        assertRuns(run(folder, Map.of(), link.toString(), "--version"));
-        assertRuns(run(folder, Map.of(), "./" + second.getFileName(), "--version"));
+        Path link = Files.createSymbolicLink(directory.resolve("link"), LAUNCHER);
+        Path second = Files.createSymbolicLink(directory.resolve("second"), Path.of("link"));
+        assertRuns(run(directory, Map.of(), link.toString(), "--version"));
+        assertRuns(run(directory, Map.of(), "./" + second.getFileName(), "--version"));
         Files.delete(second);
         Files.delete(link);
     }
 
     @Test
     void it_runs_from_a_path_with_spaces() throws IOException {
-        Path home = Files.createDirectory(folder.resolve("a path with spaces"));
+        Path home = Files.createDirectory(directory.resolve("a path with spaces"));
         Path copy = Files.copy(LAUNCHER, home.resolve("lockstep"));
         Path program = Files.createSymbolicLink(home.resolve("cli"), Lockstep.ROOT.resolve("cli"));
         assertRuns(run(home, Map.of(), copy.toString(), "--version"));
@@ -49,9 +49,9 @@ class LauncherIT {
     @Test
     void an_invalid_java_home_is_ignored() {
         Map<String, String> nowhere = Map.of("JAVA_HOME", "/nonexistent");
-        assertRuns(run(folder, nowhere, LAUNCHER.toString(), "--version"));
+        assertRuns(run(directory, nowhere, LAUNCHER.toString(), "--version"));
         Map<String, String> file = Map.of("JAVA_HOME", "/etc/passwd");
-        assertRuns(run(folder, file, LAUNCHER.toString(), "--version"));
+        assertRuns(run(directory, file, LAUNCHER.toString(), "--version"));
     }
 
     /// Covers the environments of cron and systemd, and a locale that is not installed. The name uses bash escapes,
@@ -66,14 +66,15 @@ class LauncherIT {
                 + LAUNCHER
                 + " img info -f raw $'\\xc3\\xa9.raw'";
         assertEquals(
-                "", run(folder, Map.of(), "bash", "-c", script).expectSuccess().errors());
+                "",
+                run(directory, Map.of(), "bash", "-c", script).expectSuccess().errors());
     }
 
     /// A crashing JVM prints its report on standard output, where the ready line is expected.
     @Test
     void jvm_output_is_not_mistaken_for_the_ready_line_of_a_background_server() {
         Peer.Result result = run(
-                folder,
+                directory,
                 Map.of("LOCKSTEP_JAVA_OPTS", "-Xlog:gc+init"),
                 LAUNCHER.toString(),
                 "nbd",
@@ -91,10 +92,10 @@ class LauncherIT {
     /// parsing.
     @Test
     void a_server_stopped_while_parsing_its_command_line_exits_0() throws Exception {
-        Path output = folder.resolve("output");
-        Path classes = folder.resolve("classes.log");
-        String socket = folder.resolve("socket").toString();
-        Path disk = Files.write(folder.resolve("disk.raw"), new byte[512]);
+        Path output = directory.resolve("output");
+        Path classes = directory.resolve("classes.log");
+        String socket = directory.resolve("socket").toString();
+        Path disk = Files.write(directory.resolve("disk.raw"), new byte[512]);
         Process server = Lockstep.launch(
                 output,
                 Map.of("LOCKSTEP_JAVA_OPTS", "-Xint -Xlog:class+load:file=" + classes),
@@ -122,7 +123,7 @@ class LauncherIT {
         String script = LAUNCHER
                 + " nbd -t -f raw -k \"$PWD/socket\" null-co:// >ready &"
                 + " until grep -q ready: ready; do sleep 0.1; done; kill -INT $!; wait $! && ! [ -e socket ]";
-        run(folder, Map.of(), "bash", "-c", script).expectSuccess();
+        run(directory, Map.of(), "bash", "-c", script).expectSuccess();
     }
 
     /// Detects parsing by the proxy classes of the option annotations. They are not in the class cache, whose
@@ -133,24 +134,25 @@ class LauncherIT {
 
     @Test
     void a_missing_jdk_gives_a_one_line_installation_hint() throws IOException {
-        Path copy = Files.copy(LAUNCHER, folder.resolve("lockstep"));
+        Path copy = Files.copy(LAUNCHER, directory.resolve("lockstep"));
         Path toolchain = Path.of("cli/src/build/toolchain.sh");
-        Files.createDirectories(folder.resolve(toolchain).getParent());
+        Files.createDirectories(directory.resolve(toolchain).getParent());
         String script = Files.readString(Lockstep.ROOT.resolve(toolchain));
-        Files.writeString(folder.resolve(toolchain), script.replace("needed=25", "needed=250"));
-        String said = run(folder, Map.of(), "bash", copy.toString(), "demo").expectOneSentence();
-        assertTrue(said.startsWith("lockstep: no JDK 250 or newer was found"), said);
-        assertTrue(said.contains("apt-get install openjdk-250-jdk-headless"), said);
+        Files.writeString(directory.resolve(toolchain), script.replace("needed=25", "needed=250"));
+        String printed =
+                run(directory, Map.of(), "bash", copy.toString(), "demo").expectErrorLine();
+        assertTrue(printed.startsWith("lockstep: no JDK 250 or newer was found"), printed);
+        assertTrue(printed.contains("apt-get install openjdk-250-jdk-headless"), printed);
     }
 
     @Test
     void a_daemon_started_through_a_link_has_qemus_process_name_and_version() throws IOException {
-        Path link = Files.createSymbolicLink(folder.resolve("qemu-storage-daemon"), LAUNCHER);
+        Path link = Files.createSymbolicLink(directory.resolve("qemu-storage-daemon"), LAUNCHER);
         String options = " --daemonize --pidfile pid --chardev socket,id=c,path=qmp,server=on,wait=off --monitor c";
-        run(folder, Map.of(), (link + options).split(" ", -1)).expectSuccess();
-        String pid = Files.readString(folder.resolve("pid")).strip();
+        run(directory, Map.of(), (link + options).split(" ", -1)).expectSuccess();
+        String pid = Files.readString(directory.resolve("pid")).strip();
         ProcessHandle daemon = ProcessHandle.of(Long.parseLong(pid)).orElseThrow();
-        try (Monitor monitor = new Monitor("unix:" + folder.resolve("qmp"))) {
+        try (Monitor monitor = new Monitor("unix:" + directory.resolve("qmp"))) {
             assertEquals("qemu-storage-da\n", Files.readString(Path.of("/proc", pid, "comm")));
             assertTrue(Files.readString(Path.of("/proc", pid, "cmdline")).startsWith(link + "\0"));
             assertEquals(
@@ -158,13 +160,13 @@ class LauncherIT {
         } finally {
             daemon.destroy();
         }
-        await().until(() -> !Files.exists(folder.resolve("pid")));
+        await().until(() -> !Files.exists(directory.resolve("pid")));
         Files.delete(link);
     }
 
     @Test
     void a_link_named_after_a_qemu_program_acts_as_that_program() throws IOException {
-        Path link = Files.createSymbolicLink(folder.resolve("qemu-img"), LAUNCHER);
+        Path link = Files.createSymbolicLink(directory.resolve("qemu-img"), LAUNCHER);
         List<String> words = commandLine(link.toString(), "check", "disk.raw");
         assertTrue(words.contains("-Dlockstep.name=qemu-img"), words::toString);
         assertEquals(List.of("check", "disk.raw"), words.subList(words.size() - 2, words.size()));
@@ -195,27 +197,27 @@ class LauncherIT {
     }
 
     private void serveWithClosed(String closed, List<String> program) throws IOException {
-        Path disk = Files.write(folder.resolve("disk.raw"), new byte[4096]);
+        Path disk = Files.write(directory.resolve("disk.raw"), new byte[4096]);
         String script = "\"$@\" nbd -v -f raw -t -k \"$PWD/socket\" disk.raw "
                 + closed
                 + " & until [ -S socket ]; do sleep 0.1; done;"
                 + " qemu-io -f raw -c 'read 0 4k' 'nbd+unix:///?socket=socket'; kill $!; wait $!";
         List<String> words = new ArrayList<>(List.of("bash", "-c", script, "bash"));
         words.addAll(program);
-        run(folder, Map.of(), words.toArray(String[]::new)).expectSuccess();
+        run(directory, Map.of(), words.toArray(String[]::new)).expectSuccess();
         assertArrayEquals(new byte[4096], Files.readAllBytes(disk));
     }
 
     /// Returns the JVM command line that the launcher would use.
     private List<String> commandLine(String... command) throws IOException {
-        Path java = folder.resolve("jdk/bin/java");
+        Path java = directory.resolve("jdk/bin/java");
         if (!Files.exists(java)) {
             Files.createDirectories(java.getParent());
             Files.writeString(java, "#!/bin/sh\nprintf '%s\\n' \"$@\"\n");
             Peer.run("chmod", "+x", java.toString()).expectSuccess();
-            Files.writeString(folder.resolve("jdk/release"), "JAVA_VERSION=\"25.0.1\"\n");
+            Files.writeString(directory.resolve("jdk/release"), "JAVA_VERSION=\"25.0.1\"\n");
         }
-        return run(folder, Map.of("JAVA_HOME", folder.resolve("jdk").toString()), command)
+        return run(directory, Map.of("JAVA_HOME", directory.resolve("jdk").toString()), command)
                 .expectSuccess()
                 .output()
                 .lines()
@@ -228,8 +230,8 @@ class LauncherIT {
         assertEquals("", result.errors());
     }
 
-    private static Peer.Result run(Path folder, Map<String, String> more, String... command) {
-        ProcessBuilder builder = new ProcessBuilder(command).directory(folder.toFile());
+    private static Peer.Result run(Path directory, Map<String, String> more, String... command) {
+        ProcessBuilder builder = new ProcessBuilder(command).directory(directory.toFile());
         builder.environment().put("LOCKSTEP_NO_BUILD", "1");
         builder.environment().putAll(more);
         return Peer.run(builder, Duration.ofMinutes(1));

@@ -78,7 +78,7 @@ final class Link implements AutoCloseable {
         }
     }
 
-    private void awaitWhole() {
+    private void awaitRestored() {
         lock.lock();
         try {
             while (cut && !listener.isClosed()) {
@@ -102,7 +102,7 @@ final class Link implements AutoCloseable {
     }
 
     private void connect(Socket near) {
-        awaitWhole();
+        awaitRestored();
         try {
             Socket far = new Socket(InetAddress.getLoopbackAddress(), targetPort);
             sockets.add(far);
@@ -120,7 +120,7 @@ final class Link implements AutoCloseable {
         try (InputStream input = from.getInputStream();
                 OutputStream output = to.getOutputStream()) {
             for (int count = input.read(buffer); count >= 0; count = input.read(buffer)) {
-                awaitWhole();
+                awaitRestored();
                 output.write(buffer, 0, count);
             }
         } catch (IOException e) {

@@ -26,11 +26,11 @@ import org.junit.jupiter.params.provider.ValueSource;
 /// acknowledged write may be lost, whenever the daemon is killed.
 @NeedsPeers
 class LiveOverlayIT {
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
     private static final int KILLS = 4;
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     private String format = "";
 
@@ -52,7 +52,7 @@ class LiveOverlayIT {
         long seed = Seeds.get();
         System.out.println("LiveOverlayIT: seed " + seed);
         Random random = new Random(seed);
-        Files.write(folder.resolve("disk.raw"), new byte[NumberedBlocks.BLOCKS * NumberedBlocks.BLOCK]);
+        Files.write(directory.resolve("disk.raw"), new byte[NumberedBlocks.BLOCKS * NumberedBlocks.BLOCK]);
         NumberedBlocks guest = new NumberedBlocks(random);
         for (int kill = 0; kill < KILLS; kill++) {
             int writes = random.nextInt(kill == 0 ? 200 : 1000);
@@ -61,12 +61,13 @@ class LiveOverlayIT {
         }
         run(guest, Integer.MAX_VALUE);
         guest.verify(seen());
-        assertArrayEquals(left, Files.readAllBytes(folder.resolve("disk.raw")));
-        String told =
-                Lockstep.runIn(folder, "img", "info", recorded).expectSuccess().output();
-        assertFalse(told.contains("backing file"), told);
+        assertArrayEquals(left, Files.readAllBytes(directory.resolve("disk.raw")));
+        String output = Lockstep.runIn(directory, "img", "info", recorded)
+                .expectSuccess()
+                .output();
+        assertFalse(output.contains("backing file"), output);
         if (format.equals("overlay")) {
-            guest.verify(folder.resolve("new.img.data"));
+            guest.verify(directory.resolve("new.img.data"));
         }
     }
 
@@ -76,7 +77,7 @@ class LiveOverlayIT {
     private void run(NumberedBlocks guest, int writes) throws Exception {
         String driver = recorded.equals("disk.raw") ? "raw" : format;
         try (StorageDaemon daemon = StorageDaemon.start(
-                folder,
+                directory,
                 StorageDaemon.OURS,
                 "--blockdev",
                 "driver=%s,node-name=disk,file.driver=file,file.filename=%s".formatted(driver, recorded),
@@ -89,13 +90,13 @@ class LiveOverlayIT {
             AtomicBoolean done = new AtomicBoolean();
             Thread writer = Thread.ofVirtual().start(() -> write(daemon, guest, done));
             Thread killer = Thread.ofVirtual().start(() -> {
-                await().atMost(SOON).until(() -> done.get() || guest.last() >= end);
+                await().atMost(TIMEOUT).until(() -> done.get() || guest.last() >= end);
                 killed = true;
                 daemon.kill9();
             });
             try (Monitor monitor = daemon.monitor()) {
                 move(monitor);
-                await().atMost(SOON)
+                await().atMost(TIMEOUT)
                         .until(() -> monitor.execute("query-jobs", "{}").isEmpty());
             } catch (UncheckedIOException _) {
                 // The daemon was killed.
@@ -123,7 +124,7 @@ class LiveOverlayIT {
     /// Performs the steps in docs/backup.md, or the remaining ones after a crash.
     private void move(Monitor monitor) throws IOException {
         if (recorded.equals("disk.raw")) {
-            Lockstep.runIn(folder, "img", "create", "-q", "-f", format, "-b", "disk.raw", "-F", "raw", "new.img")
+            Lockstep.runIn(directory, "img", "create", "-q", "-f", format, "-b", "disk.raw", "-F", "raw", "new.img")
                     .expectSuccess();
             recorded = "new.img";
             monitor.execute("blockdev-snapshot-sync", """
@@ -132,15 +133,15 @@ class LiveOverlayIT {
                 """.formatted(format));
         }
         if (left.length == 0) {
-            left = Files.readAllBytes(folder.resolve("disk.raw"));
+            left = Files.readAllBytes(directory.resolve("disk.raw"));
         }
         monitor.attempt("block-stream", "{\"job-id\": \"move\", \"device\": \"guest\", \"speed\": 4194304}");
     }
 
     /// Returns a file with the guest-visible contents of the disk.
     private Path seen() {
-        Lockstep.runIn(folder, "img", "convert", "-O", "raw", recorded, "seen.raw")
+        Lockstep.runIn(directory, "img", "convert", "-O", "raw", recorded, "seen.raw")
                 .expectSuccess();
-        return folder.resolve("seen.raw");
+        return directory.resolve("seen.raw");
     }
 }

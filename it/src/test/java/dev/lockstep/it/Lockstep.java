@@ -111,8 +111,8 @@ final class Lockstep implements AutoCloseable {
     }
 
     /// Runs a command to completion in a directory.
-    static Peer.Result runIn(Path folder, String... arguments) {
-        return Peer.run(builder(command(arguments), Map.of()).directory(folder.toFile()), RUN_LIMIT);
+    static Peer.Result runIn(Path directory, String... arguments) {
+        return Peer.run(builder(command(arguments), Map.of()).directory(directory.toFile()), RUN_LIMIT);
     }
 
     /// Runs a command to completion with a file as its standard input.

@@ -25,7 +25,7 @@ class LuksIT {
     private static final String SECRET = "secret,id=s,data=open sesame";
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @ParameterizedTest
     @CsvSource({
@@ -44,7 +44,7 @@ class LuksIT {
         Random random = new Random(seed);
         byte[] disk = new byte[DISK_BYTES];
         random.nextBytes(disk);
-        Path base = folder.resolve("base.raw");
+        Path base = directory.resolve("base.raw");
         Files.write(base, disk);
         String size = String.valueOf(DISK_BYTES);
         boolean backed = format.equals("qcow2");
@@ -53,7 +53,7 @@ class LuksIT {
         if (backed) {
             create.addAll(List.of("-b", base.toString(), "-F", "raw"));
         }
-        create.addAll(List.of(folder.resolve("disk").toString(), size));
+        create.addAll(List.of(directory.resolve("disk").toString(), size));
         tool(maker.equals("qemu"), "img", create);
         if (!backed) {
             // The contents of a new volume are undefined.
@@ -62,7 +62,7 @@ class LuksIT {
         }
         for (int round = 0; round < 2; round++) {
             io(round % 2 == 0, format, writes(random, disk));
-            Files.deleteIfExists(folder.resolve("found"));
+            Files.deleteIfExists(directory.resolve("found"));
             tool(
                     round % 2 == 1,
                     "img",
@@ -74,9 +74,9 @@ class LuksIT {
                             "-O",
                             "raw",
                             image(format),
-                            folder.resolve("found").toString()));
+                            directory.resolve("found").toString()));
             assertArrayEquals(
-                    disk, Files.readAllBytes(folder.resolve("found")), "seed %d, round %d".formatted(seed, round));
+                    disk, Files.readAllBytes(directory.resolve("found")), "seed %d, round %d".formatted(seed, round));
         }
         if (backed) {
             List<String> check = List.of("check", "--object", SECRET, "--image-opts");
@@ -91,7 +91,7 @@ class LuksIT {
         for (String format : List.of("luks", "qcow2")) {
             String prefix = format.equals("qcow2") ? "encrypt.format=luks,encrypt." : "";
             String options = prefix + "key-secret=s," + prefix.replaceFirst(".*,", "") + "iter-time=10";
-            String file = folder.resolve(format).toString();
+            String file = directory.resolve(format).toString();
             Lockstep.succeed("img", "create", "--object", SECRET, "-f", format, "-o", options, file, "1M");
             assertEquals(
                     Peer.run("qemu-img", "info", file).expectSuccess().output(), Lockstep.succeed("img", "info", file));
@@ -102,7 +102,7 @@ class LuksIT {
     void a_password_can_be_replaced() {
         for (String format : List.of("luks", "qcow2")) {
             String prefix = format.equals("qcow2") ? "encrypt." : "";
-            String file = folder.resolve(format).toString();
+            String file = directory.resolve(format).toString();
             String kind = prefix.isEmpty() ? "" : "encrypt.format=luks,";
             String effort = "%siter-time=10".formatted(prefix);
             List<String> secrets = List.of("--object", SECRET, "--object", "secret,id=t,data=new");
@@ -121,7 +121,7 @@ class LuksIT {
             String[] gone = words("qemu-io", with(secrets, "-c", "read 0 4k", "--image-opts", old));
             assertEquals(1, Peer.run(gone).exit());
             String last = Lockstep.run(words("img", with(secrets, "amend", "-o", remove + "t", "--image-opts", fresh)))
-                    .expectOneSentence();
+                    .expectErrorLine();
             assertTrue(last.contains("last password"), last);
         }
     }
@@ -141,7 +141,7 @@ class LuksIT {
 
     @Test
     void without_the_password_nothing_is_served() {
-        String file = folder.resolve("disk").toString();
+        String file = directory.resolve("disk").toString();
         Lockstep.succeed(
                 "img",
                 "create",
@@ -153,10 +153,10 @@ class LuksIT {
                 "encrypt.format=luks,encrypt.key-secret=s,encrypt.iter-time=10",
                 file,
                 "1M");
-        String none = Lockstep.run("nbd", "-f", "qcow2", file).expectOneSentence();
+        String none = Lockstep.run("nbd", "-f", "qcow2", file).expectErrorLine();
         assertTrue(none.contains("encrypt.key-secret"), none);
         String wrong = Lockstep.run("nbd", "--object", "secret,id=s,data=guess", "--image-opts", image("qcow2"))
-                .expectOneSentence();
+                .expectErrorLine();
         assertTrue(wrong.contains("the password is wrong"), wrong);
     }
 
@@ -183,7 +183,7 @@ class LuksIT {
 
     private String image(String format) {
         return "driver=%s,%skey-secret=s,file.filename=%s"
-                .formatted(format, format.equals("qcow2") ? "encrypt." : "", folder.resolve("disk"));
+                .formatted(format, format.equals("qcow2") ? "encrypt." : "", directory.resolve("disk"));
     }
 
     private static List<String> plus(List<String> arguments, String last) {

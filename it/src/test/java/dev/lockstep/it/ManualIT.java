@@ -31,7 +31,7 @@ class ManualIT {
     private static final Pattern NUMBER = Pattern.compile("0x\\p{XDigit}+|[0-9][0-9.:]*( ([KMGT]iB|B|bytes))?");
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @ParameterizedTest
     @ValueSource(
@@ -57,7 +57,7 @@ class ManualIT {
                 .results()
                 .forEach(link -> assertTrue(Files.exists(page.resolveSibling(link.group(1))), link.group(1)));
         try (Namespace network = new Namespace()) {
-            Process shell = network.shell().directory(folder.toFile()).start();
+            Process shell = network.shell().directory(directory.toFile()).start();
             paste(shell, """
                 set -Euo pipefail; trap 'failed=${failed:-$BASH_COMMAND}' ERR
                 export PATH='%s':/usr/bin:$PATH TMPDIR=$PWD XDG_RUNTIME_DIR=$PWD LOCKSTEP_NO_BUILD=1 no_proxy=127.0.0.1
@@ -74,7 +74,7 @@ class ManualIT {
                             false,
                             getClass().getClassLoader());
                 } else if (shown != null && commands.matches(".*(status|query-).*")) {
-                    soon(() -> paste(shell, commands, shown));
+                    eventually(() -> paste(shell, commands, shown));
                 } else {
                     paste(shell, commands, shown);
                 }
@@ -84,11 +84,12 @@ class ManualIT {
 
     /// The shell answers a block with one line: the first command that failed, or nothing.
     private void paste(Process shell, String commands, @Nullable String shown) throws IOException {
-        Path output = Files.createTempFile(folder, "output", "");
+        Path output = Files.createTempFile(directory, "output", "");
         shell.outputWriter()
                 .append("failed=; { %s\n} </dev/null &>>'%s'; echo $failed\n".formatted(commands, output))
                 .flush();
-        soon(() -> assertTrue(shell.inputReader().ready(), "no end of " + commands + "\n" + Files.readString(output)));
+        eventually(() ->
+                assertTrue(shell.inputReader().ready(), "no end of " + commands + "\n" + Files.readString(output)));
         String failed = shell.inputReader().readLine();
         String printed = Files.readString(output);
         String report = "%s\nprinted:\n%sfailed: %s\n".formatted(commands, printed, failed);
@@ -97,11 +98,12 @@ class ManualIT {
             assertEquals(anyNumbers(shown), anyNumbers(printed), report);
         }
         if (commands.endsWith("&")) {
-            soon(() -> assertTrue(Files.readString(output).contains("ready: "), commands + Files.readString(output)));
+            eventually(() ->
+                    assertTrue(Files.readString(output).contains("ready: "), commands + Files.readString(output)));
         }
     }
 
-    private static void soon(ThrowingRunnable assertion) {
+    private static void eventually(ThrowingRunnable assertion) {
         await().pollInterval(Duration.ofMillis(20)).atMost(Lockstep.RUN_LIMIT).untilAsserted(assertion);
     }
 

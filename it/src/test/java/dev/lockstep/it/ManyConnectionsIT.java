@@ -56,7 +56,7 @@ class ManyConnectionsIT {
     private static final long SLOWER_MAX = 10;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private Address address;
     private Lockstep server;
@@ -65,11 +65,11 @@ class ManyConnectionsIT {
 
     @BeforeEach
     void serve() throws IOException {
-        Path disk = folder.resolve("disk.raw");
+        Path disk = directory.resolve("disk.raw");
         byte[] bytes = new byte[DISK_BYTES];
         new Random(1).nextBytes(bytes);
         Files.write(disk, bytes);
-        Path socket = folder.resolve("s");
+        Path socket = directory.resolve("s");
         address = new Address.Unix(socket);
         server = Lockstep.start(
                 "nbd", "-f", "raw", "-t", "-e", "0", "-x", "disk", "-k", socket.toString(), disk.toString());
@@ -114,19 +114,20 @@ class ManyConnectionsIT {
 
     @Test
     void stalling_trickling_and_flooding_clients_do_not_starve_others() throws Exception {
-        List<RawNbd> honest = connect(20);
-        share(honest);
-        long alone = Arrays.stream(share(honest)).sum() / honest.size();
+        List<RawNbd> wellBehaved = connect(20);
+        share(wellBehaved);
+        long alone = Arrays.stream(share(wellBehaved)).sum() / wellBehaved.size();
         List<Future<?>> rogues = new ArrayList<>();
         for (int index = 0; index < 4; index++) {
             rogues.add(threads.submit(this::stall));
             rogues.add(threads.submit(this::trickle));
             rogues.add(threads.submit(this::flood));
         }
-        long[] counts = share(honest);
+        long[] counts = share(wellBehaved);
         long worst = counts[0];
         System.out.printf(
-                "20 honest beside 12 rogues: the worst got %.2f of what it had alone%n", (double) worst / alone);
+                "20 normal and 12 rogue clients: the slowest got %.2f of its undisturbed rate%n",
+                (double) worst / alone);
         assertNoneDropped(rogues);
         assertTrue(worst * SLOWER_MAX >= alone, () -> worst + " of " + alone);
     }

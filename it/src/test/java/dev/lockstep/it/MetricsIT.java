@@ -25,11 +25,11 @@ import org.junit.jupiter.api.io.TempDir;
 /// Tests the metrics of real servers, and the alert rules.
 @NeedsPeers
 class MetricsIT {
-    private static final Pattern PLACE = Pattern.compile("--metrics \\S+ is (\\S+)/metrics");
+    private static final Pattern METRICS_URL = Pattern.compile("--metrics \\S+ is (\\S+)/metrics");
     private static final Pattern NAME = Pattern.compile("\\blockstep_[a-z_]*[a-z]\\b");
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @Test
     void every_metric_in_the_manual_alerts_and_dashboard_is_exported() throws Exception {
@@ -40,22 +40,22 @@ class MetricsIT {
         // This pair has no arbiter. MetricsServerTest covers that metric.
         wanted.remove("lockstep_pair_arbiter");
         assertTrue(wanted.size() > 10, wanted::toString);
-        try (Pair pair = new Pair(folder, 16 << 20);
+        try (Pair pair = new Pair(directory, 16 << 20);
                 Lockstep hub = Lockstep.start(
                         "hub",
                         "serve",
-                        "--dir=" + folder.resolve("replicas"),
-                        "--listen=unix:" + folder.resolve("hub"),
-                        "--export=unix:" + folder.resolve("past"),
-                        "--monitor=unix:" + folder.resolve("hub.mon"),
+                        "--dir=" + directory.resolve("replicas"),
+                        "--listen=unix:" + directory.resolve("hub"),
+                        "--export=unix:" + directory.resolve("past"),
+                        "--monitor=unix:" + directory.resolve("hub.mon"),
                         "--metrics=0");
                 Lockstep agent = Lockstep.start(
                         "agent",
                         "--name=vm2",
-                        "--hub=unix:" + folder.resolve("hub"),
-                        "--disk=V1:raw=" + Files.write(folder.resolve("V1"), new byte[1 << 20]),
-                        "--state=" + folder,
-                        "--export=unix:" + folder.resolve("vm2"),
+                        "--hub=unix:" + directory.resolve("hub"),
+                        "--disk=V1:raw=" + Files.write(directory.resolve("V1"), new byte[1 << 20]),
+                        "--state=" + directory,
+                        "--export=unix:" + directory.resolve("vm2"),
                         "--metrics=0")) {
             Lockstep secondary = pair.startSecondary("--metrics", "0");
             Lockstep primary = pair.startPrimary("--sync", "none", "--metrics", "0");
@@ -64,15 +64,15 @@ class MetricsIT {
                 monitor.execute(
                         "drive-backup",
                         "{\"device\": \"vm1\", \"job-id\": \"b\", \"sync\": \"full\", \"speed\": 1,"
-                                + " \"format\": \"raw\", \"target\": \"%s\"}".formatted(folder.resolve("copy")));
+                                + " \"format\": \"raw\", \"target\": \"%s\"}".formatted(directory.resolve("copy")));
                 // Buffer use arrives with a heartbeat, and the lag with a recovery point.
                 await().untilAsserted(() -> {
-                    Set<String> told = new TreeSet<>();
+                    Set<String> exported = new TreeSet<>();
                     for (Lockstep each : Set.of(primary, secondary, hub, agent)) {
-                        told.addAll(names(get(each, "/metrics").body()));
+                        exported.addAll(names(get(each, "/metrics").body()));
                     }
                     Set<String> absent = new TreeSet<>(wanted);
-                    absent.removeAll(told);
+                    absent.removeAll(exported);
                     assertEquals(Set.of(), absent);
                 });
             }
@@ -94,9 +94,9 @@ class MetricsIT {
 
     @Test
     void a_port_in_use_stops_the_server_with_an_error() throws Exception {
-        Path disk = Files.write(folder.resolve("d.raw"), new byte[1 << 20]);
+        Path disk = Files.write(directory.resolve("d.raw"), new byte[1 << 20]);
         try (Lockstep first = serve(disk, "0")) {
-            String port = place(first).substring("http://127.0.0.1:".length());
+            String port = metricsUrl(first).substring("http://127.0.0.1:".length());
             Peer.Result second = Lockstep.run("nbd", "-r", "-f", "raw", "-k", "x", "--metrics", port, disk.toString());
             assertEquals(1, second.exit());
             assertTrue(second.errors().contains("cannot listen on --metrics 127.0.0.1:" + port));
@@ -112,7 +112,7 @@ class MetricsIT {
                 "-f",
                 "raw",
                 "-k",
-                folder.resolve("d.sock").toString(),
+                directory.resolve("d.sock").toString(),
                 "--metrics",
                 metrics,
                 disk.toString());
@@ -122,16 +122,18 @@ class MetricsIT {
         return NAME.matcher(text).results().map(MatchResult::group).collect(Collectors.toSet());
     }
 
-    private static String place(Lockstep server) {
-        Matcher told = PLACE.matcher(server.errors());
-        assertTrue(told.find(), server::errors);
-        return told.group(1);
+    private static String metricsUrl(Lockstep server) {
+        Matcher exported = METRICS_URL.matcher(server.errors());
+        assertTrue(exported.find(), server::errors);
+        return exported.group(1);
     }
 
     private static HttpResponse<String> get(Lockstep server, String page) throws IOException, InterruptedException {
         try (HttpClient client = HttpClient.newHttpClient()) {
             return client.send(
-                    HttpRequest.newBuilder(URI.create(place(server) + page)).build(), BodyHandlers.ofString());
+                    HttpRequest.newBuilder(URI.create(metricsUrl(server) + page))
+                            .build(),
+                    BodyHandlers.ofString());
         }
     }
 }

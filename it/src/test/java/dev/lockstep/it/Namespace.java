@@ -21,10 +21,10 @@ final class Namespace implements AutoCloseable {
 
     /// Starts servers in the namespace with a script of `it/rigs`.
     ///
-    /// @param folder an empty directory for their data
-    void rig(String name, Path folder) {
+    /// @param directory an empty directory for their data
+    void rig(String name, Path directory) {
         String script = Lockstep.ROOT.resolve("it/rigs").resolve(name).toString();
-        run(script, folder.toString()).expectSuccess();
+        run(script, directory.toString()).expectSuccess();
     }
 
     /// Connects two namespaces with a veth pair, with the address `10.77.NUMBER.1` here and `.2` there.

@@ -23,21 +23,21 @@ class NbdDropInIT {
     private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private Path disk;
 
     @BeforeEach
     void makeDisk() throws IOException {
-        disk = Files.write(folder.resolve("d.raw"), new byte[SIZE]);
+        disk = Files.write(directory.resolve("d.raw"), new byte[SIZE]);
         Guest.run(disk.toString(), "write -P 1 0 64k", "write -P 2 64k 64k");
     }
 
     @Test
     void the_export_list_matches_qemu_nbd() throws Exception {
-        Path qemuSocket = folder.resolve("qemu");
+        Path qemuSocket = directory.resolve("qemu");
         Process qemu = Peer.start(
-                folder.resolve("log"),
+                directory.resolve("log"),
                 "qemu-nbd",
                 "-r",
                 "-t",
@@ -76,7 +76,7 @@ class NbdDropInIT {
 
     @Test
     void a_forked_server_is_ready_prints_nothing_and_writes_its_pid_file() throws IOException {
-        Path pidFile = folder.resolve("pid");
+        Path pidFile = directory.resolve("pid");
         Peer.Result launched = Lockstep.run(
                 "nbd",
                 "--fork",
@@ -104,14 +104,14 @@ class NbdDropInIT {
 
     @Test
     void the_running_server_keeps_its_pid_file() throws IOException {
-        String pidFile = folder.resolve("pid").toString();
+        String pidFile = directory.resolve("pid").toString();
         String[] another = {"-r", "-f", "raw", "-k", socket() + "2", "--pid-file", pidFile, disk.toString()};
         try (Lockstep first = Lockstep.start(
                 "nbd", "-r", "-t", "-f", "raw", "-k", socket(), "--pid-file", pidFile, disk.toString())) {
             String id = Files.readString(Path.of(pidFile));
             String[] ours = Stream.concat(Stream.of("nbd"), Stream.of(another)).toArray(String[]::new);
-            String said = Lockstep.run(ours).expectOneSentence();
-            assertTrue(said.contains(pidFile + " is locked by another server"), said);
+            String output = Lockstep.run(ours).expectErrorLine();
+            assertTrue(output.contains(pidFile + " is locked by another server"), output);
             String[] theirs =
                     Stream.concat(Stream.of("qemu-nbd"), Stream.of(another)).toArray(String[]::new);
             assertEquals(1, Peer.run(theirs).exit());
@@ -131,12 +131,12 @@ class NbdDropInIT {
     @Test
     void a_background_startup_failure_is_reported_in_the_foreground() {
         for (String[] wrong : new String[][] {
-            {"-f", "raw", folder.resolve("none").toString()},
+            {"-f", "raw", directory.resolve("none").toString()},
             {"-f", "raw", "--pid-file", "/nowhere/pid", disk.toString()}
         }) {
             String[] command = Stream.concat(Stream.of("nbd", "--fork", "-k", socket()), Stream.of(wrong))
                     .toArray(String[]::new);
-            Lockstep.run(command).expectOneSentence();
+            Lockstep.run(command).expectErrorLine();
             assertFalse(Files.exists(Path.of(socket())));
         }
     }
@@ -167,7 +167,7 @@ class NbdDropInIT {
                 List.of("-P", "1", image),
                 List.of("-L", image),
                 List.of("-L", "-x", "name"),
-                List.of("-L", "-k", folder.resolve("none").toString()),
+                List.of("-L", "-k", directory.resolve("none").toString()),
                 List.of("-d", "/dev/nbd-none"),
                 List.of("-c", "/dev/nbd-none", "-f", "raw", image),
                 List.of("--tls-creds", "none", image),
@@ -182,14 +182,14 @@ class NbdDropInIT {
                     Stream.concat(Stream.of("qemu-nbd"), options.stream()).toArray(String[]::new);
             assertEquals(1, Peer.run(theirs).exit(), options::toString);
             String[] ours = Stream.concat(Stream.of("nbd"), options.stream()).toArray(String[]::new);
-            Lockstep.run(ours).expectOneSentence();
+            Lockstep.run(ours).expectErrorLine();
         }
     }
 
     @Test
     void the_probed_format_warning_matches_qemu_nbd_and_appears_only_for_writable_exports() throws Exception {
-        Path log = folder.resolve("log");
-        Path qemuSocket = folder.resolve("qemu");
+        Path log = directory.resolve("log");
+        Path qemuSocket = directory.resolve("qemu");
         Process qemu = Peer.start(log, "qemu-nbd", "-k", qemuSocket.toString(), disk.toString());
         await().atMost(TIMEOUT).until(() -> Files.exists(qemuSocket));
         qemu.destroyForcibly().waitFor();
@@ -277,7 +277,7 @@ class NbdDropInIT {
             for (String request : List.of("discard 0 64k", "write -z 0 64k", "write -z -u 0 64k")) {
                 makeDisk();
                 Process qemu = Peer.start(
-                        folder.resolve("log"),
+                        directory.resolve("log"),
                         "qemu-nbd",
                         "-f",
                         "raw",
@@ -307,7 +307,7 @@ class NbdDropInIT {
 
     @Test
     void tls_with_keys_admits_only_listed_clients() throws IOException {
-        Path keys = Files.createDirectory(folder.resolve("keys"));
+        Path keys = Files.createDirectory(directory.resolve("keys"));
         Files.writeString(keys.resolve("keys.psk"), "alice:" + "01".repeat(16) + "\nbob:" + "02".repeat(16) + "\n");
         try (Lockstep server = Lockstep.start(
                 "nbd",
@@ -346,8 +346,8 @@ class NbdDropInIT {
                         Stream.concat(Stream.of("nbd"), Stream.of(options)).toArray(String[]::new);
                 assertEquals(status, Lockstep.run(ours).exit(), user);
             }
-            String said = Lockstep.run("nbd", "-L", "-k", socket()).expectOneSentence();
-            assertTrue(said.contains("--tls-creds"), said);
+            String output = Lockstep.run("nbd", "-L", "-k", socket()).expectErrorLine();
+            assertTrue(output.contains("--tls-creds"), output);
         }
     }
 
@@ -358,17 +358,17 @@ class NbdDropInIT {
             assertNotListening("Address already in use", "-b", "127.0.0.1", "-p", port);
         }
         assertNotListening("host is not known", "-b", "nowhere.invalid");
-        assertNotListening("No such file", "-k", folder.resolve("none/sock").toString());
+        assertNotListening("No such file", "-k", directory.resolve("none/sock").toString());
         assertNotListening("a file with that name exists", "-k", disk.toString());
     }
 
     private static void assertNotListening(String reason, String... where) {
         String[] command = Stream.concat(Stream.of("nbd", "-f", "raw", "null-co://"), Stream.of(where))
                 .toArray(String[]::new);
-        String said = Lockstep.run(command).expectOneSentence();
-        assertTrue(said.matches("lockstep nbd: cannot listen on [^ ]+: .*"), said);
-        assertTrue(said.contains(reason), said);
-        assertFalse(said.contains("(-"), said);
+        String output = Lockstep.run(command).expectErrorLine();
+        assertTrue(output.matches("lockstep nbd: cannot listen on [^ ]+: .*"), output);
+        assertTrue(output.contains(reason), output);
+        assertFalse(output.contains("(-"), output);
     }
 
     @Test
@@ -407,8 +407,8 @@ class NbdDropInIT {
         for (List<String> options :
                 List.of(List.of("-c", "/dev/nbd-none", disk.toString()), List.of("-d", "/dev/nbd-none"))) {
             String[] command = Stream.concat(Stream.of("nbd"), options.stream()).toArray(String[]::new);
-            String said = Lockstep.run(command).expectOneSentence();
-            assertTrue(said.contains("modprobe nbd"), said);
+            String output = Lockstep.run(command).expectErrorLine();
+            assertTrue(output.contains("modprobe nbd"), output);
         }
     }
 
@@ -427,7 +427,7 @@ class NbdDropInIT {
     }
 
     private String socket() {
-        return folder.resolve("sock").toString();
+        return directory.resolve("sock").toString();
     }
 
     private String uri() {

@@ -25,7 +25,7 @@ class NbdQcow2IT {
     private static final int LAYERS = 4;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private String top = "";
     private String base = "";
@@ -34,10 +34,10 @@ class NbdQcow2IT {
     /// bitmaps.
     @BeforeEach
     void makeChain() throws IOException {
-        Files.createDirectory(folder.resolve("sub"));
-        base = folder.resolve("base").toString();
-        top = folder.resolve("top").toString();
-        String mid = folder.resolve("sub/mid").toString();
+        Files.createDirectory(directory.resolve("sub"));
+        base = directory.resolve("base").toString();
+        top = directory.resolve("top").toString();
+        String mid = directory.resolve("sub/mid").toString();
         qemuImg("create", "-f", "qcow2", base, "2M");
         qemuIo(base, "write -P 1 0 1M");
         qemuImg("create", "-f", "qcow2", "-b", "../base", "-F", "qcow2", mid);
@@ -51,7 +51,7 @@ class NbdQcow2IT {
 
     @Test
     void every_way_to_name_a_chain_serves_what_qemu_nbd_serves() throws IOException {
-        String mid = folder.resolve("sub/mid").toString();
+        String mid = directory.resolve("sub/mid").toString();
         same("-r", "-f", "qcow2", "-A", top);
         same("-r", "-A", top);
         same("-f", "qcow2", top);
@@ -90,8 +90,8 @@ class NbdQcow2IT {
 
     @Test
     void a_layer_that_ends_in_zeroes_is_mapped_as_by_qemu_nbd_and_qemu_img() throws IOException {
-        String shorter = folder.resolve("shorter").toString();
-        String image = folder.resolve("longer").toString();
+        String shorter = directory.resolve("shorter").toString();
+        String image = directory.resolve("longer").toString();
         qemuImg("create", "-f", "qcow2", "-b", base, "-F", "qcow2", shorter, "64k");
         qemuIoAs("qcow2", shorter, "write -z 0 64k");
         qemuImg("create", "-f", "qcow2", "-b", shorter, "-F", "qcow2", image, "192k");
@@ -112,7 +112,7 @@ class NbdQcow2IT {
         String below = "";
         String format = random.nextBoolean() ? "raw" : "qcow2";
         for (int layer = 0; layer < LAYERS; layer++) {
-            String image = folder.resolve(name + layer).toString();
+            String image = directory.resolve(name + layer).toString();
             int clusters = 1 + random.nextInt(8);
             String own = layer == 0 ? format : "qcow2";
             String size = clusters * 64 + "k";
@@ -140,7 +140,7 @@ class NbdQcow2IT {
 
     @Test
     void writes_reach_the_image_and_its_bitmap() throws IOException {
-        String mid = folder.resolve("sub/mid").toString();
+        String mid = directory.resolve("sub/mid").toString();
         try (Lockstep ours = ours("-f", "qcow2", "-B", "b0", mid)) {
             Guest.run(ours.uri(), "write -P 9 1536k 1k", "write -z 0 64k", "flush");
             assertEquals(List.of("0+65536", "262144+131072", "1572864+32768"), dirty(ours.uri()));
@@ -156,7 +156,7 @@ class NbdQcow2IT {
     @Test
     void a_snapshot_leaves_the_whole_chain_as_it_is() throws IOException {
         List<Path> files = Stream.of("top", "sub/mid", "base")
-                .map(name -> folder.resolve(name))
+                .map(name -> directory.resolve(name))
                 .toList();
         List<byte[]> before = new ArrayList<>();
         for (Path file : files) {
@@ -173,24 +173,24 @@ class NbdQcow2IT {
 
     @Test
     void images_that_qemu_nbd_cannot_serve_give_a_one_line_error() throws IOException {
-        String missing = folder.resolve("missing").toString();
+        String missing = directory.resolve("missing").toString();
         qemuImg("create", "-u", "-f", "qcow2", "-b", "gone", "-F", "qcow2", missing, "1M");
-        String bochs = folder.resolve("x.bochs").toString();
+        String bochs = directory.resolve("x.bochs").toString();
         Files.writeString(Path.of(bochs), "Bochs Virtual HD Image" + "\0".repeat(1002));
         refused("cannot open the backing file 'gone' of " + missing, missing);
         refused("the image has no snapshot 'none'", "-l", "none", top);
         refused("has a bitmap 'none'", "-B", "none", top);
         refused("not a qcow2 image", "-f", "qcow2", bochs);
         refused("'bogus'", "--image-opts", "driver=qcow2,bogus=1,file.filename=" + top);
-        String loop = folder.resolve("loop").toString();
+        String loop = directory.resolve("loop").toString();
         qemuImg("create", "-u", "-f", "qcow2", "-b", "loop", "-F", "qcow2", loop, "1M");
-        Lockstep.run("nbd", loop).expectOneSentence();
-        String sentence = Lockstep.run("nbd", "-r", bochs).expectOneSentence();
+        Lockstep.run("nbd", loop).expectErrorLine();
+        String sentence = Lockstep.run("nbd", "-r", bochs).expectErrorLine();
         assertTrue(sentence.contains("is a bochs image, which is not supported"), sentence);
     }
 
     private void refused(String reason, String... options) {
-        String sentence = Lockstep.run(command("nbd", options)).expectOneSentence();
+        String sentence = Lockstep.run(command("nbd", options)).expectErrorLine();
         assertTrue(sentence.contains(reason), sentence);
         assertEquals(1, Peer.run(command("qemu-nbd", options)).exit(), () -> Arrays.toString(options));
     }
@@ -209,19 +209,19 @@ class NbdQcow2IT {
         if (List.of(options).contains("-B")) {
             contexts.add("qemu:dirty-bitmap:b0");
         }
-        List<String> told;
+        List<String> output;
         try (ToolServer theirs = theirs(options)) {
-            told = maps(theirs.uri(), contexts);
+            output = maps(theirs.uri(), contexts);
         }
         try (Lockstep ours = ours(options)) {
-            assertEquals(told, maps(ours.uri(), contexts), () -> Arrays.toString(options));
+            assertEquals(output, maps(ours.uri(), contexts), () -> Arrays.toString(options));
             assertEquals("", ours.errors());
         }
     }
 
     private void sameBytes(String... options) throws IOException {
-        Path copy = folder.resolve("theirs.raw");
-        Path mine = folder.resolve("ours.raw");
+        Path copy = directory.resolve("theirs.raw");
+        Path mine = directory.resolve("ours.raw");
         try (ToolServer theirs = theirs(options)) {
             Peer.run("nbdcopy", theirs.uri(), copy.toString()).expectSuccess();
         }
@@ -250,11 +250,11 @@ class NbdQcow2IT {
     }
 
     private Lockstep ours(String... options) {
-        return Lockstep.start(command("nbd", with("-t", "-k", folder + "/ours.sock", options)));
+        return Lockstep.start(command("nbd", with("-t", "-k", directory + "/ours.sock", options)));
     }
 
     private ToolServer theirs(String... options) {
-        return ToolServer.start(folder, "", command("qemu-nbd", with("-t", "-k", "SOCKET", options)));
+        return ToolServer.start(directory, "", command("qemu-nbd", with("-t", "-k", "SOCKET", options)));
     }
 
     private static String[] with(String first, String second, String third, String... rest) {

@@ -21,7 +21,7 @@ class NbdfuseIT {
     private static final int SIZE = 128 << 20;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private Path disk;
     private Path mounted;
@@ -35,17 +35,17 @@ class NbdfuseIT {
                 Files.isWritable(Path.of("/dev/fuse")) && Files.isWritable(Path.of("/dev/loop-control")),
                 "/dev/fuse and /dev/loop-control have to be writable: load the modules fuse and"
                         + " loop, and run this as root");
-        disk = folder.resolve("disk.raw");
+        disk = directory.resolve("disk.raw");
         try (RandomAccessFile file = new RandomAccessFile(disk.toFile(), "rw")) {
             file.setLength(SIZE);
         }
-        String socket = folder.resolve("s").toString();
+        String socket = directory.resolve("s").toString();
         server = Lockstep.start("nbd", "-f", "raw", "-t", "-e", "0", "--discard=unmap", "-k", socket, disk.toString());
-        Path file = Files.createDirectory(folder.resolve("fuse")).resolve("nbd");
-        fuse = Peer.start(folder.resolve("fuse.log"), "nbdfuse", file.toString(), server.uri());
+        Path file = Files.createDirectory(directory.resolve("fuse")).resolve("nbd");
+        fuse = Peer.start(directory.resolve("fuse.log"), "nbdfuse", file.toString(), server.uri());
         await().atMost(Duration.ofMinutes(1)).until(() -> Files.exists(file) && Files.size(file) == SIZE);
         loop = run("losetup", "--find", "--show", file.toString()).strip();
-        mounted = Files.createDirectory(folder.resolve("mnt"));
+        mounted = Files.createDirectory(directory.resolve("mnt"));
     }
 
     @AfterEach
@@ -54,7 +54,7 @@ class NbdfuseIT {
         if (!loop.isEmpty()) {
             Peer.run("losetup", "-d", loop);
         }
-        Peer.run("umount", folder.resolve("fuse").toString());
+        Peer.run("umount", directory.resolve("fuse").toString());
         fuse.destroy();
         fuse.waitFor();
         server.close();
@@ -84,7 +84,7 @@ class NbdfuseIT {
         run("losetup", "-d", loop);
         // The kernel detaches a loop device only after its last reader, which may be the kernel itself, has closed it.
         await().until(() ->
-                Peer.run("umount", folder.resolve("fuse").toString()).exit() == 0);
+                Peer.run("umount", directory.resolve("fuse").toString()).exit() == 0);
         assertEquals(0, server.terminate(), server::errors);
 
         run("e2fsck", "-fn", disk.toString());

@@ -14,7 +14,7 @@ import org.junit.jupiter.api.io.TempDir;
 @NeedsPeers
 class OverlayIT {
     @TempDir
-    Path folder;
+    Path directory;
 
     @Test
     void an_overlay_is_made_written_served_killed_checked_committed_and_moved() throws Exception {
@@ -74,7 +74,7 @@ class OverlayIT {
     }
 
     private String path(String name) {
-        return folder.resolve(name).toString();
+        return directory.resolve(name).toString();
     }
 
     private static void tool(String... command) {

@@ -25,7 +25,7 @@ class PackageIT {
     private static final Duration LIMIT = Duration.ofMinutes(8);
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @Test
     void the_package_is_self_contained() throws Exception {
@@ -35,14 +35,14 @@ class PackageIT {
             Path newest = made.filter(file -> file.toString().endsWith(".deb"))
                     .findFirst()
                     .get();
-            Peer.run("dpkg-deb", "-x", newest.toString(), folder.toString()).expectSuccess();
+            Peer.run("dpkg-deb", "-x", newest.toString(), directory.toString()).expectSuccess();
         }
         String demo = run("demo");
         assertTrue(demo.contains("nothing was lost that was promised"), demo);
         assertTrue(run("nbd", "--run", "readlink /proc/$PPID/exe", "null-co://").contains("runtime"));
         // A class that the runtime lacks is searched for in all jars, which slows start-up.
-        assertFalse(Files.readString(folder.resolve("exceptions")).contains("ClassNotFoundException"));
-        Path page = folder.resolve("usr/share/man/man1/lockstep-colo-node.1.gz");
+        assertFalse(Files.readString(directory.resolve("exceptions")).contains("ClassNotFoundException"));
+        Path page = directory.resolve("usr/share/man/man1/lockstep-colo-node.1.gz");
         String manual = Peer.run("gzip", "-dc", page.toString()).output();
         assertTrue(manual.contains("\\-\\-peer\\-monitor"), manual);
         assertFileNamesComplete();
@@ -62,13 +62,13 @@ class PackageIT {
             done""";
         assertEquals(
                 "-o\n-o\n-o\nswitchover\n",
-                Peer.run("bash", "-c", script, folder.toString())
+                Peer.run("bash", "-c", script, directory.toString())
                         .expectSuccess()
                         .output());
     }
 
     private void assertLicensesAreIncluded() throws IOException {
-        Path home = folder.resolve("usr/lib/lockstep");
+        Path home = directory.resolve("usr/lib/lockstep");
         String notices = Files.readString(home.resolve("THIRD-PARTY.txt"));
         String archive = Peer.run("sh", "-c", "tar -tzf \"$0\"/dist/*.tar.gz", Lockstep.ROOT.toString())
                 .expectSuccess()
@@ -85,13 +85,13 @@ class PackageIT {
     }
 
     private String run(String... arguments) {
-        List<String> command = Stream.concat(Stream.of(folder + "/usr/bin/lockstep"), Stream.of(arguments))
+        List<String> command = Stream.concat(Stream.of(directory + "/usr/bin/lockstep"), Stream.of(arguments))
                 .toList();
         ProcessBuilder builder = new ProcessBuilder(command);
         builder.environment().clear();
-        builder.environment().putAll(Map.of("PATH", "/usr/bin:/bin", "HOME", folder.toString()));
+        builder.environment().putAll(Map.of("PATH", "/usr/bin:/bin", "HOME", directory.toString()));
         if (arguments[0].equals("nbd")) {
-            builder.environment().put("LOCKSTEP_JAVA_OPTS", "-Xlog:exceptions:file=" + folder.resolve("exceptions"));
+            builder.environment().put("LOCKSTEP_JAVA_OPTS", "-Xlog:exceptions:file=" + directory.resolve("exceptions"));
         }
         return Peer.run(builder, Lockstep.RUN_LIMIT).expectSuccess().output();
     }

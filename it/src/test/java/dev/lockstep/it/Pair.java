@@ -22,7 +22,7 @@ import java.util.concurrent.ThreadLocalRandom;
 final class Pair implements AutoCloseable {
     static final String NAME = "vm1";
 
-    final Path folder;
+    final Path directory;
     final Path primaryDisk;
     final Path secondaryDisk;
     private final String format;
@@ -33,13 +33,13 @@ final class Pair implements AutoCloseable {
     private final List<Lockstep> started = new ArrayList<>();
 
     /// Creates two empty raw disks of the same size, without starting the nodes.
-    Pair(Path folder, long size) {
-        this(folder, size, "raw");
+    Pair(Path directory, long size) {
+        this(directory, size, "raw");
     }
 
     /// Creates two empty disks of the given format.
-    Pair(Path folder, long size, String format) {
-        this.folder = folder;
+    Pair(Path directory, long size, String format) {
+        this.directory = directory;
         // Both ports are bound at the same time, so that they differ.
         try (ServerSocket target = listener();
                 ServerSocket monitor = listener()) {
@@ -51,15 +51,15 @@ final class Pair implements AutoCloseable {
         targetLink = new Link(targetPort);
         monitorLink = new Link(monitorPort);
         this.format = format;
-        primaryDisk = disk(folder.resolve("P." + format), size);
-        secondaryDisk = disk(folder.resolve("S." + format), size);
+        primaryDisk = disk(directory.resolve("P." + format), size);
+        secondaryDisk = disk(directory.resolve("S." + format), size);
     }
 
     Lockstep startSecondary(String... more) {
         return start(Map.of(), secondaryCommand(more));
     }
 
-    /// The command line of the secondary, with its buffers in RAM unless `more` says otherwise.
+    /// The command line of the secondary, with its buffers in RAM unless `more` overrides that.
     String[] secondaryCommand(String... more) {
         List<String> command = new ArrayList<>(List.of(
                 "colo",
@@ -73,7 +73,7 @@ final class Pair implements AutoCloseable {
                 "--listen",
                 "127.0.0.1:" + targetPort,
                 "--export",
-                "unix:" + folder.resolve("s.sock"),
+                "unix:" + directory.resolve("s.sock"),
                 "--monitor",
                 secondaryMonitor()));
         command.addAll(List.of("--buffers", "ram"));
@@ -104,7 +104,7 @@ final class Pair implements AutoCloseable {
                 "--secondary-monitor",
                 "127.0.0.1:" + monitorLink.port(),
                 "--export",
-                "unix:" + folder.resolve("p.sock"),
+                "unix:" + directory.resolve("p.sock"),
                 "--monitor",
                 primaryMonitor()));
         return replaced(command, more);
@@ -127,7 +127,7 @@ final class Pair implements AutoCloseable {
     }
 
     String primaryMonitor() {
-        return "unix:" + folder.resolve("p.mon");
+        return "unix:" + directory.resolve("p.mon");
     }
 
     /// Returns the address of the secondary's monitor that bypasses the link.
@@ -213,9 +213,9 @@ final class Pair implements AutoCloseable {
     }
 
     private Lockstep start(Map<String, String> environment, String... command) {
-        Lockstep side = Lockstep.start(environment, command);
-        started.add(side);
-        return side;
+        Lockstep node = Lockstep.start(environment, command);
+        started.add(node);
+        return node;
     }
 
     private static Path disk(Path file, long size) {

@@ -27,7 +27,7 @@ final class PairHistory implements AutoCloseable {
     /// Small, so that a few thousand writes overlap each other and touch every cluster.
     private static final int SIZE = 2 << 20;
 
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     /// How a history ends.
     enum Ending {
@@ -59,16 +59,16 @@ final class PairHistory implements AutoCloseable {
     private final Map<Long, History.Cut> cuts = new HashMap<>();
 
     /// Starts a pair and its guests in a directory.
-    PairHistory(Path folder, Random random, Ending ending) {
+    PairHistory(Path directory, Random random, Ending ending) {
         this.random = random;
         // The guarantees are the same for both disk formats and all kinds of buffers.
-        pair = new Pair(folder, SIZE, random.nextBoolean() ? "raw" : "qcow2");
+        pair = new Pair(directory, SIZE, random.nextBoolean() ? "raw" : "qcow2");
         long joinBegan = System.nanoTime();
-        String place = folder.resolve("b").toString();
+        String location = directory.resolve("b").toString();
         buffers = switch (ending.needsDurableBuffers() ? 2 : random.nextInt(3)) {
             case 0 -> new String[0];
-            case 1 -> new String[] {"--buffers", place};
-            default -> new String[] {"--buffers", place, "--durable"};
+            case 1 -> new String[] {"--buffers", location};
+            default -> new String[] {"--buffers", location, "--durable"};
         };
         secondary = pair.startSecondary(buffers);
         primary = pair.startPrimary("--sync", "none");
@@ -124,13 +124,13 @@ final class PairHistory implements AutoCloseable {
             checkpoint.join();
         }
         switch (ending) {
-            case PRIMARY_KILLED_FAILOVER_TO_CHECKPOINT, LINK_CUT_FAILOVER_TO_CHECKPOINT -> judgeFailover("checkpoint");
-            case PRIMARY_KILLED_FAILOVER_TO_LATEST -> judgeFailover("latest");
-            case BOTH_KILLED_SECONDARY_RESTARTS -> judgeRestart();
-            case SECONDARY_KILLED, LINK_CUT_PRIMARY_GOES_ON -> judgePrimary("degraded");
+            case PRIMARY_KILLED_FAILOVER_TO_CHECKPOINT, LINK_CUT_FAILOVER_TO_CHECKPOINT -> verifyFailover("checkpoint");
+            case PRIMARY_KILLED_FAILOVER_TO_LATEST -> verifyFailover("latest");
+            case BOTH_KILLED_SECONDARY_RESTARTS -> verifyRestart();
+            case SECONDARY_KILLED, LINK_CUT_PRIMARY_GOES_ON -> verifyPrimary("degraded");
             case NOTHING_HAPPENS -> {
                 checkpoint();
-                judgePrimary("running");
+                verifyPrimary("running");
                 checkpoint();
                 assertEquals(readDisk(pair.primaryDisk), readDisk(pair.secondaryDisk));
             }
@@ -168,22 +168,22 @@ final class PairHistory implements AutoCloseable {
     }
 
     /// Verifies that the restarted secondary has the checkpoint and its own guest's flushed writes.
-    private void judgeRestart() throws Exception {
+    private void verifyRestart() throws Exception {
         primaryGuest.close();
         secondary = pair.startSecondary(buffers);
         awaitState(pair.secondaryMonitor(), "degraded");
         History.Cut cut = cuts.get(epoch(pair.secondaryMonitor()));
         assertTrue(cut != null, () -> "it was never asked for: " + cuts);
-        judge("before a failover", readWhole(secondary.uri()), secondaryGuest.history, cut);
+        verify("before a failover", readWhole(secondary.uri()), secondaryGuest.history, cut);
         pair.failover("--to", "checkpoint").expectSuccess();
-        judge("after it", readWhole(secondary.uri()), secondaryGuest.history, cut);
+        verify("after it", readWhole(secondary.uri()), secondaryGuest.history, cut);
         awaitState(pair.secondaryMonitor(), "degraded");
         assertEquals(0, secondary.terminate(), secondary::errors);
-        judge("in the disk", readDisk(pair.secondaryDisk), secondaryGuest.history, cut);
+        verify("in the disk", readDisk(pair.secondaryDisk), secondaryGuest.history, cut);
     }
 
     /// Promotes the secondary. Its guest keeps writing and must see no error.
-    private void judgeFailover(String to) {
+    private void verifyFailover(String to) {
         awaitState(pair.secondaryMonitor(), "degraded");
         long epoch = epoch(pair.secondaryMonitor());
         pair.failover("--to", to).expectSuccess();
@@ -193,28 +193,28 @@ final class PairHistory implements AutoCloseable {
         History.Cut cut = to.equals("latest") ? History.Cut.AT_THE_END : cuts.get(epoch);
         assertTrue(cut != null, () -> "epoch " + epoch + " was never asked for: " + cuts);
         History since = to.equals("latest") ? new History() : secondaryGuest.history;
-        judge("behind the guest's export", readWhole(secondary.uri()), since, cut);
+        verify("behind the guest's export", readWhole(secondary.uri()), since, cut);
         awaitState(pair.secondaryMonitor(), "degraded");
         assertEquals(0, secondary.terminate(), secondary::errors);
-        judge("in the disk's file", readDisk(pair.secondaryDisk), since, cut);
+        verify("in the disk's file", readDisk(pair.secondaryDisk), since, cut);
     }
 
-    private void judgePrimary(String state) {
+    private void verifyPrimary(String state) {
         awaitState(pair.primaryMonitor(), state);
         primaryGuest.stop();
         assertEquals(List.of(), primaryGuest.failures(), "the primary's guest noticed");
-        judge("behind the guest's export", readWhole(primary.uri()), new History(), History.Cut.AT_THE_END);
-        judge("in the disk's file", readDisk(pair.primaryDisk), new History(), History.Cut.AT_THE_END);
+        verify("behind the guest's export", readWhole(primary.uri()), new History(), History.Cut.AT_THE_END);
+        verify("in the disk's file", readDisk(pair.primaryDisk), new History(), History.Cut.AT_THE_END);
     }
 
-    private void judge(String where, ByteBuffer disk, History since, History.Cut cut) {
-        List<String> findings = History.judge(disk, primaryGuest.history, since, cut);
+    private void verify(String where, ByteBuffer disk, History since, History.Cut cut) {
+        List<String> findings = History.verify(disk, primaryGuest.history, since, cut);
         assertEquals(List.of(), findings.stream().limit(10).toList(), where);
     }
 
     private void awaitWrites(int count) {
         int target = primaryGuest.history.size() + count;
-        await().atMost(SOON)
+        await().atMost(TIMEOUT)
                 .pollInterval(Duration.ofMillis(1))
                 .until(() -> primaryGuest.history.size() >= target
                         || !primaryGuest.failures().isEmpty());
@@ -246,7 +246,7 @@ final class PairHistory implements AutoCloseable {
     }
 
     private static void awaitState(String address, String state) {
-        await().atMost(SOON)
+        await().atMost(TIMEOUT)
                 .untilAsserted(
                         () -> assertEquals(state, status(address).get("state").asText()));
     }

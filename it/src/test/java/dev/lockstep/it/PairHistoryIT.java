@@ -21,7 +21,7 @@ class PairHistoryIT {
     private static final long SEED = Seeds.get();
 
     @TempDir
-    Path folder;
+    Path directory;
 
     static LongStream seeds() {
         return LongStream.range(SEED, SEED + ROUNDS);
@@ -33,7 +33,7 @@ class PairHistoryIT {
         PairHistory.Ending[] endings = PairHistory.Ending.values();
         PairHistory.Ending ending = endings[Math.floorMod(seed, endings.length)];
         System.out.printf("history: -Dlockstep.seed=%d -Dlockstep.rounds=1 %s%n", seed, ending);
-        try (PairHistory history = new PairHistory(folder, Seeds.scrambled(seed), ending)) {
+        try (PairHistory history = new PairHistory(directory, Seeds.scrambled(seed), ending)) {
             try {
                 history.play(ending);
             } catch (AssertionError e) {

@@ -47,7 +47,7 @@ class PairHostileIT {
     private static final long GROWTH_MIB_MAX = 64 + (READ_BYTES >> 20) + HEAP_MIB + /* outside the heap */ 64;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private Pair pair;
     private Lockstep secondary;
@@ -55,7 +55,7 @@ class PairHostileIT {
 
     @BeforeEach
     void start() {
-        pair = new Pair(folder, SIZE);
+        pair = new Pair(directory, SIZE);
         secondary = pair.startSecondary();
         primary = pair.startPrimary(Map.of("LOCKSTEP_JAVA_OPTS", "-Xmx%dm".formatted(HEAP_MIB)), "--sync", "none");
         Guest.run(primary.uri(), "write -P 1 0 1M");
@@ -73,10 +73,10 @@ class PairHostileIT {
         Random random = new Random(SEED);
         try (Writers guest = new Writers(primary.uri(), random);
                 Writers other = new Writers(secondary.uri(), random)) {
-            for (byte[] said : garbage(random)) {
-                for (Door door : Door.values()) {
-                    try (SocketChannel stranger = connect(door)) {
-                        say(stranger, said);
+            for (byte[] payload : garbage(random)) {
+                for (Listener listener : Listener.values()) {
+                    try (SocketChannel rogue = connect(listener)) {
+                        send(rogue, payload);
                     }
                 }
             }
@@ -93,8 +93,8 @@ class PairHostileIT {
         List<SocketChannel> idle = new ArrayList<>();
         try {
             for (int number = 0; number < IDLE_CONNECTIONS; number++) {
-                for (Door door : Door.values()) {
-                    idle.add(connect(door));
+                for (Listener listener : Listener.values()) {
+                    idle.add(connect(listener));
                 }
             }
             Guest.run(primary.uri(), "write -P 2 0 1M", "flush", "read -P 2 0 1M");
@@ -110,8 +110,8 @@ class PairHostileIT {
     @Test
     void a_client_that_never_reads_its_replies_costs_a_bounded_amount_of_memory() throws IOException {
         long before = residentBytes(primary);
-        try (SocketChannel reader = connect(Door.PRIMARY_EXPORT);
-                SocketChannel manager = connect(Door.PRIMARY_MONITOR)) {
+        try (SocketChannel reader = connect(Listener.PRIMARY_EXPORT);
+                SocketChannel manager = connect(Listener.PRIMARY_MONITOR)) {
             askForReads(reader);
             askForNodes(manager);
             Guest.run(primary.uri(), "write -P 3 1M 1M", "flush");
@@ -125,7 +125,7 @@ class PairHostileIT {
     }
 
     /// The listeners that a misbehaving client connects to.
-    private enum Door {
+    private enum Listener {
         TARGET,
         SECONDARY_EXPORT,
         SECONDARY_MONITOR,
@@ -133,8 +133,8 @@ class PairHostileIT {
         PRIMARY_MONITOR
     }
 
-    private SocketChannel connect(Door door) throws IOException {
-        return switch (door) {
+    private SocketChannel connect(Listener listener) throws IOException {
+        return switch (listener) {
             case TARGET -> tcp(pair.targetPort());
             case SECONDARY_MONITOR -> {
                 String address = pair.secondaryMonitor();
@@ -151,7 +151,7 @@ class PairHostileIT {
     }
 
     private SocketChannel unix(String name) throws IOException {
-        return SocketChannel.open(UnixDomainSocketAddress.of(folder.resolve(name)));
+        return SocketChannel.open(UnixDomainSocketAddress.of(directory.resolve(name)));
     }
 
     private static List<byte[]> garbage(Random random) {
@@ -178,11 +178,11 @@ class PairHostileIT {
     }
 
     /// Sends the bytes until the server closes the connection.
-    private static void say(SocketChannel stranger, byte[] what) {
+    private static void send(SocketChannel rogue, byte[] what) {
         try {
             ByteBuffer bytes = ByteBuffer.wrap(what);
             while (bytes.hasRemaining()) {
-                stranger.write(bytes);
+                rogue.write(bytes);
             }
         } catch (IOException e) {
             // The server closed the connection.
@@ -194,7 +194,7 @@ class PairHostileIT {
         ByteBuffer hello = ByteBuffer.allocate(64);
         hello.putInt(3).putLong(0x49484156454F5054L).putInt(1).putInt(Pair.NAME.length());
         hello.put(Pair.NAME.getBytes(StandardCharsets.UTF_8));
-        say(reader, Arrays.copyOf(hello.array(), hello.position()));
+        send(reader, Arrays.copyOf(hello.array(), hello.position()));
         reader.configureBlocking(false);
         for (int cookie = 0; cookie < READS; cookie++) {
             ByteBuffer request = ByteBuffer.allocate(28);
@@ -205,7 +205,7 @@ class PairHostileIT {
     }
 
     private static void askForNodes(SocketChannel manager) throws IOException {
-        say(manager, "{\"execute\": \"qmp_capabilities\"}\n".getBytes(StandardCharsets.UTF_8));
+        send(manager, "{\"execute\": \"qmp_capabilities\"}\n".getBytes(StandardCharsets.UTF_8));
         manager.configureBlocking(false);
         byte[] ask = "{\"execute\": \"query-named-block-nodes\"}\n".getBytes(StandardCharsets.UTF_8);
         int refused = 0;
@@ -214,8 +214,8 @@ class PairHostileIT {
         }
     }
 
-    private static long residentBytes(Lockstep side) throws IOException {
-        String line = Files.readAllLines(Path.of("/proc/%d/status".formatted(side.pid()))).stream()
+    private static long residentBytes(Lockstep node) throws IOException {
+        String line = Files.readAllLines(Path.of("/proc/%d/status".formatted(node.pid()))).stream()
                 .filter(text -> text.startsWith("VmRSS:"))
                 .findFirst()
                 .orElseThrow();

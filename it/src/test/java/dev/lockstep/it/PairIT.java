@@ -22,13 +22,13 @@ class PairIT {
     private static final long SIZE = 16 << 20;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private Pair pair;
 
     @BeforeEach
     void make() {
-        pair = new Pair(folder, SIZE);
+        pair = new Pair(directory, SIZE);
     }
 
     @AfterEach
@@ -48,8 +48,8 @@ class PairIT {
         Guest.run(primary.uri(), "write -P 9 0 512k", "write -P 9 8M 4k", "flush");
         Guest.run(secondary.uri(), "read -P 1 0 1M", "write -P 3 12M 8k", "read -P 0 8M 4k");
         primary.kill9();
-        String told = pair.failover().expectSuccess().output();
-        assertTrue(told.contains(Long.toString((512 << 10) + (4 << 10))), told);
+        String output = pair.failover().expectSuccess().output();
+        assertTrue(output.contains(Long.toString((512 << 10) + (4 << 10))), output);
         Guest.run(
                 secondary.uri(),
                 "read -P 1 0 1M",
@@ -75,7 +75,7 @@ class PairIT {
     @Test
     void failover_to_the_latest_keeps_every_acknowledged_write() {
         Lockstep secondary =
-                pair.startSecondary("--buffers", folder.resolve("buffers").toString());
+                pair.startSecondary("--buffers", directory.resolve("buffers").toString());
         Lockstep primary = pair.startPrimary("--sync", "none");
         Guest.run(primary.uri(), "write -P 1 0 1M");
         pair.checkpoint();
@@ -123,7 +123,7 @@ class PairIT {
         pair.joinLink();
         await().atMost(Duration.ofMinutes(1))
                 .until(() -> pair.secondaryStatus().get("state").asText().equals("stale"));
-        pair.failover().expectOneSentence();
+        pair.failover().expectErrorLine();
     }
 
     @Test
@@ -158,7 +158,7 @@ class PairIT {
         Lockstep primary = pair.startPrimary("--sync", "none");
         Guest.run(primary.uri(), "write -P 1 0 1M");
         primary.kill9();
-        String refusal = Lockstep.run(pair.primaryCommand()).expectOneSentence();
+        String refusal = Lockstep.run(pair.primaryCommand()).expectErrorLine();
         assertTrue(refusal.contains("--sync"), refusal);
         pair.startPrimary("--sync", "full");
         await().atMost(Duration.ofMinutes(1))
@@ -174,7 +174,7 @@ class PairIT {
         pair.checkpoint();
         primary.kill9();
         pair.failover().expectSuccess();
-        Path other = Files.createDirectory(folder.resolve("other"));
+        Path other = Files.createDirectory(directory.resolve("other"));
         try (Pair next = new Pair(other, SIZE)) {
             next.startSecondary();
             Lockstep.succeed(
@@ -194,9 +194,9 @@ class PairIT {
             // The host reboots and runs its usual command.
             assertEquals(0, secondary.terminate(), secondary::errors);
             Lockstep rebooted = pair.startSecondary();
-            String told = pair.secondaryStatus().get("advice").asText();
-            assertTrue(told.contains("`lockstep colo primary`"), told);
-            await().until(() -> rebooted.errors().contains(told));
+            String output = pair.secondaryStatus().get("advice").asText();
+            assertTrue(output.contains("`lockstep colo primary`"), output);
+            await().until(() -> rebooted.errors().contains(output));
         }
     }
 
@@ -205,12 +205,12 @@ class PairIT {
         pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "none");
         String before = pair.secondaryStatus().get("generation").asText();
-        String refusal = pair.failover().expectOneSentence();
+        String refusal = pair.failover().expectErrorLine();
         assertTrue(refusal.endsWith("pass --force to promote it anyway"), refusal);
         primary.kill9();
         pair.failover().expectSuccess();
         assertNotEquals(before, pair.secondaryStatus().get("generation").asText());
-        pair.failover().expectOneSentence();
+        pair.failover().expectErrorLine();
     }
 
     private void assertDisksEqual() {

@@ -21,7 +21,7 @@ class PairMonitorIT {
     private static final long SIZE = 16 << 20;
 
     /// Commands that would make the two disks differ or remove one from the pair.
-    private static final String HARMFUL = """
+    private static final String UNSAFE_COMMANDS = """
         blockdev-del {"node-name": "GUEST"}
         blockdev-del {"node-name": "DISK"}
         blockdev-reopen {"options": [{"driver": "file", "node-name": "DISK", "filename": "x"}]}
@@ -43,13 +43,13 @@ class PairMonitorIT {
                     + " \"bps_rd\": 0, \"bps_wr\": 0}";
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private Pair pair;
 
     @BeforeEach
     void make() {
-        pair = new Pair(folder, SIZE, "qcow2");
+        pair = new Pair(directory, SIZE, "qcow2");
     }
 
     @AfterEach
@@ -75,8 +75,8 @@ class PairMonitorIT {
             assertEquals(List.of("vm1 on active-disk", "vm1-target on secondary-disk"), exports(theirs));
             String copy = readers(ours, "p", "vm1");
             String standby = readers(theirs, "s", "active-disk");
-            refuseHarm(ours, "vm1", "local");
-            refuseHarm(theirs, "active-disk", "secondary-disk");
+            assertUnsafeCommandsFail(ours, "vm1", "local");
+            assertUnsafeCommandsFail(theirs, "active-disk", "secondary-disk");
             refuse(theirs, "block_set_io_throttle " + LIMIT);
             backUp(ours, primary.uri(), 1, 2);
             assertHolds(2, copy);
@@ -99,7 +99,7 @@ class PairMonitorIT {
             backUp(theirs, secondary.uri(), 2, 3);
             assertHolds(3, standby);
             assertEquals(List.of("filter", "layer", "local", "vm1"), nodes(theirs));
-            refuseHarm(theirs, "vm1", "local");
+            assertUnsafeCommandsFail(theirs, "vm1", "local");
 
             theirs.execute("nbd-server-stop", "{}");
             theirs.execute("blockdev-del", "{\"node-name\": \"filter\"}");
@@ -114,7 +114,7 @@ class PairMonitorIT {
 
     /// Takes a point-in-time copy of the disk while its throttled guest writes other data.
     private void backUp(Monitor monitor, String guest, int before, int after) {
-        Path copy = folder.resolve("copy" + before);
+        Path copy = directory.resolve("copy" + before);
         Peer.run("truncate", "-s", "" + SIZE, copy.toString()).expectSuccess();
         monitor.execute("block_set_io_throttle", LIMIT);
         monitor.execute(
@@ -132,11 +132,11 @@ class PairMonitorIT {
     }
 
     /// Adds a filter above the pair and an export of it.
-    private String readers(Monitor monitor, String side, String disk) {
-        Path layer = folder.resolve(side + ".qcow2");
+    private String readers(Monitor monitor, String member, String disk) {
+        Path layer = directory.resolve(member + ".qcow2");
         Peer.run("qemu-img", "create", "-q", "-f", "qcow2", layer.toString(), "" + SIZE)
                 .expectSuccess();
-        Path socket = folder.resolve(side + ".nbd");
+        Path socket = directory.resolve(member + ".nbd");
         monitor.execute(
                 "nbd-server-start", "{\"addr\": {\"type\": \"unix\", \"data\": {\"path\": \"%s\"}}}".formatted(socket));
         monitor.execute(
@@ -153,22 +153,22 @@ class PairMonitorIT {
     /// Checks the contents of a read-only export.
     private static void assertHolds(int value, String uri) {
         String read = "read -P %d 0 1M".formatted(value);
-        String said = Peer.run("qemu-io", "-r", "-f", "raw", uri, "-c", read)
+        String output = Peer.run("qemu-io", "-r", "-f", "raw", uri, "-c", read)
                 .expectSuccess()
                 .output();
-        assertFalse(said.contains("failed"), said);
+        assertFalse(output.contains("failed"), output);
     }
 
-    private static void refuseHarm(Monitor monitor, String guest, String disk) {
-        HARMFUL.replace("GUEST", guest).replace("DISK", disk).lines().forEach(line -> refuse(monitor, line));
+    private static void assertUnsafeCommandsFail(Monitor monitor, String guest, String disk) {
+        UNSAFE_COMMANDS.replace("GUEST", guest).replace("DISK", disk).lines().forEach(line -> refuse(monitor, line));
     }
 
     private static void refuse(Monitor monitor, String line) {
         int space = line.indexOf(' ');
-        String said = monitor.executeFailing(line.substring(0, space), line.substring(space))
+        String output = monitor.executeFailing(line.substring(0, space), line.substring(space))
                 .path("desc")
                 .asText();
-        assertTrue(said.matches(".*(vm1|active-disk).*"), line + ": " + said);
+        assertTrue(output.matches(".*(vm1|active-disk).*"), line + ": " + output);
     }
 
     private static List<String> nodes(Monitor monitor) {

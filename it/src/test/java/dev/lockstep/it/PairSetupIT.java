@@ -38,7 +38,7 @@ class PairSetupIT {
             assertEquals(
                     "rw-------",
                     PosixFilePermissions.toString(Files.getPosixFilePermissions(directory.resolve("vm1.psk"))));
-            assertTrue(run(network, init).expectOneSentence().contains("vm1.pair exists"));
+            assertTrue(run(network, init).expectErrorLine().contains("vm1.pair exists"));
             run(network, init.replace("vm1", "vm2")).expectSuccess();
             assertTrue(Files.readString(directory.resolve("vm2.pair")).contains("listen = 127.0.0.1:10823"));
 

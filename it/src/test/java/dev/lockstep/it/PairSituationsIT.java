@@ -38,7 +38,7 @@ import org.junit.jupiter.api.io.TempDir;
 @Order(1)
 class PairSituationsIT {
     private static final long SEED = Seeds.get();
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     /// The guest writes to the second disk, below this offset.
     private static final int WRITTEN = 2 << 20;
@@ -47,7 +47,7 @@ class PairSituationsIT {
     private static final int LINK = 0;
 
     @TempDir
-    static Path folder;
+    static Path directory;
 
     private final Random random = new Random(SEED);
     private final History history = new History();
@@ -58,14 +58,14 @@ class PairSituationsIT {
     private static final class Host {
         final int number;
         final Namespace network = new Namespace();
-        Lockstep side;
+        Lockstep node;
 
         Host(int number) {
             this.number = number;
         }
 
         void start(String options) {
-            side = Lockstep.start(
+            node = Lockstep.start(
                     network,
                     ("colo node --name vm1 -f raw --disk vda=%1$svda --disk vdb=%1$svdb --export unix:%1$ssock"
                                     + " --checkpoint-every 5 --buffers ram --buffer-limit 32M --insecure"
@@ -77,7 +77,7 @@ class PairSituationsIT {
         }
 
         Path file(String name) {
-            return folder.resolve(number + "." + name);
+            return directory.resolve(number + "." + name);
         }
 
         String uri(String disk) {
@@ -101,8 +101,8 @@ class PairSituationsIT {
         }
 
         void awaitStatus(String part) {
-            await().atMost(SOON)
-                    .untilAsserted(() -> assertTrue(status().contains(part), () -> part + " " + status() + side));
+            await().atMost(TIMEOUT)
+                    .untilAsserted(() -> assertTrue(status().contains(part), () -> part + " " + status() + node));
         }
     }
 
@@ -118,36 +118,36 @@ class PairSituationsIT {
                     .expectSuccess();
         }
         Process _ = Peer.start(
-                folder.resolve("etcd.log"),
+                directory.resolve("etcd.log"),
                 arbiter.command(
                         "etcd",
-                        "--data-dir=" + folder.resolve("etcd"),
+                        "--data-dir=" + directory.resolve("etcd"),
                         "--listen-client-urls=http://0.0.0.0:2379",
                         "--advertise-client-urls=http://10.77.1.1:2379"));
         primary.start("");
         secondary.start("");
         primary.colo("failover --to latest --force").expectSuccess();
-        awaitWhole();
+        awaitRecovery();
     }
 
     @AfterAll
     void end() {
         for (Host host : List.of(primary, secondary)) {
             host.network.close();
-            host.side.close();
+            host.node.close();
         }
         arbiter.close();
     }
 
     @AfterEach
-    void awaitWhole() throws IOException {
+    void awaitRecovery() throws IOException {
         List.of(arbiter, primary.network, secondary.network).forEach(Namespace::restoreLinks);
         primary.awaitStatus("role:primary,state:running");
         secondary.awaitStatus("role:secondary,state:running");
         primary.awaitStatus("error:null");
         primary.colo("verify").expectSuccess();
-        judge(primary);
-        judge(secondary);
+        verify(primary);
+        verify(secondary);
     }
 
     /// `outdate`, `busy-resync`.
@@ -157,7 +157,7 @@ class PairSituationsIT {
             primary.network.cut(LINK);
             secondary.awaitStatus("state:stale");
             awaitWrites();
-            assertTrue(secondary.colo("failover").expectOneSentence().contains("is outdated"));
+            assertTrue(secondary.colo("failover").expectErrorLine().contains("is outdated"));
             primary.network.restoreLinks();
             primary.awaitStatus("state:running");
             assertEquals(List.of(), guest.failures());
@@ -182,7 +182,7 @@ class PairSituationsIT {
     @Test
     void a_killed_primary_is_replaced_and_rejoins_as_the_secondary() throws IOException {
         try (Writers _ = guest()) {
-            primary.side.kill9();
+            primary.node.kill9();
         }
         awaitChange();
         guest().close();
@@ -197,7 +197,7 @@ class PairSituationsIT {
             arbiter.cut(secondary.number);
             primary.awaitStatus("error:etcd");
             awaitWrites();
-            secondary.side.kill9();
+            secondary.node.kill9();
             primary.awaitStatus("holdsWrites:true");
             secondary.start("");
             awaitWrites();
@@ -216,10 +216,10 @@ class PairSituationsIT {
     @Test
     void a_primary_with_the_stop_policy_waits_for_its_peer_to_return() throws IOException {
         restartBoth("--on-peer-loss stop");
-        awaitWhole();
+        awaitRecovery();
         primary.awaitStatus("writes:stop");
         try (Writers guest = guest()) {
-            secondary.side.kill9();
+            secondary.node.kill9();
             primary.awaitStatus("holdsWrites:true");
             secondary.start("");
             awaitWrites();
@@ -231,7 +231,7 @@ class PairSituationsIT {
     /// `migrate`, `may-promote`.
     @Test
     void after_a_switchover_the_secondary_forwards_its_clients() throws IOException {
-        assertTrue(secondary.colo("failover").expectOneSentence().contains("still connected"));
+        assertTrue(secondary.colo("failover").expectErrorLine().contains("still connected"));
         try (Writers _ = guest()) {
             primary.colo("switchover").expectSuccess();
         }
@@ -244,28 +244,28 @@ class PairSituationsIT {
     /// `connect-differing-sizes`.
     @Test
     void a_disk_grows_beyond_the_buffers_under_a_guest_that_reconnects() throws Exception {
-        assertTrue(primary.colo("resize 1G").expectOneSentence().contains("vda, vdb"));
-        assertTrue(primary.colo("resize --disk vda 1M").expectOneSentence().contains("cannot shrink"));
+        assertTrue(primary.colo("resize 1G").expectErrorLine().contains("vda, vdb"));
+        assertTrue(primary.colo("resize --disk vda 1M").expectErrorLine().contains("cannot shrink"));
         RemoteOptions reconnecting =
-                RemoteOptions.of(NbdUri.parse(primary.uri("vdb"))).withReconnectDelay(SOON);
-        Path said = folder.resolve("qemu-io.log");
+                RemoteOptions.of(NbdUri.parse(primary.uri("vdb"))).withReconnectDelay(TIMEOUT);
+        Path logFile = directory.resolve("qemu-io.log");
         Process qemu = Peer.start(
-                said,
+                logFile,
                 "qemu-io",
                 "--image-opts",
                 "driver=nbd,export=vda,reconnect-delay=60,server.type=unix,server.path=" + primary.file("sock"));
         try (Writers own = new Writers(reconnecting, random, history, WRITTEN);
                 PrintWriter typed = new PrintWriter(qemu.outputWriter(), true)) {
-            await().atMost(SOON).until(() -> Files.readString(said).contains("qemu-io>"));
+            await().atMost(TIMEOUT).until(() -> Files.readString(logFile).contains("qemu-io>"));
             primary.colo("resize --disk vda 1G").expectSuccess();
             typed.println("write -P 5 1M 4k");
             awaitWrites();
             assertEquals(List.of(), own.failures());
         }
-        assertEquals(0, qemu.waitFor(), Files.readString(said));
+        assertEquals(0, qemu.waitFor(), Files.readString(logFile));
         Guest.run(primary.uri("vda"), "read -P 5 1M 4k", "write -P 6 1023M 1M");
         assertEquals(1 << 30, Files.size(secondary.file("vda")));
-        assertFalse(secondary.side.errors().contains("the buffers hold"), secondary.side::errors);
+        assertFalse(secondary.node.errors().contains("the buffers hold"), secondary.node::errors);
     }
 
     /// `invalidate`, `force-resync`.
@@ -279,8 +279,8 @@ class PairSituationsIT {
     }
 
     private void restartBoth(String options) {
-        secondary.side.kill9();
-        primary.side.kill9();
+        secondary.node.kill9();
+        primary.node.kill9();
         secondary.start(options);
         primary.start(options);
     }
@@ -290,7 +290,7 @@ class PairSituationsIT {
         secondary = primary;
         primary = next;
         primary.awaitStatus("role:primary");
-        judge(primary);
+        verify(primary);
     }
 
     private Writers guest() {
@@ -301,14 +301,14 @@ class PairSituationsIT {
 
     private void awaitWrites() {
         int writes = history.size() + 200;
-        await().atMost(SOON).until(() -> history.size() > writes);
+        await().atMost(TIMEOUT).until(() -> history.size() > writes);
     }
 
-    private void judge(Host host) throws IOException {
+    private void verify(Host host) throws IOException {
         try (InputStream disk = Files.newInputStream(host.file("vdb"))) {
-            List<String> findings = History.judge(
+            List<String> findings = History.verify(
                     ByteBuffer.wrap(disk.readNBytes(WRITTEN)), history, new History(), History.Cut.AT_THE_END);
-            assertEquals(List.of(), findings.stream().limit(10).toList(), host.side::toString);
+            assertEquals(List.of(), findings.stream().limit(10).toList(), host.node::toString);
         }
     }
 }

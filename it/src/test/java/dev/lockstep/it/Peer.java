@@ -36,7 +36,7 @@ final class Peer {
         }
 
         /// Asserts exit status 1 and a one-line error message, and returns the message.
-        String expectOneSentence() {
+        String expectErrorLine() {
             assertEquals(1, exit, () -> String.join(" ", command) + "\n" + output + errors);
             assertEquals(1, errors.lines().count(), errors);
             return errors.strip();
@@ -88,7 +88,7 @@ final class Peer {
     private static void require(String program) {
         boolean found = program.contains("/")
                 || Stream.concat(Stream.of(System.getenv("PATH").split(":")), Stream.of("/usr/sbin", "/sbin"))
-                        .anyMatch(folder -> Files.isExecutable(Path.of(folder, program)));
+                        .anyMatch(directory -> Files.isExecutable(Path.of(directory, program)));
         if (!found) {
             fail("%s is not installed: apt-get install %s, or run ./verify --all, which does"
                     .formatted(program, PACKAGES.getOrDefault(program, program)));

@@ -16,13 +16,13 @@ import org.junit.jupiter.api.io.TempDir;
 @NeedsPeers
 class QedIT {
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @Test
     void creating_serving_and_describing_images_matches_qemu() throws IOException {
         byte[] bytes = new byte[3 << 20];
         new Random(5).nextBytes(bytes);
-        Files.write(folder.resolve("base.raw"), bytes);
+        Files.write(directory.resolve("base.raw"), bytes);
 
         String arguments = "create -f qed -o cluster_size=8k,table_size=8 -b base.raw -F raw ";
         Peer.Result theirs = qemuImg(arguments + "theirs 10M");
@@ -30,17 +30,17 @@ class QedIT {
                 theirs.expectSuccess().output().replace("theirs", "ours"),
                 img(arguments + "ours 10M").expectSuccess().output());
         assertEquals(
-                told(qemuImg("info --output=json theirs")).replace("theirs", "ours"),
-                told(qemuImg("info --output=json ours")));
+                description(qemuImg("info --output=json theirs")).replace("theirs", "ours"),
+                description(qemuImg("info --output=json ours")));
 
         img("convert -O qed base.raw copy").expectSuccess();
         qemuImg("compare base.raw copy").expectSuccess();
         assertEquals(qemuImg("map copy").output(), img("map copy").output());
         assertEquals(qemuImg("check copy").output(), img("check copy").output());
 
-        String socket = folder.resolve("ours.sock").toString();
+        String socket = directory.resolve("ours.sock").toString();
         try (Lockstep server = Lockstep.start(
-                "nbd", "-f", "qed", "-k", socket, folder.resolve("ours").toString())) {
+                "nbd", "-f", "qed", "-k", socket, directory.resolve("ours").toString())) {
             Peer.run(
                             "qemu-io",
                             "-f",
@@ -56,7 +56,7 @@ class QedIT {
             assertEquals(0, server.await());
         }
         qemuImg("check ours").expectSuccess();
-        assertEquals(told(qemuImg("info ours")), told(img("info ours")));
+        assertEquals(description(qemuImg("info ours")), description(img("info ours")));
         Peer.run(
                         "qemu-io",
                         "-f",
@@ -67,22 +67,22 @@ class QedIT {
                         "read -P 0 1M 64k",
                         "-c",
                         "read -P 0 3M 7M",
-                        folder.resolve("ours").toString())
+                        directory.resolve("ours").toString())
                 .expectSuccess();
     }
 
     /// Returns the description of an image without its disk usage.
-    private static String told(Peer.Result result) {
+    private static String description(Peer.Result result) {
         return result.expectSuccess().output().replaceAll("(actual-size\":|disk size:).*", "");
     }
 
     private Peer.Result img(String arguments) {
-        return Lockstep.runIn(folder, words("img", arguments));
+        return Lockstep.runIn(directory, words("img", arguments));
     }
 
     private Peer.Result qemuImg(String arguments) throws IOException {
         return Peer.run(
-                new ProcessBuilder(words("qemu-img", arguments)).directory(folder.toFile()), Lockstep.RUN_LIMIT);
+                new ProcessBuilder(words("qemu-img", arguments)).directory(directory.toFile()), Lockstep.RUN_LIMIT);
     }
 
     private static String[] words(String program, String arguments) {

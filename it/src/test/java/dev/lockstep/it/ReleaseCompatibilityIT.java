@@ -46,7 +46,7 @@ class ReleaseCompatibilityIT {
     private static final Duration LIMIT = Duration.ofMinutes(1);
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private final Deque<Lockstep> servers = new ArrayDeque<>();
     private final Set<String> seen = new TreeSet<>();
@@ -105,7 +105,7 @@ class ReleaseCompatibilityIT {
         Lockstep _ = start(
                 "agent --name=vm1 --hub=unix:%1$s/hub --disk=V1:raw=%1$s/V1.raw --export=unix:%1$s/guest --monitor=unix:%1$s/agent.mon",
                 "--metrics=" + ports[1]);
-        String past = "nbd+unix:///vm1/V1%s?socket=" + folder.resolve("past");
+        String past = "nbd+unix:///vm1/V1%s?socket=" + directory.resolve("past");
         assertEquals(1, read(past.formatted("@point1"), 0));
         assertEquals(2, read(past.formatted("@point2"), 0));
         await().atMost(LIMIT)
@@ -128,13 +128,13 @@ class ReleaseCompatibilityIT {
                 + " --blockdev driver=raw,node-name=disk,file.driver=file,file.filename=%1$s/disk.raw"
                 + " --nbd-server addr.type=unix,addr.path=%1$s/nbd --export type=nbd,id=e,node-name=disk";
         Process daemon = Peer.start(
-                folder.resolve("log"),
+                directory.resolve("log"),
                 Stream.concat(
                                 Stream.of("env", "LOCKSTEP_NO_BUILD=1", LAUNCHER.toString()),
                                 Stream.of(words(command + " --pidfile %1$s/pid --metrics=" + port)))
                         .toArray(String[]::new));
         try {
-            await().atMost(LIMIT).until(() -> Files.exists(folder.resolve("pid")));
+            await().atMost(LIMIT).until(() -> Files.exists(directory.resolve("pid")));
             checkDaemon(port);
         } finally {
             daemon.destroyForcibly().waitFor();
@@ -149,7 +149,7 @@ class ReleaseCompatibilityIT {
         assertEquals(64 << 10, bitmap.path("count").asInt());
         assertFalse(bitmap.path("inconsistent").asBoolean());
         JsonNode _ = execute("qmp", "drive-backup", """
-{"device": "disk", "job-id": "b", "sync": "full", "speed": 1, "format": "raw", "target": "%s/copy"}""".formatted(folder));
+{"device": "disk", "job-id": "b", "sync": "full", "speed": 1, "format": "raw", "target": "%s/copy"}""".formatted(directory));
         observe("daemon", "qmp", "query-named-block-nodes", port);
         assertNoneMissing("daemon");
     }
@@ -161,18 +161,18 @@ class ReleaseCompatibilityIT {
                         "-xf",
                         RECORDS + "/1e432fad-files.tar.gz",
                         "-C",
-                        folder.toString(),
+                        directory.toString(),
                         "--strip-components=1",
                         scenario)
                 .expectSuccess();
         for (String name : List.of("P.raw", "S.raw")) {
-            Path state = folder.resolve(name + ".lockstep");
+            Path state = directory.resolve(name + ".lockstep");
             if (Files.exists(state)) {
-                BasicFileAttributes disk = Files.readAttributes(folder.resolve(name), BasicFileAttributes.class);
+                BasicFileAttributes disk = Files.readAttributes(directory.resolve(name), BasicFileAttributes.class);
                 Files.writeString(
                         state,
                         Files.readString(state)
-                                .replaceAll("(?m)^disk .*", "disk " + folder.resolve(name))
+                                .replaceAll("(?m)^disk .*", "disk " + directory.resolve(name))
                                 .replaceAll("(?m)^file .*", "file " + disk.fileKey())
                                 .replaceAll("(?m)^made .*", "made " + disk.creationTime()));
             }
@@ -181,7 +181,7 @@ class ReleaseCompatibilityIT {
 
     /// Writes a byte of value 1 that only a full comparison or copy would find.
     private void changeUnnoticed(String name, long offset) throws IOException {
-        Path file = folder.resolve(name);
+        Path file = directory.resolve(name);
         FileTime modified = Files.getLastModifiedTime(file);
         try (RandomAccessFile disk = new RandomAccessFile(file.toFile(), "rw")) {
             disk.seek(offset);
@@ -205,7 +205,9 @@ class ReleaseCompatibilityIT {
     }
 
     private String[] words(String command) {
-        return Stream.of(command.split(" ")).map(word -> word.formatted(folder)).toArray(String[]::new);
+        return Stream.of(command.split(" "))
+                .map(word -> word.formatted(directory))
+                .toArray(String[]::new);
     }
 
     private Lockstep start(String command, String... more) {
@@ -215,7 +217,7 @@ class ReleaseCompatibilityIT {
     }
 
     private String socket(String name) {
-        return "unix:" + folder.resolve(name);
+        return "unix:" + directory.resolve(name);
     }
 
     private JsonNode execute(String monitor, String command, String arguments) {
@@ -233,7 +235,7 @@ class ReleaseCompatibilityIT {
     }
 
     private int readFile(String name, int offset) throws IOException {
-        return Files.readAllBytes(folder.resolve(name))[offset];
+        return Files.readAllBytes(directory.resolve(name))[offset];
     }
 
     /// Collects a server's commands, arguments, events, status keys and metric names with their labels.

@@ -63,14 +63,14 @@ class ReleasedFilesIT {
             "monitor");
 
     @TempDir
-    Path folder;
+    Path directory;
 
     @BeforeEach
     void unpack() throws IOException {
         try (InputStream packed = Objects.requireNonNull(getClass().getResourceAsStream("released-files.zip"));
                 ZipInputStream files = new ZipInputStream(packed)) {
             for (@Nullable ZipEntry entry = files.getNextEntry(); entry != null; entry = files.getNextEntry()) {
-                Path file = folder.resolve(entry.getName());
+                Path file = directory.resolve(entry.getName());
                 Files.createDirectories(file.getParent());
                 Files.copy(files, file);
             }
@@ -79,7 +79,7 @@ class ReleasedFilesIT {
 
     @Test
     void an_overlay_shows_its_own_data_and_its_backing_data() {
-        String map = folder.resolve("overlay/disk.map").toString();
+        String map = directory.resolve("overlay/disk.map").toString();
         String read = Lockstep.succeed(
                 "io",
                 "-f",
@@ -100,7 +100,7 @@ class ReleasedFilesIT {
 
     @Test
     void a_stopped_pair_resumes_without_a_resync() throws IOException {
-        Path home = folder.resolve("stopped");
+        Path home = directory.resolve("stopped");
         for (String disk : List.of("P.raw", "S.raw")) {
             rename(home.resolve(disk));
         }
@@ -117,7 +117,7 @@ class ReleasedFilesIT {
 
     @Test
     void a_secondary_that_was_killed_fails_over_to_its_last_checkpoint() {
-        Path home = folder.resolve("crashed");
+        Path home = directory.resolve("crashed");
         try (Pair pair = new Pair(home, SIZE)) {
             Lockstep secondary =
                     pair.startSecondary("--buffers", home.resolve("buffers").toString(), "--durable");

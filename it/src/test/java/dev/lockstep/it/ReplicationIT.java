@@ -33,23 +33,23 @@ class ReplicationIT {
     private static final long SEED = Seeds.get();
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
-    private Path primaryFolder;
-    private Path secondaryFolder;
+    private Path primaryDirectory;
+    private Path secondaryDirectory;
 
     @BeforeEach
     void makeDisks() throws IOException {
-        primaryFolder = Files.createDirectory(folder.resolve("p"));
-        secondaryFolder = Files.createDirectory(folder.resolve("s"));
-        for (Path side : List.of(primaryFolder, secondaryFolder)) {
+        primaryDirectory = Files.createDirectory(directory.resolve("p"));
+        secondaryDirectory = Files.createDirectory(directory.resolve("s"));
+        for (Path node : List.of(primaryDirectory, secondaryDirectory)) {
             try (RandomAccessFile disk =
-                    new RandomAccessFile(side.resolve("disk.raw").toFile(), "rw")) {
+                    new RandomAccessFile(node.resolve("disk.raw").toFile(), "rw")) {
                 disk.setLength(SIZE);
             }
         }
         for (String image : List.of("active.qcow2", "hidden.qcow2")) {
-            String path = secondaryFolder.resolve(image).toString();
+            String path = secondaryDirectory.resolve(image).toString();
             Peer.run("qemu-img", "create", "-q", "-f", "qcow2", path, "4M").expectSuccess();
         }
     }
@@ -57,7 +57,7 @@ class ReplicationIT {
     /// Starts the documented secondary, with a disk that supports fault injection.
     private StorageDaemon startSecondary() throws IOException {
         StorageDaemon daemon = StorageDaemon.start(
-                secondaryFolder,
+                secondaryDirectory,
                 StorageDaemon.OURS,
                 "--blockdev",
                 "driver=file,node-name=file,filename=disk.raw",
@@ -84,7 +84,7 @@ class ReplicationIT {
 
     private StorageDaemon startPrimary(String program) throws IOException {
         return StorageDaemon.start(
-                primaryFolder,
+                primaryDirectory,
                 program,
                 "--blockdev",
                 "driver=file,node-name=file,filename=disk.raw",
@@ -99,7 +99,7 @@ class ReplicationIT {
     private static String nbd(StorageDaemon server) {
         return """
             "driver": "nbd", "export": "parent0", "server": {"type": "unix", "path": "%s"}\
-            """.formatted(server.folder().resolve("nbd.sock"));
+            """.formatted(server.directory().resolve("nbd.sock"));
     }
 
     /// Starts replicating the writes of the primary's guest to the secondary.
@@ -189,8 +189,8 @@ class ReplicationIT {
                 assertEquals(List.of(), ours.failures());
                 ours.flush();
                 ByteBuffer seen = read(secondary.uri("guest"));
-                assertEquals(List.of(), History.judge(seen, theirs.history, ours.history, cut));
-                assertEquals(seen, ByteBuffer.wrap(Files.readAllBytes(secondaryFolder.resolve("disk.raw"))));
+                assertEquals(List.of(), History.verify(seen, theirs.history, ours.history, cut));
+                assertEquals(seen, ByteBuffer.wrap(Files.readAllBytes(secondaryDirectory.resolve("disk.raw"))));
             }
         }
     }
@@ -233,13 +233,13 @@ class ReplicationIT {
             ours.flush();
             secondary.kill9();
             ByteBuffer seen = ByteBuffer.wrap(Files.readAllBytes(merged()));
-            assertEquals(List.of(), History.judge(seen, theirs.history, ours.history, cut));
+            assertEquals(List.of(), History.verify(seen, theirs.history, ours.history, cut));
         }
     }
 
     /// Returns QEMU's view of the chain of active, hidden and secondary disk.
     private Path merged() {
-        Path merged = secondaryFolder.resolve("merged.raw");
+        Path merged = secondaryDirectory.resolve("merged.raw");
         Peer.run(
                         "qemu-img",
                         "convert",
@@ -247,7 +247,7 @@ class ReplicationIT {
                         "raw",
                         "--image-opts",
                         "driver=qcow2,file.filename=%1$s/active.qcow2,backing.driver=qcow2,backing.file.filename=%1$s/hidden.qcow2,backing.backing.driver=raw,backing.backing.file.filename=%1$s/disk.raw"
-                                .formatted(secondaryFolder),
+                                .formatted(secondaryDirectory),
                         merged.toString())
                 .expectSuccess();
         return merged;
@@ -275,7 +275,7 @@ class ReplicationIT {
             assertEquals(List.of(), guest.failures());
             assertEquals(
                     List.of(),
-                    History.judge(read(primary.uri("guest")), guest.history, new History(), History.Cut.AT_THE_END));
+                    History.verify(read(primary.uri("guest")), guest.history, new History(), History.Cut.AT_THE_END));
         }
     }
 
@@ -291,7 +291,7 @@ class ReplicationIT {
     @ValueSource(strings = {"7.2", "10"})
     void the_replica_can_run_on_qemu(String version) throws Exception {
         try (StorageDaemon secondary = StorageDaemon.start(
-                        secondaryFolder,
+                        secondaryDirectory,
                         program(version),
                         "--blockdev",
                         "driver=file,node-name=parent0,filename=disk.raw",
@@ -309,7 +309,7 @@ class ReplicationIT {
             }
             assertFalse(status(monitor).path("error").asBoolean());
         }
-        assertEquals(-1, Files.mismatch(primaryFolder.resolve("disk.raw"), secondaryFolder.resolve("disk.raw")));
+        assertEquals(-1, Files.mismatch(primaryDirectory.resolve("disk.raw"), secondaryDirectory.resolve("disk.raw")));
     }
 
     /// Returns the storage daemon of Lockstep or of a QEMU version.

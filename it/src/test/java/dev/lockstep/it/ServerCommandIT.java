@@ -24,7 +24,7 @@ class ServerCommandIT {
     private static final int SIZE = 3 << 20;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private Path disk;
 
@@ -32,7 +32,7 @@ class ServerCommandIT {
     void makeDisk() throws IOException {
         byte[] bytes = new byte[SIZE];
         new Random(1).nextBytes(bytes);
-        disk = Files.write(folder.resolve("d.raw"), bytes);
+        disk = Files.write(directory.resolve("d.raw"), bytes);
     }
 
     private static Peer.Result lockstep(String... arguments) {
@@ -51,19 +51,19 @@ class ServerCommandIT {
     }
 
     /// Removes the fields that nbdinfo 1.14 does not print, or prints only if `file` is installed.
-    private static String common(String told) {
-        return told.replaceAll("\t(content|can_block_status_payload|uri): .*\n", "");
+    private static String common(String output) {
+        return output.replaceAll("\t(content|can_block_status_payload|uri): .*\n", "");
     }
 
     @Test
     void a_single_client_server_is_queried_over_one_connection() throws IOException {
-        Path image = folder.resolve("d.qcow2");
+        Path image = directory.resolve("d.qcow2");
         Peer.run("qemu-img", "create", "-q", "-f", "qcow2", image.toString(), "1M")
                 .expectSuccess();
-        String told = lockstep("info", "[", "qemu-nbd", "-r", "-f", "raw", image.toString(), "]")
+        String output = lockstep("info", "[", "qemu-nbd", "-r", "-f", "raw", image.toString(), "]")
                 .expectSuccess()
                 .output();
-        assertTrue(told.matches("(?s).*content: (QEMU QCOW|qcow2) .*"), told);
+        assertTrue(output.matches("(?s).*content: (QEMU QCOW|qcow2) .*"), output);
         assertEquals(
                 "1048576\n",
                 lockstep("info", "--size", "[", "qemu-nbd", "-r", "-f", "qcow2", "" + image, "]")
@@ -73,10 +73,10 @@ class ServerCommandIT {
 
     @Test
     void copy_reads_from_one_server_and_writes_to_another() throws IOException {
-        Path copy = folder.resolve("copy.raw");
+        Path copy = directory.resolve("copy.raw");
         lockstep("copy", "[", "nbdkit", "file", "" + disk, "]", "" + copy).expectSuccess();
         assertEquals(-1, Files.mismatch(disk, copy));
-        Path second = Files.write(folder.resolve("second.raw"), new byte[SIZE]);
+        Path second = Files.write(directory.resolve("second.raw"), new byte[SIZE]);
         lockstep(
                         "copy",
                         "--verify",
@@ -101,20 +101,20 @@ class ServerCommandIT {
     @Test
     void a_missing_command_and_one_that_does_not_serve_give_different_errors() {
         assertTrue(lockstep("info", "[", "no-such-server", "]")
-                .expectOneSentence()
+                .expectErrorLine()
                 .contains("there is no command 'no-such-server'"));
         Peer.Result ended = lockstep("info", "[", "sh", "-c", "echo not today >&2; exit 3", "]");
         assertEquals(1, ended.exit());
         assertTrue(ended.errors().startsWith("not today\n"), ended.errors());
         assertTrue(ended.errors().contains("exited instead of serving"), ended.errors());
-        assertTrue(lockstep("info", "[", "nbdkit", "null").expectOneSentence().contains("[ COMMAND ARGUMENT... ]"));
+        assertTrue(lockstep("info", "[", "nbdkit", "null").expectErrorLine().contains("[ COMMAND ARGUMENT... ]"));
     }
 
     @Test
     void the_server_ends_with_its_client() throws Exception {
-        Path pid = folder.resolve("pid");
+        Path pid = directory.resolve("pid");
         Process client = Peer.start(
-                folder.resolve("log"),
+                directory.resolve("log"),
                 LOCKSTEP,
                 "copy",
                 "[",
@@ -155,7 +155,7 @@ class ServerCommandIT {
     void output_to_a_full_device_is_an_error() {
         String server = " [ nbdkit memory 1M ] > /dev/full";
         for (String command : List.of(" info", " info --map", " info --json")) {
-            Peer.run("sh", "-c", LOCKSTEP + command + server).expectOneSentence();
+            Peer.run("sh", "-c", LOCKSTEP + command + server).expectErrorLine();
         }
     }
 }

@@ -21,12 +21,12 @@ class SlowDiskIT {
     private static final Duration STUCK_MIN = Duration.ofSeconds(2);
 
     @TempDir
-    Path folder;
+    Path directory;
 
     @Test
     void heartbeats_monitors_and_the_other_guest_continue_while_a_write_is_stuck() throws Exception {
         try (ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor();
-                Pair pair = new Pair(folder, 16 << 20)) {
+                Pair pair = new Pair(directory, 16 << 20)) {
             Lockstep secondary = pair.startSecondary();
             Lockstep primary = pair.startPrimary("--sync", "none");
             Guest.run(primary.uri(), "write -P 1 0 64k");

@@ -13,14 +13,14 @@ import java.util.List;
 
 /// A Lockstep or QEMU storage daemon that runs in a directory, with a monitor at `qmp.sock`. Closing it kills the
 /// process.
-record StorageDaemon(Path folder, Process process) implements AutoCloseable {
+record StorageDaemon(Path directory, Process process) implements AutoCloseable {
     /// The name of Lockstep's program. Any other name refers to one of QEMU's.
     static final String OURS = "lockstep";
 
     private static final Duration START_LIMIT = Duration.ofMinutes(1);
 
     /// Starts a daemon and waits for its pid file, which shows that it is listening.
-    static StorageDaemon start(Path folder, String program, String... options) throws IOException {
+    static StorageDaemon start(Path directory, String program, String... options) throws IOException {
         List<String> command = new ArrayList<>(List.of(program));
         if (program.equals(OURS)) {
             command = new ArrayList<>(List.of(Lockstep.ROOT.resolve(OURS).toString(), "daemon"));
@@ -28,12 +28,12 @@ record StorageDaemon(Path folder, Process process) implements AutoCloseable {
         command.addAll(List.of("--chardev", "socket,path=qmp.sock,server=on,wait=off,id=c", "--monitor", "chardev=c"));
         command.addAll(List.of(options));
         command.addAll(List.of("--pidfile", "pid"));
-        Path pid = folder.resolve("pid");
+        Path pid = directory.resolve("pid");
         // A killed daemon leaves its pid file behind.
         boolean _ = Files.deleteIfExists(pid);
-        Path log = folder.resolve("daemon.log");
+        Path log = directory.resolve("daemon.log");
         ProcessBuilder builder = new ProcessBuilder(command)
-                .directory(folder.toFile())
+                .directory(directory.toFile())
                 .redirectErrorStream(true)
                 .redirectOutput(log.toFile());
         builder.environment().put("LOCKSTEP_NO_BUILD", "1");
@@ -42,17 +42,17 @@ record StorageDaemon(Path folder, Process process) implements AutoCloseable {
                 .until(() ->
                         !process.isAlive() || (Files.exists(pid) && !read(pid).isBlank()));
         assertTrue(process.isAlive(), () -> read(log));
-        return new StorageDaemon(folder, process);
+        return new StorageDaemon(directory, process);
     }
 
     /// Connects to the daemon's monitor.
     Monitor monitor() {
-        return new Monitor("unix:" + folder.resolve("qmp.sock"));
+        return new Monitor("unix:" + directory.resolve("qmp.sock"));
     }
 
     /// Returns the URI of an export of the daemon's NBD server, which listens at `nbd.sock`.
     String uri(String export) {
-        return "nbd+unix:///%s?socket=%s".formatted(export, folder.resolve("nbd.sock"));
+        return "nbd+unix:///%s?socket=%s".formatted(export, directory.resolve("nbd.sock"));
     }
 
     /// Kills the daemon with SIGKILL.

@@ -82,7 +82,7 @@ class StorageDaemonIT {
         """;
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @Test
     void a_script_gives_the_same_results_as_with_qemu_storage_daemon() throws Exception {
@@ -104,7 +104,7 @@ class StorageDaemonIT {
     }
 
     private Set<String> commands(String program) throws Exception {
-        try (StorageDaemon daemon = StorageDaemon.start(folder, program);
+        try (StorageDaemon daemon = StorageDaemon.start(directory, program);
                 Monitor monitor = daemon.monitor()) {
             return new TreeSet<>(monitor.execute("query-commands", "{}").findValuesAsText("name"));
         }
@@ -112,15 +112,15 @@ class StorageDaemonIT {
 
     /// Returns the result or the error class of each command.
     private List<String> run(String program) throws Exception {
-        Path image = folder.resolve("disk.qcow2");
+        Path image = directory.resolve("disk.qcow2");
         Files.deleteIfExists(image);
         Peer.run("qemu-img", "create", "-q", "-f", "qcow2", image.toString(), "32M")
                 .expectSuccess();
         List<String> outcomes = new ArrayList<>();
-        try (StorageDaemon daemon = StorageDaemon.start(folder, program);
-                Monitor monitor = new Monitor("unix:" + folder.resolve("qmp.sock"))) {
+        try (StorageDaemon daemon = StorageDaemon.start(directory, program);
+                Monitor monitor = new Monitor("unix:" + directory.resolve("qmp.sock"))) {
             play(monitor, SCRIPT, outcomes);
-            String uri = "nbd+unix:///d?socket=" + folder.resolve("nbd.sock");
+            String uri = "nbd+unix:///d?socket=" + directory.resolve("nbd.sock");
             Guest.run(uri, "write -P 5 1000 3000", "flush", "read -P 5 1000 3000");
             play(monitor, END, outcomes);
             long deleted = monitor.events().stream()
@@ -130,7 +130,7 @@ class StorageDaemonIT {
             monitor.execute("quit", "{}");
             assertTrue(daemon.process().waitFor(1, TimeUnit.MINUTES));
             outcomes.add("status " + daemon.process().exitValue());
-            outcomes.add("pid file " + Files.exists(folder.resolve("pid")));
+            outcomes.add("pid file " + Files.exists(directory.resolve("pid")));
         }
         Peer.run("qemu-img", "check", "-q", image.toString()).expectSuccess();
         return outcomes;
@@ -147,15 +147,15 @@ class StorageDaemonIT {
 
     @Test
     void nodes_change_while_fio_writes_and_verifies() throws Exception {
-        Path disk = folder.resolve("disk.raw");
+        Path disk = directory.resolve("disk.raw");
         try (RandomAccessFile file = new RandomAccessFile(disk.toFile(), "rw")) {
             file.setLength(SIZE);
         }
-        Path overlay = folder.resolve("overlay.qcow2");
+        Path overlay = directory.resolve("overlay.qcow2");
         Peer.run("qemu-img", "create", "-q", "-f", "qcow2", overlay.toString(), "32M")
                 .expectSuccess();
         try (StorageDaemon _ = StorageDaemon.start(
-                        folder,
+                        directory,
                         OURS,
                         "--blockdev",
                         "driver=file,node-name=f,filename=disk.raw",
@@ -165,13 +165,13 @@ class StorageDaemonIT {
                         "addr.type=unix,addr.path=nbd.sock",
                         "--export",
                         "type=nbd,id=e,node-name=d,writable=on");
-                Monitor monitor = new Monitor("unix:" + folder.resolve("qmp.sock"))) {
+                Monitor monitor = new Monitor("unix:" + directory.resolve("qmp.sock"))) {
             Process fio = Peer.start(
-                    folder.resolve("fio.log"),
+                    directory.resolve("fio.log"),
                     "fio",
                     "--name=verify",
                     "--ioengine=nbd",
-                    "--uri=nbd+unix:///d?socket=" + folder.resolve("nbd.sock"),
+                    "--uri=nbd+unix:///d?socket=" + directory.resolve("nbd.sock"),
                     "--rw=randwrite",
                     "--bsrange=512-64k",
                     "--iodepth=16",
@@ -184,7 +184,7 @@ class StorageDaemonIT {
             for (; fio.isAlive(); changes++) {
                 change(monitor, changes);
             }
-            assertEquals(0, fio.waitFor(), () -> read(folder.resolve("fio.log")));
+            assertEquals(0, fio.waitFor(), () -> read(directory.resolve("fio.log")));
             assertTrue(changes > 5, "it was over after %d changes".formatted(changes));
         }
     }
@@ -217,17 +217,17 @@ class StorageDaemonIT {
             List<String> command = new ArrayList<>(List.of("daemon"));
             command.addAll(wrong);
             String sentence =
-                    Lockstep.runIn(folder, command.toArray(String[]::new)).expectOneSentence();
+                    Lockstep.runIn(directory, command.toArray(String[]::new)).expectErrorLine();
             assertTrue(sentence.contains(wrong.getFirst()), sentence);
         }
     }
 
     @Test
     void ctl_prints_human_and_machine_readable_output() throws Exception {
-        try (StorageDaemon _ = StorageDaemon.start(folder, OURS)) {
-            String monitor = "--monitor=unix:" + folder.resolve("qmp.sock");
+        try (StorageDaemon _ = StorageDaemon.start(directory, OURS)) {
+            String monitor = "--monitor=unix:" + directory.resolve("qmp.sock");
             Lockstep.runIn(
-                            folder,
+                            directory,
                             "ctl",
                             monitor,
                             "blockdev-add",
@@ -236,19 +236,19 @@ class StorageDaemonIT {
                             "size=1M",
                             "read-only=on")
                     .expectSuccess();
-            Peer.Result nodes = Lockstep.runIn(folder, "ctl", monitor, "--json", "query-named-block-nodes");
+            Peer.Result nodes = Lockstep.runIn(directory, "ctl", monitor, "--json", "query-named-block-nodes");
             assertTrue(nodes.expectSuccess().output().contains("\"virtual-size\":1048576"));
-            String wrong = Lockstep.runIn(folder, "ctl", monitor, "block_resize", "node-name=n", "size=big")
-                    .expectOneSentence();
+            String wrong = Lockstep.runIn(directory, "ctl", monitor, "block_resize", "node-name=n", "size=big")
+                    .expectErrorLine();
             assertTrue(wrong.contains("'size'"), wrong);
         }
     }
 
     @Test
     void a_plain_server_has_the_same_monitor() throws Exception {
-        Path disk = Files.write(folder.resolve("disk.raw"), new byte[1 << 20]);
-        String address = "unix:" + folder.resolve("qmp.sock");
-        String socket = folder.resolve("nbd.sock").toString();
+        Path disk = Files.write(directory.resolve("disk.raw"), new byte[1 << 20]);
+        String address = "unix:" + directory.resolve("qmp.sock");
+        String socket = directory.resolve("nbd.sock").toString();
         try (Lockstep server =
                         Lockstep.start("nbd", "-t", "-f", "raw", "-k", socket, "--monitor", address, disk.toString());
                 Monitor monitor = new Monitor(address)) {
@@ -266,32 +266,36 @@ class StorageDaemonIT {
             Guest.run(server.uri(), "write -P 1 0 4k");
             monitor.execute(
                     "blockdev-snapshot-sync",
-                    "{\"device\": \"disk\", \"snapshot-file\": \"%s\"}".formatted(folder.resolve("new.qcow2")));
+                    "{\"device\": \"disk\", \"snapshot-file\": \"%s\"}".formatted(directory.resolve("new.qcow2")));
             Guest.run(server.uri(), "write -P 2 0 4k", "read -P 2 0 4k");
             monitor.execute("quit", "{}");
             assertEquals(0, server.await());
         }
         assertEquals(1, Files.readAllBytes(disk)[0]);
-        Peer.run("qemu-io", "-c", "read -P 2 0 4k", folder.resolve("new.qcow2").toString())
+        Peer.run(
+                        "qemu-io",
+                        "-c",
+                        "read -P 2 0 4k",
+                        directory.resolve("new.qcow2").toString())
                 .expectSuccess();
     }
 
     @Test
     void names_of_commands_and_arguments_complete_in_bash() throws Exception {
-        Path script = Files.writeString(folder.resolve("complete.bash"), """
+        Path script = Files.writeString(directory.resolve("complete.bash"), """
             eval "$("$1" ctl --completion)"
             for typed in "query-block-e" "block-export-del m" "block-export-del mode=h"; do
               COMP_LINE="$1 ctl --monitor unix:qmp.sock $typed" COMP_POINT=1000
               _lockstep_ctl && echo "${COMPREPLY[*]}"
             done
             """);
-        try (StorageDaemon _ = StorageDaemon.start(folder, OURS)) {
+        try (StorageDaemon _ = StorageDaemon.start(directory, OURS)) {
             Peer.Result completed = Peer.run(
                     new ProcessBuilder(
                                     "bash",
                                     script.toString(),
                                     Lockstep.ROOT.resolve("lockstep").toString())
-                            .directory(folder.toFile()),
+                            .directory(directory.toFile()),
                     Lockstep.RUN_LIMIT);
             assertEquals(
                     "query-block-exports\nmode=\nhard\n",

@@ -20,7 +20,7 @@ abstract class StoredDisks {
     static final int SIZE = NumberedBlocks.BLOCKS * NumberedBlocks.BLOCK;
 
     @TempDir
-    static Path folder;
+    static Path directory;
 
     @SuppressWarnings("NullAway.Init") // set before all tests
     static Namespace net;
@@ -28,7 +28,7 @@ abstract class StoredDisks {
     /// Starts the servers with a script of `it/rigs`.
     static void start(String rig) {
         net = new Namespace();
-        net.rig(rig, folder);
+        net.rig(rig, directory);
     }
 
     @AfterAll
@@ -44,7 +44,7 @@ abstract class StoredDisks {
     }
 
     static PeerServer serve(String image) {
-        Path socket = folder.resolve("nbd" + System.nanoTime());
+        Path socket = directory.resolve("nbd" + System.nanoTime());
         return PeerServer.start(socket, net.lockstep("nbd", "-t", "-f", "raw", "-k", socket.toString(), image));
     }
 
@@ -55,7 +55,7 @@ abstract class StoredDisks {
     private static String localDisk() throws IOException {
         byte[] noise = new byte[5 << 20];
         new Random(3).nextBytes(noise);
-        String disk = Files.write(folder.resolve("disk.raw"), noise).toString();
+        String disk = Files.write(directory.resolve("disk.raw"), noise).toString();
         ours("img", "resize", "-q", "-f", "raw", disk, "64M");
         return disk;
     }
@@ -93,29 +93,29 @@ abstract class StoredDisks {
                         .formatted(localDisk());
         String target = name("half.raw");
         String[] convert = {"img", "convert", "--image-opts", "-O", "raw", source, target};
-        String said = Peer.run(net.lockstep(convert)).expectOneSentence();
-        assertTrue(said.contains("Input/output error"), said);
-        String none = Peer.run(net.lockstep("img", "info", target)).expectOneSentence();
+        String output = Peer.run(net.lockstep(convert)).expectErrorLine();
+        assertTrue(output.contains("Input/output error"), output);
+        String none = Peer.run(net.lockstep("img", "info", target)).expectErrorLine();
         assertTrue(none.endsWith("No such file or directory"), none);
     }
 
-    private static PeerServer startSide(String side, String peer, String format, String disk) {
+    private static PeerServer startNode(String node, String peer, String format, String disk) {
         String command = ("colo node --name vm1 --disk %s -f %s --state %s --buffers ram --listen %s"
                         + " --monitor %s --export %s --peer %s --peer-monitor %s")
                 .formatted(
                         disk,
                         format,
-                        folder.resolve(side + ".state"),
-                        at(side + ".target"),
-                        at(side + ".mon"),
-                        at(side + ".sock"),
+                        directory.resolve(node + ".state"),
+                        at(node + ".target"),
+                        at(node + ".mon"),
+                        at(node + ".sock"),
                         at(peer + ".target"),
                         at(peer + ".mon"));
-        return PeerServer.start(folder.resolve(side + ".sock"), net.lockstep(command.split(" ", -1)));
+        return PeerServer.start(directory.resolve(node + ".sock"), net.lockstep(command.split(" ", -1)));
     }
 
     private static String at(String socket) {
-        return "unix:" + folder.resolve(socket);
+        return "unix:" + directory.resolve(socket);
     }
 
     /// Data that exists on only one node shows whether a full resync took place.
@@ -125,16 +125,16 @@ abstract class StoredDisks {
         String far = name("far.raw");
         ours("img", "create", "-q", "-f", "qcow2", near, "32M");
         ours("img", "create", "-q", "-f", "raw", far, "32M");
-        PeerServer crashes = startSide("a", "b", "qcow2", near);
+        PeerServer crashes = startNode("a", "b", "qcow2", near);
         try (PeerServer _ = crashes;
-                PeerServer _ = startSide("b", "a", "raw", far)) {
+                PeerServer _ = startNode("b", "a", "raw", far)) {
             ours("colo", "failover", "--to", "latest", "--force", "--monitor", at("a.mon"));
             Pair.awaitState(at("a.mon"), "running");
-            String guest = "nbd+unix:///vm1?socket=" + folder.resolve("a.sock");
+            String guest = "nbd+unix:///vm1?socket=" + directory.resolve("a.sock");
             ours("io", "-f", "raw", "-c", "write -P 1 1M 1M", guest);
             ours("io", "-f", "raw", "-c", "write -P 2 20M 1M", far);
-            net.kill(folder.resolve("a.state").toString());
-            try (PeerServer _ = startSide("a", "b", "qcow2", near)) {
+            net.kill(directory.resolve("a.state").toString());
+            try (PeerServer _ = startNode("a", "b", "qcow2", near)) {
                 Pair.awaitState(at("a.mon"), "running");
                 ours("io", "-f", "raw", "-c", "write -P 3 2M 1M", guest);
             }
@@ -156,7 +156,7 @@ abstract class StoredDisks {
             net.kill(server);
             guest.write(device, 250, 20);
         }
-        Path copy = folder.resolve("copy.raw");
+        Path copy = directory.resolve("copy.raw");
         ours("copy", disk.uri(), copy.toString());
         guest.verify(copy);
     }

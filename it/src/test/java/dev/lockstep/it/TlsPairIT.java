@@ -16,11 +16,11 @@ import org.junit.jupiter.api.io.TempDir;
 @NeedsPeers
 class TlsPairIT {
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @Test
     void a_pair_with_certificates_replicates_and_fails_over() throws Exception {
-        Path pki = Files.createDirectory(folder.resolve("pki"));
+        Path pki = Files.createDirectory(directory.resolve("pki"));
         certificate(pki, "ca");
         certificate(pki, "server", "-addext", "subjectAltName=IP:127.0.0.1");
         certificate(pki, "client");
@@ -29,12 +29,12 @@ class TlsPairIT {
 
     @Test
     void a_pair_with_pre_shared_keys_replicates_and_fails_over() throws Exception {
-        Path keys = Files.writeString(folder.resolve("keys.psk"), "qemu:00112233445566778899\n");
+        Path keys = Files.writeString(directory.resolve("keys.psk"), "qemu:00112233445566778899\n");
         replicates("--tls-psk", keys.toString());
     }
 
     private void replicates(String option, String credentials) throws Exception {
-        try (Pair pair = new Pair(folder, 16 << 20)) {
+        try (Pair pair = new Pair(directory, 16 << 20)) {
             Lockstep secondary = pair.startSecondary(
                     option,
                     credentials,
@@ -46,7 +46,7 @@ class TlsPairIT {
             Guest.run(primary.uri(), "write -P 1 0 1M", "write -P 2 4M 64k");
             pair.checkpoint();
             Guest.run(primary.uri(), "write -P 9 0 512k");
-            assertInTheClearNothingIsTold(pair);
+            assertPlaintextIsRejected(pair);
             primary.kill9();
             pair.failover(option, credentials).expectSuccess();
             Guest.run(secondary.uri(), "read -P 1 0 1M", "read -P 2 4M 64k", "write -P 4 1M 4k");
@@ -54,7 +54,7 @@ class TlsPairIT {
         }
     }
 
-    private static void assertInTheClearNothingIsTold(Pair pair) {
+    private static void assertPlaintextIsRejected(Pair pair) {
         String target = "nbd://127.0.0.1:%d/%s".formatted(pair.targetPort(), Pair.NAME);
         Peer.Result info = Peer.run("nbdinfo", target);
         assertFalse(info.exit() == 0, info::output);
@@ -64,10 +64,10 @@ class TlsPairIT {
     }
 
     /// Creates a certificate signed by the directory's CA, or the CA itself.
-    static void certificate(Path folder, String name, String... more) {
+    static void certificate(Path directory, String name, String... more) {
         String[] own = name.equals("ca")
                 ? new String[] {}
-                : new String[] {"-CA", folder + "/ca-cert.pem", "-CAkey", folder + "/ca-key.pem"};
+                : new String[] {"-CA", directory + "/ca-cert.pem", "-CAkey", directory + "/ca-key.pem"};
         String[] common = {
             "openssl",
             "req",
@@ -82,9 +82,9 @@ class TlsPairIT {
             "-subj",
             "/CN=" + name,
             "-keyout",
-            "%s/%s-key.pem".formatted(folder, name),
+            "%s/%s-key.pem".formatted(directory, name),
             "-out",
-            "%s/%s-cert.pem".formatted(folder, name)
+            "%s/%s-cert.pem".formatted(directory, name)
         };
         Peer.run(Stream.of(common, own, more).flatMap(Arrays::stream).toArray(String[]::new))
                 .expectSuccess();

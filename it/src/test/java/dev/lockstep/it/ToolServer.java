@@ -14,13 +14,13 @@ record ToolServer(Process process, Path socket, String uri) implements AutoClose
     ///
     /// @param export the export's name, empty for the default one
     /// @param command the word SOCKET stands for the socket's path
-    static ToolServer start(Path folder, String export, String... command) {
-        Path socket = folder.resolve("peer" + System.nanoTime() + ".sock");
+    static ToolServer start(Path directory, String export, String... command) {
+        Path socket = directory.resolve("peer" + System.nanoTime() + ".sock");
         String[] words = command.clone();
         for (int i = 0; i < words.length; i++) {
             words[i] = words[i].replace("SOCKET", socket.toString());
         }
-        Process process = Peer.start(folder.resolve("peer.log"), words);
+        Process process = Peer.start(directory.resolve("peer.log"), words);
         await().atMost(Duration.ofMinutes(1)).until(() -> Files.exists(socket));
         return new ToolServer(process, socket, "nbd+unix:///%s?socket=%s".formatted(export, socket));
     }

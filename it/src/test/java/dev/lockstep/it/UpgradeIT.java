@@ -25,11 +25,11 @@ import org.junit.jupiter.params.provider.CsvSource;
 @NeedsPeers
 class UpgradeIT {
     private static final long SEED = Seeds.get();
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
     private static final int SIZE = 16 << 20;
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     private final History history = new History();
     private final Random random = new Random(SEED);
@@ -43,8 +43,8 @@ class UpgradeIT {
     void no_write_fails_or_is_lost(boolean secondaryFirst, boolean paused) throws Exception {
         System.out.printf("-Dlockstep.seed=%d%n", SEED);
         Path released = released("e9fe883");
-        String[] buffers = {"--buffers", folder.resolve("buffers").toString(), "--durable"};
-        try (Pair pair = new Pair(folder, SIZE);
+        String[] buffers = {"--buffers", directory.resolve("buffers").toString(), "--durable"};
+        try (Pair pair = new Pair(directory, SIZE);
                 Lockstep secondary = Lockstep.start(released, pair.secondaryCommand(buffers));
                 Lockstep primary = Lockstep.start(released, pair.primaryCommand("--sync", "full"))) {
             guest = attach(primary);
@@ -76,7 +76,7 @@ class UpgradeIT {
     void a_colo_node_pair_with_durable_buffers_is_upgraded_under_a_guest() throws Exception {
         Path released = released("1e432fad");
         for (String host : List.of("a", "b")) {
-            Files.write(folder.resolve(host + ".raw"), new byte[SIZE]);
+            Files.write(directory.resolve(host + ".raw"), new byte[SIZE]);
         }
         try (Lockstep oldPrimary = Lockstep.start(released, node("a", "b"));
                 Lockstep oldSecondary = Lockstep.start(released, node("b", "a"))) {
@@ -101,26 +101,26 @@ class UpgradeIT {
                 }
             }
         }
-        verify(folder.resolve("a.raw"));
-        verify(folder.resolve("b.raw"));
+        verify(directory.resolve("a.raw"));
+        verify(directory.resolve("b.raw"));
     }
 
     private String[] node(String host, String peer) {
         return ("colo node --name vm1 -f raw --disk %1$s.raw --buffers %1$s.buffers --durable --checkpoint-every 2"
                         + " --export unix:%1$s.sock --listen unix:%1$s.repl --monitor unix:%1$s.mon"
                         + " --peer unix:%2$s.repl --peer-monitor unix:%2$s.mon")
-                .formatted(folder.resolve(host), folder.resolve(peer))
+                .formatted(directory.resolve(host), directory.resolve(peer))
                 .split(" ");
     }
 
     private String socket(String name) {
-        return "unix:" + folder.resolve(name);
+        return "unix:" + directory.resolve(name);
     }
 
     /// A node of 1e432fad closes its monitor while it changes its role.
     private void awaitNodes() {
         for (String monitor : List.of(socket("a.mon"), socket("b.mon"))) {
-            await().atMost(SOON)
+            await().atMost(TIMEOUT)
                     .ignoreExceptions()
                     .until(() -> Pair.status(monitor).get("state").asText().equals("running"));
         }
@@ -134,13 +134,13 @@ class UpgradeIT {
     }
 
     private void verify(Path disk) throws IOException {
-        List<String> findings = History.judge(
+        List<String> findings = History.verify(
                 ByteBuffer.wrap(Files.readAllBytes(disk)), history, new History(), History.Cut.AT_THE_END);
         assertEquals(List.of(), findings.stream().limit(10).toList(), disk::toString);
     }
 
     private Writers attach(Lockstep primary) {
-        RemoteOptions options = RemoteOptions.of(NbdUri.parse(primary.uri())).withReconnectDelay(SOON);
+        RemoteOptions options = RemoteOptions.of(NbdUri.parse(primary.uri())).withReconnectDelay(TIMEOUT);
         return new Writers(options, random, history, SIZE);
     }
 
@@ -158,7 +158,7 @@ class UpgradeIT {
 
     private void awaitWrites() {
         int writes = history.size() + 200;
-        await().atMost(SOON)
+        await().atMost(TIMEOUT)
                 .until(() -> history.size() >= writes || !guest.failures().isEmpty());
         assertEquals(List.of(), guest.failures());
     }

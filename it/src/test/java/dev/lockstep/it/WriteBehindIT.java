@@ -15,13 +15,13 @@ import org.junit.jupiter.api.io.TempDir;
 @NeedsPeers
 class WriteBehindIT {
     @Test
-    void the_target_file_is_written_back_early_where_supported(@TempDir Path folder) throws Exception {
+    void the_target_file_is_written_back_early_where_supported(@TempDir Path directory) throws Exception {
         byte[] data = new byte[16 << 20];
         new Random(7).nextBytes(data);
-        Path disk = Files.write(folder.resolve("disk"), data);
-        Path copy = Files.write(folder.resolve("copy"), new byte[data.length]);
+        Path disk = Files.write(directory.resolve("disk"), data);
+        Path copy = Files.write(directory.resolve("copy"), new byte[data.length]);
         try (StorageDaemon daemon = StorageDaemon.start(
-                        folder,
+                        directory,
                         StorageDaemon.OURS,
                         "--blockdev=driver=file,node-name=disk,filename=disk",
                         "--blockdev=driver=raw,node-name=copy,file.driver=file,file.filename=copy");

@@ -15,7 +15,7 @@ import dev.lockstep.nbd.Negotiation.State;
 import dev.lockstep.nbd.Negotiation.Step;
 import dev.lockstep.nbd.Negotiation.ToOption;
 import dev.lockstep.nbd.Negotiation.Transmission;
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -39,7 +39,7 @@ class DegradationTest {
             Degradation.NO_CONTEXTS,
             List.of(new Option.ListMetaContext("disk", List.of()), new Option.SetMetaContext("disk", ALLOCATION)));
 
-    private static final Map<Degradation, Integer> TAKEN_AWAY = Map.of(
+    private static final Map<Degradation, Integer> REMOVED_FLAGS = Map.of(
             Degradation.NO_FLUSH, NbdProtocol.FLAG_SEND_FLUSH,
             Degradation.NO_FUA, NbdProtocol.FLAG_SEND_FUA,
             Degradation.NO_TRIM, NbdProtocol.FLAG_SEND_TRIM,
@@ -66,9 +66,9 @@ class DegradationTest {
     }
 
     @Test
-    @Shows("flags.honest")
+    @Covers("flags.honest")
     void disabled_transmission_flags_are_not_advertised() {
-        TAKEN_AWAY.forEach((degradation, flags) -> {
+        REMOVED_FLAGS.forEach((degradation, flags) -> {
             Negotiation negotiation = without(degradation);
             Transmission agreed = (Transmission) negotiation
                     .step(structured(negotiation), new Asked(new Option.Go("disk", List.of())))
@@ -81,7 +81,7 @@ class DegradationTest {
     }
 
     @Test
-    @Shows("client-flags.unoffered")
+    @Covers("client-flags.unoffered")
     void the_client_may_not_set_fixed_newstyle_if_it_is_disabled() {
         Negotiation negotiation = without(Degradation.NO_FIXED_NEWSTYLE);
         assertEquals(NbdProtocol.FLAG_NO_ZEROES, negotiation.handshakeFlags());

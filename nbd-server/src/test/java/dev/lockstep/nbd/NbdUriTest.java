@@ -5,7 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import java.nio.file.Path;
 import java.util.List;
 import org.junit.jupiter.api.Test;
@@ -32,7 +32,7 @@ class NbdUriTest {
         "nbd://my%2Dhost/x, my-host:10809, x",
         "nbd+unix://?socket=/run/%C3%A9.sock, unix:/run/é.sock, ''",
     })
-    @Shows("port")
+    @Covers("port")
     void the_examples_of_the_specification_parse_as_documented(String text, String address, String export) {
         assertEquals(new NbdUri(Address.parse(address), export), NbdUri.parse(text));
     }

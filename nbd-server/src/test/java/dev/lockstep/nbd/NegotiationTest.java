@@ -18,7 +18,7 @@ import dev.lockstep.nbd.Negotiation.Step;
 import dev.lockstep.nbd.Negotiation.ToExportName;
 import dev.lockstep.nbd.Negotiation.ToOption;
 import dev.lockstep.nbd.Negotiation.Transmission;
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 
@@ -32,7 +32,7 @@ class NegotiationTest {
     private final Negotiation negotiation = new Negotiation(Exports.of(disk, frozen), true);
 
     @Test
-    @Shows("handshake-flags.fixed")
+    @Covers("handshake-flags.fixed")
     void client_flags_start_option_negotiation() {
         Step step = negotiation.step(negotiation.start(), new ClientFlags(BOTH_FLAGS));
         Haggling haggling = assertInstanceOf(Haggling.class, step.next());
@@ -42,7 +42,7 @@ class NegotiationTest {
     }
 
     @Test
-    @Shows({"client-flags.unknown", "client-flags.unoffered"})
+    @Covers({"client-flags.unknown", "client-flags.unoffered"})
     void unknown_client_flags_end_the_session() {
         Step step = negotiation.step(negotiation.start(), new ClientFlags(BOTH_FLAGS | 1 << 5));
         assertInstanceOf(Closed.class, step.next());
@@ -55,7 +55,7 @@ class NegotiationTest {
     }
 
     @Test
-    @Shows({"export-name.size", "interop.export-name"})
+    @Covers({"export-name.size", "interop.export-name"})
     void a_client_without_fixed_newstyle_may_only_name_an_export() {
         State plain = negotiation.step(negotiation.start(), new ClientFlags(0)).next();
         Step listed = negotiation.step(plain, new Asked(new Option.ListExports()));
@@ -69,7 +69,7 @@ class NegotiationTest {
     }
 
     @Test
-    @Shows("export-name.unwilling")
+    @Covers("export-name.unwilling")
     void an_unknown_export_name_ends_the_session() {
         assertInstanceOf(
                 Closed.class, ask(haggling(), new Option.ExportName("nope")).next());
@@ -88,7 +88,7 @@ class NegotiationTest {
     }
 
     @Test
-    @Shows({"info.export", "info.unknown-items", "rep.once"})
+    @Covers({"info.export", "info.unknown-items", "rep.once"})
     void info_returns_the_requested_information_and_negotiation_continues() {
         Step step = ask(
                 haggling(),
@@ -113,7 +113,7 @@ class NegotiationTest {
     }
 
     @Test
-    @Shows({"soft.server-goes-on", "info.refused"})
+    @Covers({"soft.server-goes-on", "info.refused"})
     void go_for_an_unknown_export_is_rejected_with_the_reason_and_negotiation_continues() {
         Step step = ask(haggling(), new Option.Go("nope", List.of()));
         assertInstanceOf(Haggling.class, step.next());
@@ -124,7 +124,7 @@ class NegotiationTest {
     }
 
     @Test
-    @Shows("abort.ack")
+    @Covers("abort.ack")
     void abort_is_acknowledged_before_the_session_ends() {
         Step step = ask(haggling(), new Option.Abort());
         assertInstanceOf(Closed.class, step.next());
@@ -132,7 +132,7 @@ class NegotiationTest {
     }
 
     @Test
-    @Shows("option.unknown")
+    @Covers("option.unknown")
     void an_unknown_option_is_rejected_and_negotiation_continues() {
         Step step = ask(haggling(), new Option.Unknown(4711));
         assertInstanceOf(Haggling.class, step.next());
@@ -145,7 +145,7 @@ class NegotiationTest {
     }
 
     @Test
-    @Shows("set-context.structured")
+    @Covers("set-context.structured")
     void metadata_contexts_need_structured_replies() {
         assertRefused(NbdProtocol.REP_ERR_INVALID, ask(haggling(), allocationOf("disk")));
     }
@@ -165,7 +165,7 @@ class NegotiationTest {
     }
 
     @Test
-    @Shows({"set-context.replaces", "set-context.none", "base.unknown"})
+    @Covers({"set-context.replaces", "set-context.none", "base.unknown"})
     void a_later_selection_replaces_an_earlier_one_even_if_it_fails() {
         State chosen = ask(structured(), allocationOf("disk")).next();
         for (Option later : List.of(
@@ -182,7 +182,7 @@ class NegotiationTest {
     }
 
     @Test
-    @Shows({
+    @Covers({
         "base.wildcard-list",
         "list-context.all",
         "list-context.matching",
@@ -206,7 +206,7 @@ class NegotiationTest {
     }
 
     @Test
-    @Shows({"flags.df", "flags.fast-zero", "flags.multi-conn"})
+    @Covers({"flags.df", "flags.fast-zero", "flags.multi-conn"})
     void the_flags_reflect_the_capabilities_of_the_export() {
         int writable = disk.transmissionFlags(true, HeaderStyle.STRUCTURED, true);
         assertTrue((writable & NbdProtocol.FLAG_CAN_MULTI_CONN) != 0);
@@ -221,7 +221,7 @@ class NegotiationTest {
     }
 
     @Test
-    @Shows({"extended.alone", "extended.go"})
+    @Covers({"extended.alone", "extended.go"})
     void extended_headers_need_no_structured_replies_and_lead_to_go() {
         State extended = ask(haggling(), new Option.ExtendedHeaders()).next();
         assertEquals(
@@ -230,7 +230,7 @@ class NegotiationTest {
     }
 
     @Test
-    @Shows({"extended.precedence", "extended.no-downgrade"})
+    @Covers({"extended.precedence", "extended.no-downgrade"})
     void extended_headers_take_precedence_over_structured_replies_in_either_order() {
         State both = ask(structured(), new Option.ExtendedHeaders()).next();
         Step again = ask(both, new Option.StructuredReply());
@@ -256,7 +256,7 @@ class NegotiationTest {
     }
 
     @Test
-    @Shows({"flags.payload", "flags.payload-contexts"})
+    @Covers({"flags.payload", "flags.payload-contexts"})
     void block_status_payload_is_advertised_only_with_extended_headers_and_contexts() {
         int flag = NbdProtocol.FLAG_BLOCK_STATUS_PAYLOAD;
         assertEquals(0, disk.transmissionFlags(true, HeaderStyle.STRUCTURED, true) & flag);
@@ -265,7 +265,7 @@ class NegotiationTest {
     }
 
     @Test
-    @Shows({"list-context.wildcard", "context.wildcard-set"})
+    @Covers({"list-context.wildcard", "context.wildcard-set"})
     void a_query_matches_an_exact_name_or_a_prefix_that_ends_in_a_colon() {
         Export rich = rich();
         Negotiation server = new Negotiation(Exports.of(rich), true);
@@ -290,7 +290,7 @@ class NegotiationTest {
     }
 
     @Test
-    @Shows("set-context.wide")
+    @Covers("set-context.wide")
     void a_64_bit_context_requires_extended_headers() {
         Export wide = new Export("wide", disk.root()).withContext(new WideContext());
         Negotiation server = new Negotiation(Exports.of(wide), true);

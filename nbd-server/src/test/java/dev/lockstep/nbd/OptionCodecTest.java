@@ -4,7 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 
 import dev.lockstep.block.Seeds;
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
@@ -59,7 +59,7 @@ class OptionCodecTest {
     }
 
     @Test
-    @Shows({"list.data", "starttls.data", "structured.data", "list-context.malformed", "option.name-length"})
+    @Covers({"list.data", "starttls.data", "structured.data", "list-context.malformed", "option.name-length"})
     void a_truncated_or_oversized_option_is_malformed() {
         for (Option option : OPTIONS) {
             if (option instanceof Option.ExportName || option instanceof Option.Abort) {
@@ -77,7 +77,7 @@ class OptionCodecTest {
     }
 
     @Test
-    @Shows({"strings.limit", "strings.nul", "strings.utf8"})
+    @Covers({"strings.limit", "strings.nul", "strings.utf8"})
     void strings_that_the_protocol_forbids_are_malformed() {
         assertMalformed(NbdProtocol.OPT_EXPORT_NAME, utf8("a\0b"));
         assertMalformed(NbdProtocol.OPT_EXPORT_NAME, ByteBuffer.wrap(new byte[] {(byte) 0xff}));

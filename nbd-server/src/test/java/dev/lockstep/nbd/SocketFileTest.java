@@ -18,10 +18,10 @@ import org.junit.jupiter.api.io.TempDir;
 /// Tests which files a server removes from its Unix socket path, and which it keeps.
 class SocketFileTest {
     @TempDir
-    private Path folder;
+    private Path directory;
 
     private Address at(String name) {
-        return new Address.Unix(folder.resolve(name));
+        return new Address.Unix(directory.resolve(name));
     }
 
     private static ServerSocketChannel listen(Address address, int backlog) throws IOException {
@@ -33,25 +33,25 @@ class SocketFileTest {
         SocketFile.makeWay(at("nothing"));
         SocketFile.makeWay(Address.loopback());
         listen(at("left"), 0).close();
-        Files.createFile(folder.resolve("mktemp"));
+        Files.createFile(directory.resolve("mktemp"));
         for (String name : List.of("left", "mktemp")) {
-            assertTrue(Files.exists(folder.resolve(name)));
+            assertTrue(Files.exists(directory.resolve(name)));
             SocketFile.makeWay(at(name));
-            assertFalse(Files.exists(folder.resolve(name)), name);
+            assertFalse(Files.exists(directory.resolve(name)), name);
         }
     }
 
     @Test
     void any_other_file_is_kept() throws Exception {
-        Files.writeString(folder.resolve("disk.raw"), "precious");
-        Files.createDirectory(folder.resolve("folder"));
-        Files.createSymbolicLink(folder.resolve("link"), folder.resolve("disk.raw"));
-        String pipe = folder.resolve("pipe").toString();
+        Files.writeString(directory.resolve("disk.raw"), "precious");
+        Files.createDirectory(directory.resolve("folder"));
+        Files.createSymbolicLink(directory.resolve("link"), directory.resolve("disk.raw"));
+        String pipe = directory.resolve("pipe").toString();
         assertEquals(0, new ProcessBuilder("mkfifo", pipe).start().waitFor());
         for (String name : List.of("disk.raw", "folder", "link", "pipe")) {
             IOException e = assertThrows(IOException.class, () -> SocketFile.makeWay(at(name)), name);
             assertEquals("a file with that name exists", e.getMessage());
-            assertTrue(Files.exists(folder.resolve(name)), name);
+            assertTrue(Files.exists(directory.resolve(name)), name);
         }
     }
 
@@ -65,22 +65,22 @@ class SocketFileTest {
             second.connect(busy.socketAddress());
             IOException e = assertThrows(IOException.class, () -> SocketFile.makeWay(busy));
             assertEquals("another program is listening on it", e.getMessage());
-            assertTrue(Files.exists(folder.resolve("busy")));
+            assertTrue(Files.exists(directory.resolve("busy")));
         }
     }
 
     @Test
     void a_closing_server_removes_its_own_socket_but_not_that_of_its_successor() throws IOException {
-        Address place = at("place");
-        Path path = folder.resolve("place");
-        try (ServerSocketChannel _ = listen(place, 0)) {
-            SocketFile file = Objects.requireNonNull(SocketFile.of(place));
+        Address endpoint = at("place");
+        Path path = directory.resolve("place");
+        try (ServerSocketChannel _ = listen(endpoint, 0)) {
+            SocketFile file = Objects.requireNonNull(SocketFile.of(endpoint));
             Files.delete(path);
             file.remove();
-            try (ServerSocketChannel _ = listen(place, 0)) {
+            try (ServerSocketChannel _ = listen(endpoint, 0)) {
                 file.remove();
                 assertTrue(Files.exists(path));
-                Objects.requireNonNull(SocketFile.of(place)).remove();
+                Objects.requireNonNull(SocketFile.of(endpoint)).remove();
                 assertFalse(Files.exists(path));
             }
         }

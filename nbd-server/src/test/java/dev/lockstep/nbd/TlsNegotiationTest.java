@@ -16,7 +16,7 @@ import dev.lockstep.nbd.Negotiation.Tls;
 import dev.lockstep.nbd.Negotiation.TlsBegun;
 import dev.lockstep.nbd.Negotiation.ToOption;
 import dev.lockstep.nbd.Negotiation.Transmission;
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import java.util.List;
 import java.util.Set;
 import org.junit.jupiter.api.Test;
@@ -40,7 +40,7 @@ class TlsNegotiationTest {
             new Option.Unknown(4711));
 
     @Test
-    @Shows("forced.options")
+    @Covers("forced.options")
     void a_server_that_requires_tls_rejects_other_options_before_starttls() {
         Negotiation forced = negotiation(Tls.REQUIRED);
         for (Option option : OTHERS) {
@@ -51,7 +51,7 @@ class TlsNegotiationTest {
     }
 
     @Test
-    @Shows({"forced.export-name", "selective.export-name"})
+    @Covers({"forced.export-name", "selective.export-name"})
     void export_name_before_tls_ends_the_session() {
         Negotiation forced = negotiation(Tls.REQUIRED);
         assertInstanceOf(
@@ -68,7 +68,7 @@ class TlsNegotiationTest {
     }
 
     @Test
-    @Shows({"forced.starttls", "forced.again", "forced.after"})
+    @Covers({"forced.starttls", "forced.again", "forced.after"})
     void tls_starts_only_once_and_is_not_requested_again() {
         for (Tls mode : List.of(Tls.REQUIRED, Tls.ALLOWED)) {
             Negotiation negotiation = negotiation(mode);
@@ -91,7 +91,7 @@ class TlsNegotiationTest {
     }
 
     @Test
-    @Shows("starttls.forgets")
+    @Covers("starttls.forgets")
     void state_negotiated_before_tls_is_discarded() {
         Negotiation negotiation = negotiation(Tls.ALLOWED);
         State agreed = ask(negotiation, plain(negotiation), new Option.StructuredReply())
@@ -104,7 +104,7 @@ class TlsNegotiationTest {
     }
 
     @Test
-    @Shows({"selective.only", "selective.others"})
+    @Covers({"selective.only", "selective.others"})
     void a_server_with_a_tls_only_export_hides_only_that_export_and_unknown_names() {
         Negotiation selective = negotiation(Tls.ALLOWED);
         State plain = plain(selective);
@@ -125,7 +125,7 @@ class TlsNegotiationTest {
     }
 
     @Test
-    @Shows("tls.needs-fixed")
+    @Covers("tls.needs-fixed")
     void a_client_without_fixed_newstyle_cannot_start_tls() {
         Negotiation negotiation = negotiation(Tls.ALLOWED);
         State old = negotiation.step(negotiation.start(), new ClientFlags(0)).next();

@@ -7,7 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.Folder;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.fault.CrashDevice;
@@ -74,8 +74,8 @@ class RegionLogTest {
     }
 
     @Test
-    void an_unknown_state_marks_all_regions(@TempDir(factory = Folder.class) Path folder) throws IOException {
-        Path file = folder.resolve("log");
+    void an_unknown_state_marks_all_regions(@TempDir(factory = MemoryTempDir.class) Path directory) throws IOException {
+        Path file = directory.resolve("log");
         try (RegionLog log = RegionLog.open(file, DISK_BYTES)) {
             assertEquals(RegionLog.NOTHING, log.baseline());
             assertTrue(log.markNow(0, DISK_BYTES));
@@ -129,8 +129,9 @@ class RegionLogTest {
     }
 
     @Test
-    void an_unrecognised_file_is_left_unchanged(@TempDir(factory = Folder.class) Path folder) throws IOException {
-        Path file = folder.resolve("letter");
+    void an_unrecognised_file_is_left_unchanged(@TempDir(factory = MemoryTempDir.class) Path directory)
+            throws IOException {
+        Path file = directory.resolve("letter");
         Files.writeString(file, "Dear Sir or Madam,".repeat(1000));
         BlockException refused = assertThrows(BlockException.class, () -> RegionLog.open(file, 1 << 20));
         assertTrue(refused.getMessage().contains("is not a write-intent bitmap"), refused.getMessage());

@@ -37,8 +37,8 @@ class CopyTest {
     @Test
     void every_byte_is_copied_with_any_options() throws Exception {
         for (int round = 0; round < ROUNDS; round++) {
-            scribble(source);
-            scribble(target);
+            writeRandomData(source);
+            writeRandomData(target);
             long length = SIZE - random.nextInt(3) * 777L;
             byte[] tail = DiskModel.read(target, length, (int) (SIZE - length));
             DeviceCopy copy = new DeviceCopy(source, target, length, options());
@@ -69,7 +69,7 @@ class CopyTest {
 
     @Test
     void the_first_failure_ends_the_copy_with_no_request_in_flight() throws Exception {
-        scribble(source);
+        writeRandomData(source);
         source.write(0, bytes(SIZE), WriteFlag.NONE);
         Fault full = Fault.error(Kind.NO_SPACE).on(Operation.WRITE).after(1);
         Gate gate = new Gate(new FaultDevice(target, full));
@@ -91,7 +91,7 @@ class CopyTest {
     @Test
     void the_first_difference_is_found() throws Exception {
         for (int round = 0; round < ROUNDS; round++) {
-            scribble(source);
+            writeRandomData(source);
             new DeviceCopy(source, target, SIZE, CopyOptions.DEFAULT).run();
             assertEquals(OptionalLong.empty(), compare());
             int at = random.nextInt(SIZE - 1);
@@ -103,7 +103,7 @@ class CopyTest {
 
     @Test
     void a_stream_round_trips_unchanged() throws Exception {
-        scribble(source);
+        writeRandomData(source);
         ByteArrayOutputStream stream = new ByteArrayOutputStream();
         new StreamCopy(options()).write(source, SIZE - 5, Channels.newChannel(stream));
         byte[] expected = Arrays.copyOf(DiskModel.read(source, 0, SIZE), SIZE - 5);
@@ -149,7 +149,7 @@ class CopyTest {
     }
 
     /// Fills the disk with data, written zeroes and holes at arbitrary offsets.
-    private void scribble(Gate disk) throws BlockException {
+    private void writeRandomData(Gate disk) throws BlockException {
         for (int i = 0; i < 10; i++) {
             int length = 1 + random.nextInt(1 << 18);
             int offset = random.nextInt(SIZE - length);

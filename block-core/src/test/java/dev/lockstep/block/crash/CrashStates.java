@@ -38,9 +38,9 @@ public final class CrashStates {
 
     /// Validates crash states.
     @FunctionalInterface
-    public interface Judge {
+    public interface Checker {
         /// Fails if the state is invalid.
-        void judge(State state) throws Exception;
+        void verify(State state) throws Exception;
     }
 
     /// The value of a sector or file length from logical time `since` on.
@@ -48,9 +48,9 @@ public final class CrashStates {
     private record Version(long since, byte[] bytes) {}
 
     /// A unit that survives a crash atomically: a sector of a device, or its length (sector -1).
-    private record Spot(int device, int sector) implements Comparable<Spot> {
+    private record Location(int device, int sector) implements Comparable<Location> {
         @Override
-        public int compareTo(Spot other) {
+        public int compareTo(Location other) {
             int devices = Integer.compare(device, other.device);
             return devices == 0 ? Integer.compare(sector, other.sector) : devices;
         }
@@ -66,46 +66,46 @@ public final class CrashStates {
     /// A sector or file length that can differ between crash states.
     ///
     /// @param versions the durable version, then the others, oldest first
-    private record Place(Spot spot, List<Version> versions) {
-        /// Returns the index of the newest version written at or before `moment`.
-        int at(long moment) {
+    private record VersionHistory(Location location, List<Version> versions) {
+        /// Returns the index of the newest version written at or before `time`.
+        int at(long time) {
             int newest = 0;
             for (int index = 1; index < versions.size(); index++) {
-                newest = versions.get(index).since <= moment ? index : newest;
+                newest = versions.get(index).since <= time ? index : newest;
             }
             return newest;
         }
 
-        /// Returns the index of the version written at `moment`, or else of the durable version.
-        int only(long moment) {
-            return versions.get(at(moment)).since == moment ? at(moment) : 0;
+        /// Returns the index of the version written at `time`, or else of the durable version.
+        int only(long time) {
+            return versions.get(at(time)).since == time ? at(time) : 0;
         }
 
-        /// Returns the index of the newest version, ignoring one written at `moment`.
-        int allBut(long moment) {
+        /// Returns the index of the newest version, ignoring one written at `time`.
+        int allBut(long time) {
             int last = versions.size() - 1;
-            return last > 0 && versions.get(last).since == moment ? last - 1 : last;
+            return last > 0 && versions.get(last).since == time ? last - 1 : last;
         }
     }
 
     private static final int LENGTH = -1;
 
     /// A change or a sync of one of the devices.
-    private record Of<T>(int device, T event) {}
+    private record DeviceEvent<T>(int device, T event) {}
 
     private final List<byte[]> initial = new ArrayList<>();
 
     /// All changes, in the order in which they took effect.
-    private final List<Of<Change>> changes = new ArrayList<>();
+    private final List<DeviceEvent<Change>> changes = new ArrayList<>();
 
     /// All syncs, in order of completion.
-    private final List<Of<Sync>> syncs = new ArrayList<>();
+    private final List<DeviceEvent<Sync>> syncs = new ArrayList<>();
 
     /// The durable version of each sector and length. An absent entry still has its initial value.
-    private final Map<Spot, Version> durable = new TreeMap<>();
+    private final Map<Location, Version> durable = new TreeMap<>();
 
     /// Changes that have taken effect but are not durable yet.
-    private final List<Of<Change>> open = new ArrayList<>();
+    private final List<DeviceEvent<Change>> open = new ArrayList<>();
 
     /// Takes the recordings so far of devices that share a clock. A sync covers only its own device.
     public CrashStates(RecordingDevice... devices) {
@@ -113,27 +113,27 @@ public final class CrashStates {
             int number = initial.size();
             Recording recording = device.recording();
             initial.add(recording.initial());
-            recording.changes().forEach(change -> changes.add(new Of<>(number, change)));
-            recording.syncs().forEach(sync -> syncs.add(new Of<>(number, sync)));
+            recording.changes().forEach(change -> changes.add(new DeviceEvent<>(number, change)));
+            recording.syncs().forEach(sync -> syncs.add(new DeviceEvent<>(number, sync)));
         }
         changes.sort(Comparator.comparingLong(change -> change.event.began()));
         syncs.sort(Comparator.comparingLong(sync -> sync.event.ended()));
     }
 
-    /// Passes crash states to `judge`. Between two syncs it passes all states if there are at most `most`,
+    /// Passes crash states to `checker`. Between two syncs it passes all states if there are at most `most`,
     /// and otherwise that many, starting with those most likely to expose a bug.
     ///
     /// @return the number of states checked
-    public long judgeEach(Random random, int most, Judge judge) throws Exception {
+    public long verifyEach(Random random, int most, Checker checker) throws Exception {
         long judged = 0;
         int next = 0;
-        for (Of<Sync> sync : syncs) {
+        for (DeviceEvent<Sync> sync : syncs) {
             next = advance(next, sync.event.ended());
-            judged += judgeWindow(random, most, sync.event.ended() - 1, judge);
-            settle(sync);
+            judged += verifyWindow(random, most, sync.event.ended() - 1, checker);
+            applySync(sync);
         }
         advance(next, Long.MAX_VALUE);
-        return judged + judgeWindow(random, most, Long.MAX_VALUE, judge);
+        return judged + verifyWindow(random, most, Long.MAX_VALUE, checker);
     }
 
     /// Returns a random state of the first device after a crash at the current time.
@@ -151,37 +151,37 @@ public final class CrashStates {
     /// Returns a random state of every device after a crash at `instant`.
     public List<byte[]> allAt(long instant, Random random, double chance) {
         int next = 0;
-        for (Of<Sync> sync : syncs) {
+        for (DeviceEvent<Sync> sync : syncs) {
             if (sync.event.ended() > instant) {
                 break;
             }
             next = advance(next, sync.event.ended());
-            settle(sync);
+            applySync(sync);
         }
         advance(next, instant == Long.MAX_VALUE ? instant : instant + 1);
-        List<Place> places = places();
-        return state(places, toss(places, random, chance), instant).files();
+        List<VersionHistory> histories = histories();
+        return state(histories, toss(histories, random, chance), instant).files();
     }
 
-    /// Adds to `open` the changes, from index `first` on, that started before `moment`.
+    /// Adds to `open` the changes, from index `first` on, that started before `time`.
     ///
     /// @return the index of the next change
-    private int advance(int first, long moment) {
+    private int advance(int first, long time) {
         int next = first;
-        while (next < changes.size() && changes.get(next).event.began() < moment) {
+        while (next < changes.size() && changes.get(next).event.began() < time) {
             open.add(changes.get(next++));
         }
         return next;
     }
 
     /// Marks the changes that a sync covers as durable.
-    private void settle(Of<Sync> sync) {
+    private void applySync(DeviceEvent<Sync> sync) {
         open.removeIf(change ->
                 change.device == sync.device && change.event.ended() < sync.event.began() && becomesDurable(change));
     }
 
-    private boolean becomesDurable(Of<Change> change) {
-        for (Map.Entry<Spot, byte[]> value : values(change).entrySet()) {
+    private boolean becomesDurable(DeviceEvent<Change> change) {
+        for (Map.Entry<Location, byte[]> value : values(change).entrySet()) {
             durable.merge(
                     value.getKey(),
                     new Version(change.event.began(), value.getValue()),
@@ -190,81 +190,81 @@ public final class CrashStates {
         return true;
     }
 
-    private static Map<Spot, byte[]> values(Of<Change> of) {
+    private static Map<Location, byte[]> values(DeviceEvent<Change> of) {
         Change change = of.event;
         if (change.size() >= 0) {
-            return Map.of(new Spot(of.device, LENGTH), new byte[(int) change.size()]);
+            return Map.of(new Location(of.device, LENGTH), new byte[(int) change.size()]);
         }
-        Map<Spot, byte[]> values = new TreeMap<>();
+        Map<Location, byte[]> values = new TreeMap<>();
         for (int at = 0; at < change.values().length; at += SECTOR_BYTES) {
             values.put(
-                    new Spot(of.device, change.sector() + at / SECTOR_BYTES),
+                    new Location(of.device, change.sector() + at / SECTOR_BYTES),
                     Arrays.copyOfRange(change.values(), at, at + SECTOR_BYTES));
         }
         return values;
     }
 
-    private long judgeWindow(Random random, int most, long instant, Judge judge) throws Exception {
-        List<Place> places = places();
+    private long verifyWindow(Random random, int most, long instant, Checker checker) throws Exception {
+        List<VersionHistory> histories = histories();
         Set<List<Integer>> seen = new HashSet<>();
-        for (int[] choice : choices(places, random, most)) {
+        for (int[] choice : choices(histories, random, most)) {
             if (seen.add(Arrays.stream(choice).boxed().toList())) {
-                judge.judge(state(places, choice, instant));
+                checker.verify(state(histories, choice, instant));
             }
         }
         return seen.size();
     }
 
-    private List<Place> places() {
-        Map<Spot, List<Version>> found = new TreeMap<>();
-        for (Of<Change> change : open) {
+    private List<VersionHistory> histories() {
+        Map<Location, List<Version>> found = new TreeMap<>();
+        for (DeviceEvent<Change> change : open) {
             long began = change.event.began();
-            for (Map.Entry<Spot, byte[]> value : values(change).entrySet()) {
-                Spot spot = value.getKey();
-                Version first = durable.getOrDefault(spot, initially(spot));
-                List<Version> versions = found.computeIfAbsent(spot, _ -> new ArrayList<>(List.of(first)));
+            for (Map.Entry<Location, byte[]> value : values(change).entrySet()) {
+                Location location = value.getKey();
+                Version first = durable.getOrDefault(location, initially(location));
+                List<Version> versions = found.computeIfAbsent(location, _ -> new ArrayList<>(List.of(first)));
                 boolean same = Arrays.equals(versions.getLast().bytes, value.getValue());
                 if (!same && began > first.since) {
                     versions.add(new Version(began, value.getValue()));
                 }
             }
         }
-        List<Place> places = new ArrayList<>();
-        found.forEach((spot, versions) -> {
+        List<VersionHistory> histories = new ArrayList<>();
+        found.forEach((location, versions) -> {
             if (versions.size() > 1) {
-                places.add(new Place(spot, versions));
+                histories.add(new VersionHistory(location, versions));
             }
         });
-        return places;
+        return histories;
     }
 
-    private Version initially(Spot spot) {
-        byte[] contents = initial.get(spot.device);
-        if (spot.sector == LENGTH) {
+    private Version initially(Location location) {
+        byte[] contents = initial.get(location.device);
+        if (location.sector == LENGTH) {
             return new Version(0, new byte[contents.length]);
         }
-        int from = Math.min(spot.sector * SECTOR_BYTES, contents.length);
+        int from = Math.min(location.sector * SECTOR_BYTES, contents.length);
         int to = Math.min(from + SECTOR_BYTES, contents.length);
         byte[] bytes = Arrays.copyOfRange(contents, from, to);
         return new Version(0, Arrays.copyOf(bytes, SECTOR_BYTES));
     }
 
-    private List<int[]> choices(List<Place> places, Random random, int most) {
+    private List<int[]> choices(List<VersionHistory> histories, Random random, int most) {
         long count = 1;
-        for (Place place : places) {
-            count = Math.min(Integer.MAX_VALUE, count * place.versions.size());
+        for (VersionHistory history : histories) {
+            count = Math.min(Integer.MAX_VALUE, count * history.versions.size());
         }
-        return count <= most ? every(places, (int) count) : some(places, random, most);
+        return count <= most ? every(histories, (int) count) : some(histories, random, most);
     }
 
-    private static List<int[]> every(List<Place> places, int count) {
+    private static List<int[]> every(List<VersionHistory> histories, int count) {
         List<int[]> choices = new ArrayList<>();
         for (int number = 0; number < count; number++) {
             int rest = number;
-            int[] choice = new int[places.size()];
+            int[] choice = new int[histories.size()];
             for (int index = 0; index < choice.length; index++) {
-                choice[index] = rest % places.get(index).versions.size();
-                rest /= places.get(index).versions.size();
+                choice[index] = rest % histories.get(index).versions.size();
+                rest /= histories.get(index).versions.size();
             }
             choices.add(choice);
         }
@@ -273,23 +273,23 @@ public final class CrashStates {
 
     /// Samples the surviving subsets: none, all, and then in rotation a single change, all but one change, a
     /// single sector, all but one sector, a prefix, and random subsets with varying probabilities.
-    private List<int[]> some(List<Place> places, Random random, int most) {
+    private List<int[]> some(List<VersionHistory> histories, Random random, int most) {
         List<int[]> choices = new ArrayList<>();
-        choices.add(new int[places.size()]);
-        choices.add(choose(places, Long.MAX_VALUE, Place::at));
+        choices.add(new int[histories.size()]);
+        choices.add(choose(histories, Long.MAX_VALUE, VersionHistory::at));
         while (choices.size() < most) {
-            long moment = open.get(random.nextInt(open.size())).event.began();
-            int lonely = random.nextInt(places.size());
-            int[] newest = choose(places, Long.MAX_VALUE, Place::at);
+            long time = open.get(random.nextInt(open.size())).event.began();
+            int singledOut = random.nextInt(histories.size());
+            int[] newest = choose(histories, Long.MAX_VALUE, VersionHistory::at);
             int[] oldest = new int[newest.length];
             choices.add(
                     switch (choices.size() % 7) {
-                        case 0 -> choose(places, moment, Place::only);
-                        case 1 -> choose(places, moment, Place::allBut);
-                        case 2 -> with(oldest, lonely, newest[lonely]);
-                        case 3 -> with(newest, lonely, 0);
-                        case 4 -> choose(places, moment, Place::at);
-                        default -> toss(places, random, random.nextDouble());
+                        case 0 -> choose(histories, time, VersionHistory::only);
+                        case 1 -> choose(histories, time, VersionHistory::allBut);
+                        case 2 -> with(oldest, singledOut, newest[singledOut]);
+                        case 3 -> with(newest, singledOut, 0);
+                        case 4 -> choose(histories, time, VersionHistory::at);
+                        default -> toss(histories, random, random.nextDouble());
                     });
         }
         return choices;
@@ -301,28 +301,31 @@ public final class CrashStates {
     }
 
     private interface Chooser {
-        int choose(Place place, long moment);
+        int choose(VersionHistory history, long time);
     }
 
-    private static int[] choose(List<Place> places, long moment, Chooser chooser) {
-        return places.stream().mapToInt(place -> chooser.choose(place, moment)).toArray();
+    private static int[] choose(List<VersionHistory> histories, long time, Chooser chooser) {
+        return histories.stream()
+                .mapToInt(history -> chooser.choose(history, time))
+                .toArray();
     }
 
-    private static int[] toss(List<Place> places, Random random, double chance) {
+    private static int[] toss(List<VersionHistory> histories, Random random, double chance) {
         return choose(
-                places,
+                histories,
                 0,
-                (place, _) -> random.nextDouble() < chance ? 1 + random.nextInt(place.versions.size() - 1) : 0);
+                (history, _) -> random.nextDouble() < chance ? 1 + random.nextInt(history.versions.size() - 1) : 0);
     }
 
-    private State state(List<Place> places, int[] choice, long instant) {
-        Map<Spot, byte[]> values = new TreeMap<>();
-        durable.forEach((spot, version) -> values.put(spot, version.bytes));
+    private State state(List<VersionHistory> histories, int[] choice, long instant) {
+        Map<Location, byte[]> values = new TreeMap<>();
+        durable.forEach((location, version) -> values.put(location, version.bytes));
         StringBuilder survived = new StringBuilder();
         for (int index = 0; index < choice.length; index++) {
-            Place place = places.get(index);
-            values.put(place.spot, place.versions.get(choice[index]).bytes);
-            survived.append(place.spot).append(" is %d of %d, ".formatted(choice[index], place.versions.size() - 1));
+            VersionHistory history = histories.get(index);
+            values.put(history.location, history.versions.get(choice[index]).bytes);
+            survived.append(history.location)
+                    .append(" is %d of %d, ".formatted(choice[index], history.versions.size() - 1));
         }
         List<byte[]> files = new ArrayList<>();
         for (int device = 0; device < initial.size(); device++) {
@@ -331,14 +334,14 @@ public final class CrashStates {
         return new State(files, instant, survived.toString());
     }
 
-    private byte[] contents(int device, Map<Spot, byte[]> values) {
-        byte[] length = values.remove(new Spot(device, LENGTH));
+    private byte[] contents(int device, Map<Location, byte[]> values) {
+        byte[] length = values.remove(new Location(device, LENGTH));
         byte[] before = initial.get(device);
         byte[] contents = Arrays.copyOf(before, length == null ? before.length : length.length);
-        values.forEach((spot, value) -> {
-            int at = spot.sector * SECTOR_BYTES;
+        values.forEach((location, value) -> {
+            int at = location.sector * SECTOR_BYTES;
             int fits = Math.clamp(contents.length - at, 0, SECTOR_BYTES);
-            if (spot.device == device && fits > 0) {
+            if (location.device == device && fits > 0) {
                 System.arraycopy(value, 0, contents, at, fits);
             }
         });

@@ -92,24 +92,24 @@ class CrashStatesTest {
         // The number of states in a history depends on how its writers interleave.
         long judged = 0;
         for (int history = 0; history < 10 && judged <= 200; history++) {
-            judged += judgeRandomHistory(false);
+            judged += verifyRandomHistory(false);
         }
         assertTrue(judged > 200, "only " + judged);
     }
 
     @Test
     void a_disk_that_ignores_flushes_is_detected() {
-        assertThrows(AssertionError.class, () -> judgeRandomHistory(true));
+        assertThrows(AssertionError.class, () -> verifyRandomHistory(true));
     }
 
     /// Runs writers on separate stripes, with flushes, and checks each crash state.
-    private long judgeRandomHistory(boolean forgetful) throws Exception {
+    private long verifyRandomHistory(boolean forgetful) throws Exception {
         int writers = 4;
         int sectors = 96;
         long seed = random.nextLong();
         RecordingDevice disk = new RecordingDevice(new byte[sectors * SECTOR]);
         Gate below = new Gate(disk);
-        Gate gate = new Gate(forgetful ? new Forgetful(below) : RawDevice.whole(below));
+        Gate gate = new Gate(forgetful ? new FlushIgnoringDevice(below) : RawDevice.whole(below));
         GuestHistory guest = new GuestHistory(new byte[sectors * SECTOR]);
         BlockDeviceContract.runAll(writers, writer -> {
             Random own = new Random(seed + writer);
@@ -129,11 +129,11 @@ class CrashStatesTest {
         });
         guest.check(0, DiskModel.read(gate, 0, sectors * SECTOR));
         return new CrashStates(disk)
-                .judgeEach(random, 50, state -> guest.checkCrashed(state.instant(), state.contents()));
+                .verifyEach(random, 50, state -> guest.checkCrashed(state.instant(), state.contents()));
     }
 
-    private static final class Forgetful extends FilterDevice {
-        Forgetful(Gate child) {
+    private static final class FlushIgnoringDevice extends FilterDevice {
+        FlushIgnoringDevice(Gate child) {
             super(child);
         }
 
@@ -150,7 +150,7 @@ class CrashStatesTest {
     /// Returns each crash state as a string with one digit per sector.
     private Set<String> states(RecordingDevice device, int most) throws Exception {
         Set<String> states = new HashSet<>();
-        new CrashStates(device).judgeEach(random, most, state -> {
+        new CrashStates(device).verifyEach(random, most, state -> {
             StringBuilder digits = new StringBuilder();
             for (int at = 0; at < state.contents().length; at += SECTOR) {
                 digits.append(state.contents()[at]);

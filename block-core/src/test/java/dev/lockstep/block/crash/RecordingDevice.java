@@ -160,8 +160,8 @@ public final class RecordingDevice implements BlockDevice, Resizable {
     @Override
     public void flush() {
         long began = tick();
-        letOthersIn();
-        letOthersIn();
+        yieldThread();
+        yieldThread();
         lock.lock();
         try {
             syncs.add(new Sync(began, tick()));
@@ -253,7 +253,7 @@ public final class RecordingDevice implements BlockDevice, Resizable {
 
     /// Records a change, letting other threads run between its effect and its completion.
     private void remember(Change change) {
-        letOthersIn();
+        yieldThread();
         lock.lock();
         try {
             changes.add(new Change(change.began, tick(), change.sector, change.values, change.size));
@@ -263,7 +263,7 @@ public final class RecordingDevice implements BlockDevice, Resizable {
     }
 
     @SuppressWarnings("ThreadPriorityCheck") // It makes the histories richer; nothing relies on it.
-    private static void letOthersIn() {
+    private static void yieldThread() {
         Thread.yield();
     }
 

@@ -17,29 +17,29 @@ import org.junit.jupiter.api.extension.ExtendWith;
 /// Runs the block device contract on files in every cache mode, on a disk-backed file system and on tmpfs.
 class FileContractTest {
     /// Runs the contract on a file in one directory and one cache mode.
-    abstract static class InFolder extends BlockDeviceContract {
+    abstract static class InDirectory extends BlockDeviceContract {
         private final Path parent;
         private final CacheMode mode;
         private final Aio aio;
-        private @Nullable Path folder;
+        private @Nullable Path directory;
 
-        InFolder(Path parent, CacheMode mode) {
+        InDirectory(Path parent, CacheMode mode) {
             this(parent, mode, Aio.AUTO);
         }
 
-        InFolder(Path parent, CacheMode mode, Aio aio) {
+        InDirectory(Path parent, CacheMode mode, Aio aio) {
             this.parent = parent;
             this.mode = mode;
             this.aio = aio;
         }
 
         @BeforeEach
-        void makeFolder() throws IOException {
-            folder = Files.createTempDirectory(parent, "lockstep-test-");
+        void makeDirectory() throws IOException {
+            directory = Files.createTempDirectory(parent, "lockstep-test-");
         }
 
         @AfterEach
-        void deleteFolder() throws IOException {
+        void deleteDirectory() throws IOException {
             Files.deleteIfExists(path());
             Files.delete(path().getParent());
         }
@@ -62,15 +62,15 @@ class FileContractTest {
         }
 
         private Path path() {
-            if (folder == null) {
-                throw new IllegalStateException("no folder");
+            if (directory == null) {
+                throw new IllegalStateException("no directory");
             }
-            return folder.resolve("disk.raw");
+            return directory.resolve("disk.raw");
         }
     }
 
     @Nested
-    class WritebackOnDisk extends InFolder {
+    class WritebackOnDisk extends InDirectory {
         WritebackOnDisk() {
             super(OnDisk.PARENT, CacheMode.WRITEBACK);
         }
@@ -78,7 +78,7 @@ class FileContractTest {
 
     @Nested
     @ExtendWith(OnVirtualThread.class)
-    class NoneOnDisk extends InFolder {
+    class NoneOnDisk extends InDirectory {
         NoneOnDisk() {
             super(OnDisk.PARENT, CacheMode.NONE);
         }
@@ -86,49 +86,49 @@ class FileContractTest {
 
     @Nested
     @ExtendWith(OnVirtualThread.class)
-    class NoneOnDiskWithThreads extends InFolder {
+    class NoneOnDiskWithThreads extends InDirectory {
         NoneOnDiskWithThreads() {
             super(OnDisk.PARENT, CacheMode.NONE, Aio.THREADS);
         }
     }
 
     @Nested
-    class WritethroughOnDisk extends InFolder {
+    class WritethroughOnDisk extends InDirectory {
         WritethroughOnDisk() {
             super(OnDisk.PARENT, CacheMode.WRITETHROUGH);
         }
     }
 
     @Nested
-    class DirectsyncOnDisk extends InFolder {
+    class DirectsyncOnDisk extends InDirectory {
         DirectsyncOnDisk() {
             super(OnDisk.PARENT, CacheMode.DIRECTSYNC);
         }
     }
 
     @Nested
-    class UnsafeOnDisk extends InFolder {
+    class UnsafeOnDisk extends InDirectory {
         UnsafeOnDisk() {
             super(OnDisk.PARENT, CacheMode.UNSAFE);
         }
     }
 
     @Nested
-    class WritebackOnTmpfs extends InFolder {
+    class WritebackOnTmpfs extends InDirectory {
         WritebackOnTmpfs() {
             super(Path.of("/dev/shm"), CacheMode.WRITEBACK);
         }
     }
 
     @Nested
-    class WritethroughOnTmpfs extends InFolder {
+    class WritethroughOnTmpfs extends InDirectory {
         WritethroughOnTmpfs() {
             super(Path.of("/dev/shm"), CacheMode.WRITETHROUGH);
         }
     }
 
     @Nested
-    class UnsafeOnTmpfs extends InFolder {
+    class UnsafeOnTmpfs extends InDirectory {
         UnsafeOnTmpfs() {
             super(Path.of("/dev/shm"), CacheMode.UNSAFE);
         }

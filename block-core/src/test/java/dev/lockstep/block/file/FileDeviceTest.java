@@ -33,7 +33,7 @@ class FileDeviceTest {
     private static final int MIB = 1 << 20;
 
     @TempDir(factory = OnDisk.class)
-    Path folder;
+    Path directory;
 
     @Test
     void bytes_written_are_in_the_file_and_are_read_back() throws IOException {
@@ -61,7 +61,7 @@ class FileDeviceTest {
 
     @Test
     void an_odd_length_is_rounded_up_and_the_rest_reads_as_zeroes() throws IOException {
-        Path path = folder.resolve("odd.raw");
+        Path path = directory.resolve("odd.raw");
         Files.write(path, bytes(1000));
         try (FileDevice device = FileDevice.open(FileOptions.of(path))) {
             assertEquals(1024, device.size());
@@ -94,7 +94,7 @@ class FileDeviceTest {
 
     @Test
     void a_non_blocking_read_succeeds_once_the_data_is_cached() throws Exception {
-        Path path = folder.resolve("disk.raw");
+        Path path = directory.resolve("disk.raw");
         Files.write(path, bytes(MIB));
         Host.run("dd", "of=" + path, "oflag=nocache", "conv=notrunc,fdatasync", "count=0");
         try (FileDevice device = FileDevice.open(FileOptions.of(path))) {
@@ -105,7 +105,7 @@ class FileDeviceTest {
 
     @Test
     void cached_data_is_read_without_blocking_and_uncached_data_takes_the_slow_path() throws Exception {
-        Path path = folder.resolve("disk.raw");
+        Path path = directory.resolve("disk.raw");
         Files.write(path, bytes(MIB));
         Host.run("sync", path.toString());
         try (FileDevice device = FileDevice.open(FileOptions.of(path))) {
@@ -176,7 +176,7 @@ class FileDeviceTest {
     @Test
     @ExtendWith(OnVirtualThread.class)
     void direct_io_reads_zeroes_after_the_end_of_a_file_that_ends_inside_a_block() throws IOException {
-        Path path = Files.write(folder.resolve("disk.raw"), bytes(5000));
+        Path path = Files.write(directory.resolve("disk.raw"), bytes(5000));
         FileOptions options = FileOptions.of(path).with(CacheMode.NONE);
         try (FileDevice device = FileDevice.open(options)) {
             int length = (int) device.size();
@@ -208,7 +208,7 @@ class FileDeviceTest {
 
     @Test
     void zeroing_with_unmap_leaves_a_hole_and_without_it_keeps_the_space() throws Exception {
-        Path path = folder.resolve("disk.raw");
+        Path path = directory.resolve("disk.raw");
         Files.write(path, bytes(MIB));
         try (FileDevice device = FileDevice.open(FileOptions.of(path))) {
             device.flush();
@@ -237,7 +237,7 @@ class FileDeviceTest {
 
     @Test
     void a_discard_releases_space_unless_it_is_ignored() throws IOException {
-        Path path = folder.resolve("disk.raw");
+        Path path = directory.resolve("disk.raw");
         Files.write(path, bytes(MIB));
         FileOptions options = FileOptions.of(path);
         try (FileDevice device = FileDevice.open(options)) {
@@ -278,11 +278,11 @@ class FileDeviceTest {
 
     @Test
     void a_file_that_cannot_be_opened_is_explained_in_one_sentence() throws IOException {
-        assertRefused(FileOptions.of(folder.resolve("none.raw")), "No such file");
-        assertRefused(FileOptions.of(folder), "is a directory");
-        assertRefused(FileOptions.of(folder).asReadOnly(), "is a directory");
+        assertRefused(FileOptions.of(directory.resolve("none.raw")), "No such file");
+        assertRefused(FileOptions.of(directory), "is a directory");
+        assertRefused(FileOptions.of(directory).asReadOnly(), "is a directory");
         assertRefused(FileOptions.of(Path.of("/dev/ptmx")), "cannot determine the size of /dev/ptmx");
-        Path fifo = folder.resolve("fifo");
+        Path fifo = directory.resolve("fifo");
         try {
             Host.run("mkfifo", fifo.toString());
         } catch (InterruptedException e) {
@@ -294,7 +294,7 @@ class FileDeviceTest {
 
     @Test
     void creating_a_file_refuses_to_replace_one() throws IOException {
-        Path path = folder.resolve("new.raw");
+        Path path = directory.resolve("new.raw");
         try (FileDevice device = FileDevice.create(FileOptions.of(path), MIB)) {
             assertEquals(MIB, device.size());
         }
@@ -324,7 +324,7 @@ class FileDeviceTest {
     }
 
     private Path sparse(String name, long length) throws IOException {
-        Path path = folder.resolve(name);
+        Path path = directory.resolve(name);
         FileOpener.create(path, length);
         return path;
     }

@@ -28,14 +28,14 @@ class FileFaultTest {
     private static final int MIB = 1 << 20;
 
     @TempDir(factory = OnDisk.class)
-    Path folder;
+    Path directory;
 
     @Test
     void a_full_disk_reports_no_space_and_recovers_when_space_is_freed() throws Exception {
-        Host.run("mount", "-t", "tmpfs", "-o", "size=1m", "lockstep-test", folder.toString());
+        Host.run("mount", "-t", "tmpfs", "-o", "size=1m", "lockstep-test", directory.toString());
         try {
-            Path filler = Files.write(folder.resolve("filler"), new byte[MIB / 2]);
-            FileOptions options = FileOptions.of(folder.resolve("disk.raw"));
+            Path filler = Files.write(directory.resolve("filler"), new byte[MIB / 2]);
+            FileOptions options = FileOptions.of(directory.resolve("disk.raw"));
             try (FileDevice device = FileDevice.create(options, 4 * MIB)) {
                 BlockException thrown = assertThrows(
                         BlockException.class, () -> device.write(0, ByteBuffer.allocate(MIB), WriteFlag.NONE));
@@ -46,7 +46,7 @@ class FileFaultTest {
                 device.flush();
             }
         } finally {
-            Host.run("umount", folder.toString());
+            Host.run("umount", directory.toString());
         }
     }
 
@@ -63,7 +63,7 @@ class FileFaultTest {
                 return -1;
             }
             """);
-        Path disk = folder.resolve("disk.raw");
+        Path disk = directory.resolve("disk.raw");
         FileOpener.create(disk, MIB);
         String output = runWith(shim, FlushThrice.class, disk, "WRITEBACK");
         List<String> answers = output.lines().toList();
@@ -86,14 +86,14 @@ class FileFaultTest {
                 return -1;
             }
             """);
-        Path disk = Files.write(folder.resolve("disk.raw"), new byte[MIB]);
+        Path disk = Files.write(directory.resolve("disk.raw"), new byte[MIB]);
         assertEquals("0 0 7 7", runWith(shim, ZeroAndDiscard.class, disk));
     }
 
     @Test
     void a_write_that_makes_no_progress_fails() throws Exception {
         Path shim = compile("long pwrite64(int fd, void *bytes, long count, long at) { return 0; }");
-        Path disk = Files.write(folder.resolve("disk.raw"), new byte[MIB]);
+        Path disk = Files.write(directory.resolve("disk.raw"), new byte[MIB]);
         String output = runWith(shim, ZeroAndDiscard.class, disk);
         assertTrue(output.contains("the kernel wrote no bytes"), output);
     }
@@ -111,7 +111,7 @@ class FileFaultTest {
                 return result;
             }
             """);
-        Path disk = Files.write(folder.resolve("disk.raw"), new byte[4096 + 512]);
+        Path disk = Files.write(directory.resolve("disk.raw"), new byte[4096 + 512]);
         assertEquals("4096 4608 7", runWith(shim, WriteTheLastByte.class, disk));
         assertEquals(4096 + 512, Files.size(disk));
     }
@@ -129,7 +129,7 @@ class FileFaultTest {
                 return next(number, a, b, c, d, e, f);
             }
             """);
-        Path disk = folder.resolve("disk.raw");
+        Path disk = directory.resolve("disk.raw");
         FileOpener.create(disk, MIB);
         assertEquals("7\nfalse", runWith(shim, WriteAndReadDirectly.class, disk));
     }
@@ -145,7 +145,7 @@ class FileFaultTest {
                 return syscall(SYS_pwrite64, fd, bytes, count, at);
             }
             """);
-        Path disk = folder.resolve("disk.raw");
+        Path disk = directory.resolve("disk.raw");
         FileOpener.create(disk, MIB);
         List<String> answers =
                 runWith(shim, WriteNowFiveTimes.class, disk).lines().toList();
@@ -172,7 +172,7 @@ class FileFaultTest {
                 return next(number, a, b, c, d, e, f);
             }
             """);
-        Path disk = folder.resolve("disk.raw");
+        Path disk = directory.resolve("disk.raw");
         FileOpener.create(disk, MIB);
         List<String> answers =
                 runWith(shim, WriteAndReadDirectly.class, disk).lines().toList();
@@ -180,8 +180,8 @@ class FileFaultTest {
     }
 
     private Path compile(String source) throws Exception {
-        Path file = Files.writeString(folder.resolve("shim.c"), source);
-        Path shim = folder.resolve("shim.so");
+        Path file = Files.writeString(directory.resolve("shim.c"), source);
+        Path shim = directory.resolve("shim.so");
         Host.run("gcc", "-shared", "-fPIC", "-o", shim.toString(), file.toString());
         return shim;
     }

@@ -23,14 +23,14 @@ import org.junit.jupiter.api.io.TempDir;
 /// Tests that image locking interoperates with QEMU's tools.
 class FileLockTest {
     @TempDir
-    Path folder;
+    Path directory;
 
     private Path disk = Path.of("");
     private FileOptions options = FileOptions.of(disk);
 
     @BeforeEach
     void makeDisk() throws IOException {
-        disk = folder.resolve("disk.raw");
+        disk = directory.resolve("disk.raw");
         FileOpener.create(disk, 1 << 20);
         options = FileOptions.of(disk);
     }
@@ -40,7 +40,7 @@ class FileLockTest {
     void qemu_refuses_a_disk_that_we_hold_for_writing() throws Exception {
         try (FileDevice device = FileDevice.open(options)) {
             assertEquals(1 << 20, device.size());
-            String other = folder.resolve("other.raw").toString();
+            String other = directory.resolve("other.raw").toString();
             FileOpener.create(Path.of(other), 1 << 20);
             assertQemuRefuses("qemu-img", "convert", "-n", "-f", "raw", "-O", "raw", other, disk.toString());
             assertQemuRefuses("qemu-io", "-f", "raw", "-c", "write 0 512", disk.toString());
@@ -105,9 +105,9 @@ class FileLockTest {
     @Test
     @NeedsPeers
     void we_refuse_a_disk_that_a_storage_daemon_exports_for_writing() throws Exception {
-        Path socket = folder.resolve("nbd.sock");
+        Path socket = directory.resolve("nbd.sock");
         Process daemon = Host.start(
-                folder.resolve("daemon.log"),
+                directory.resolve("daemon.log"),
                 "qemu-storage-daemon",
                 "--blockdev",
                 "driver=file,node-name=disk,filename=" + disk,
@@ -118,7 +118,7 @@ class FileLockTest {
         try {
             await().untilAsserted(() -> assertRefused(options));
             assertRefused(options.asReadOnly());
-            assertTrue(daemon.isAlive(), Files.readString(folder.resolve("daemon.log")));
+            assertTrue(daemon.isAlive(), Files.readString(directory.resolve("daemon.log")));
         } finally {
             daemon.destroy();
             daemon.waitFor();

@@ -21,7 +21,7 @@ class InlineReadsTest {
     private static final int BLOCK = 4096;
 
     @TempDir(factory = OnDisk.class)
-    Path folder;
+    Path directory;
 
     private final byte[] contents = new byte[16 * BLOCK];
     private FileDevice device;
@@ -29,7 +29,7 @@ class InlineReadsTest {
     @BeforeEach
     void open() throws IOException {
         new Random(1).nextBytes(contents);
-        Path path = Files.write(folder.resolve("disk.raw"), contents);
+        Path path = Files.write(directory.resolve("disk.raw"), contents);
         device = FileDevice.open(FileOptions.of(path).with(CacheMode.NONE));
         device.flush();
     }
@@ -41,7 +41,7 @@ class InlineReadsTest {
 
     @Test
     void sequentially_issued_reads_are_awaited_inline() throws Exception {
-        assertFalse(device.readNow(0, ByteBuffer.allocateDirect(BLOCK)), "nobody knows yet");
+        assertFalse(device.readNow(0, ByteBuffer.allocateDirect(BLOCK)), "not known yet");
         byte[] found = new byte[2 * BLOCK];
         ByteBuffer unaligned = ByteBuffer.allocateDirect(found.length + 1).position(1);
         await().until(() -> {

@@ -39,7 +39,7 @@ class LoopDeviceTest {
         private final int sectorBytes;
 
         @TempDir
-        Path folder = Path.of("");
+        Path directory = Path.of("");
 
         WithLoops(CacheMode mode, int sectorBytes) {
             this.mode = mode;
@@ -58,7 +58,7 @@ class LoopDeviceTest {
 
         @Override
         protected BlockDevice create(byte[] contents) throws IOException {
-            Path file = folder.resolve("disk-" + loops.size());
+            Path file = directory.resolve("disk-" + loops.size());
             Files.write(file, contents);
             return FileDevice.open(FileOptions.of(Path.of(attach(file))).with(mode));
         }
@@ -124,7 +124,7 @@ class LoopDeviceTest {
                 assertArrayEquals(contents, found.array());
                 device.flush();
             }
-            assertArrayEquals(contents, Files.readAllBytes(folder.resolve("disk-0")));
+            assertArrayEquals(contents, Files.readAllBytes(directory.resolve("disk-0")));
         }
 
         @Test
@@ -136,7 +136,7 @@ class LoopDeviceTest {
                 device.flush();
             }
             String blocks =
-                    Host.run("stat", "-c", "%b", folder.resolve("disk-0").toString());
+                    Host.run("stat", "-c", "%b", directory.resolve("disk-0").toString());
             assertEquals("0", blocks);
         }
 
@@ -151,7 +151,7 @@ class LoopDeviceTest {
 
         @Test
         void a_write_protected_drive_is_refused_for_writing() throws Exception {
-            Path file = Files.write(folder.resolve("disk-0"), new byte[MIB]);
+            Path file = Files.write(directory.resolve("disk-0"), new byte[MIB]);
             String loop = attach(file, "--read-only");
             FileOptions options = FileOptions.of(Path.of(loop));
             BlockException thrown = assertThrows(

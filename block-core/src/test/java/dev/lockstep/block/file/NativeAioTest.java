@@ -26,14 +26,14 @@ class NativeAioTest {
     private final NativeAio aio = Objects.requireNonNull(NativeAio.shared(), "io_setup failed");
 
     @TempDir(factory = OnDisk.class)
-    Path folder;
+    Path directory;
 
     private final AtomicInteger taken = new AtomicInteger();
     private int fd = -1;
 
     @BeforeEach
     void open() throws BlockException {
-        Path path = folder.resolve("disk.raw");
+        Path path = directory.resolve("disk.raw");
         FileOpener.create(path, CALLERS * BLOCK);
         fd = Posix.open(path.toString(), Posix.O_RDWR | Posix.O_DIRECT | Posix.O_CLOEXEC, 0);
         ByteBuffer zeroes = block();

@@ -62,13 +62,13 @@ public record Script(List<Operation> operations) {
 
         private String run(Gate gate) {
             try {
-                return doneBy(gate);
+                return executeOn(gate);
             } catch (BlockException e) {
                 return kind == Kind.FLUSH ? SILENT : "failed: " + e.getMessage().replaceFirst(".*: ", "");
             }
         }
 
-        private String doneBy(Gate gate) throws BlockException {
+        private String executeOn(Gate gate) throws BlockException {
             switch (kind) {
                 case READ -> {
                     return hex(DiskModel.read(gate, offset, length));
@@ -129,7 +129,7 @@ public record Script(List<Operation> operations) {
             found.add(outcome(operation, lines));
         }
         if (!lines.isEmpty()) {
-            throw new AssertionError("qemu-io also said: " + lines);
+            throw new AssertionError("qemu-io also printed: " + lines);
         }
         return found;
     }
@@ -151,7 +151,7 @@ public record Script(List<Operation> operations) {
             lines.removeFirst();
         }
         if (lines.size() < 2 || !lines.get(1).contains(" ops; ")) {
-            throw new AssertionError("qemu-io said: " + lines);
+            throw new AssertionError("qemu-io printed: " + lines);
         }
         lines.removeFirst();
         lines.removeFirst();

@@ -37,13 +37,13 @@ class AlignerTest extends BlockDeviceContract {
     protected BlockDevice create(byte[] contents) throws Exception {
         MemoryDevice memory = new MemoryDevice(contents.length);
         memory.write(0, ByteBuffer.wrap(contents), WriteFlag.NONE);
-        return new Picky(memory);
+        return new StrictlyAlignedDevice(memory);
     }
 
     @Test
     void writes_to_one_block_through_two_gates_do_not_overwrite_each_other() throws Exception {
         long seed = Seeds.next("AlignerTest");
-        Picky device = new Picky(new MemoryDevice(16 * BLOCK));
+        StrictlyAlignedDevice device = new StrictlyAlignedDevice(new MemoryDevice(16 * BLOCK));
         List<Gate> gates = List.of(new Gate(device), new Gate(device));
         byte[] expected = new byte[16 * BLOCK];
         int writers = 8;
@@ -81,8 +81,9 @@ class AlignerTest extends BlockDeviceContract {
     }
 
     /// A device that fails on any misaligned request.
-    private record Picky(MemoryDevice memory, RangeLock blockLock) implements BlockDevice, SharedAlignment {
-        Picky(MemoryDevice memory) {
+    private record StrictlyAlignedDevice(MemoryDevice memory, RangeLock blockLock)
+            implements BlockDevice, SharedAlignment {
+        StrictlyAlignedDevice(MemoryDevice memory) {
             this(memory, new RangeLock(BLOCK));
         }
 

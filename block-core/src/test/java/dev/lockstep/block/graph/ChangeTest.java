@@ -53,7 +53,7 @@ class ChangeTest {
 
     @TempDir
     @SuppressWarnings("NullAway.Init")
-    private Path folder;
+    private Path directory;
 
     private final Graph graph = new Graph();
     private final Registry registry = Registry.ofCore();
@@ -72,7 +72,7 @@ class ChangeTest {
     }
 
     private String file(String name) throws Exception {
-        Path path = folder.resolve(name);
+        Path path = directory.resolve(name);
         try (RandomAccessFile file = new RandomAccessFile(path.toFile(), "rw")) {
             file.setLength(SIZE);
         }
@@ -137,7 +137,7 @@ class ChangeTest {
         Gate reader = graph.connect(disk, true);
         Node other = open("driver=memory", "node-name=other", "size=1M");
         var held = faults.add(Fault.hold());
-        Thread flusher = Thread.startVirtualThread(() -> assertQuiet(root));
+        Thread flusher = Thread.startVirtualThread(() -> assertDrained(root));
         await().until(() -> held.hits() == 1);
         BlockException e = assertThrows(
                 BlockException.class,
@@ -201,7 +201,7 @@ class ChangeTest {
         }
     }
 
-    private static void assertQuiet(Gate root) {
+    private static void assertDrained(Gate root) {
         try {
             root.flush();
         } catch (BlockException e) {
@@ -316,7 +316,7 @@ class ChangeTest {
         Node disk = open("driver=file", "node-name=disk", "filename=" + path);
         Gate edge = graph.connect(disk, "up", new Access(false, Sharing.NOBODY, Changes.NONE));
         CountDownLatch renewed = new CountDownLatch(1);
-        BlockDevice patient = new FilterDevice(edge) {
+        BlockDevice blocking = new FilterDevice(edge) {
             @Override
             public void flush() throws BlockException {
                 try {
@@ -327,7 +327,7 @@ class ChangeTest {
                 child.flush();
             }
         };
-        graph.add(new Node("up", "patient", path, patient, Map.of("file", edge)));
+        graph.add(new Node("up", "patient", path, blocking, Map.of("file", edge)));
         Gate root = graph.connect(Objects.requireNonNull(graph.node("up")), false);
         root.write(0, ByteBuffer.wrap(new byte[] {7}), WriteFlag.NONE);
         BlockDeviceContract.runAll(2, worker -> {

@@ -147,10 +147,10 @@ class GateTest {
     }
 
     /// Tracks whether a device may be used, and counts its requests.
-    private static final class Shift implements Requests {
+    private static final class UsageTracker implements Requests {
         private final MemoryDevice memory = new MemoryDevice(SIZE);
         private final AtomicLong served = new AtomicLong();
-        private volatile boolean onDuty;
+        private volatile boolean usable;
 
         @Override
         public MemoryDevice memory() {
@@ -159,7 +159,7 @@ class GateTest {
 
         @Override
         public void serve() throws BlockException {
-            if (!onDuty) {
+            if (!usable) {
                 throw new BlockException(Kind.GONE, "used while not behind the gate");
             }
             served.incrementAndGet();
@@ -168,8 +168,8 @@ class GateTest {
 
     @Test
     void no_request_is_lost_or_reaches_a_device_that_was_replaced() throws Exception {
-        Shift[] shifts = {new Shift(), new Shift(), new Shift()};
-        shifts[0].onDuty = true;
+        UsageTracker[] shifts = {new UsageTracker(), new UsageTracker(), new UsageTracker()};
+        shifts[0].usable = true;
         Gate busy = new Gate(shifts[0]);
         AtomicLong made = new AtomicLong();
         AtomicBoolean changing = new AtomicBoolean(true);
@@ -193,18 +193,18 @@ class GateTest {
             }
         });
         long served = 0;
-        for (Shift shift : shifts) {
-            served += shift.served.get();
+        for (UsageTracker tracker : shifts) {
+            served += tracker.served.get();
         }
         assertEquals(made.get(), served);
         assertEquals(0, busy.inFlight());
     }
 
-    private static void replaceOften(Gate busy, Shift[] shifts) {
+    private static void replaceOften(Gate busy, UsageTracker[] shifts) {
         for (int round = 0; round < 2000; round++) {
             busy.drain();
-            shifts[round % 3].onDuty = false;
-            shifts[(round + 1) % 3].onDuty = true;
+            shifts[round % 3].usable = false;
+            shifts[(round + 1) % 3].usable = true;
             busy.replace(shifts[(round + 1) % 3]);
             busy.open();
         }

@@ -142,7 +142,7 @@ class GraphTest {
 
     @Test
     void a_request_that_would_deadlock_on_itself_is_detected() {
-        Requests selfish = new Requests() {
+        Requests reentrant = new Requests() {
             private final MemoryDevice memory = new MemoryDevice(SIZE);
 
             @Override
@@ -155,7 +155,7 @@ class GraphTest {
                 graph.drain(disk).close();
             }
         };
-        Gate gate = graph.connect(add("selfish", "test", selfish), false);
+        Gate gate = graph.connect(add("selfish", "test", reentrant), false);
         assertThrows(AssertionError.class, gate::flush);
     }
 

@@ -49,7 +49,7 @@ class BackupWorkTest {
     }
 
     private static @Nullable BlockException run(BackupWork work) {
-        LiveJob job = new LiveJob("b", "backup", JobTerms.ALONE, work, new Silent());
+        LiveJob job = new LiveJob("b", "backup", JobTerms.ALONE, work, new ReadyListener());
         job.start();
         job.awaitEnd();
         return job.error();

@@ -35,7 +35,7 @@ class BusyDiskTest {
     /// Writes per guest, enough to last until a job has ended.
     private static final int WRITES = 5_000;
 
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     private final Graph graph = new Graph();
     private final Random random = new Random(Seeds.next("busy disk"));
@@ -61,7 +61,7 @@ class BusyDiskTest {
 
     private LiveOptions options() {
         LiveOptions.Requests requests = LiveOptions.Requests.DEFAULT;
-        return new LiveOptions(graph, "j", LiveOptions.ALL, requests, "", SOON);
+        return new LiveOptions(graph, "j", LiveOptions.ALL, requests, "", TIMEOUT);
     }
 
     /// Each guest writes to its own pages, interleaved with those of the other guests.
@@ -102,7 +102,7 @@ class BusyDiskTest {
 
     private LiveJob start(LiveWork work) {
         JobTerms terms = new JobTerms(true, false, 0, OnError.REPORT, OnError.REPORT, null);
-        LiveJob job = new LiveJob("j", "copy", terms, work, new Silent());
+        LiveJob job = new LiveJob("j", "copy", terms, work, new ReadyListener());
         job.start();
         return job;
     }
@@ -125,7 +125,7 @@ class BusyDiskTest {
         List<Thread> guests = guests();
         LiveJob job = start(new MirrorWork(
                 options(), disk, copy, atOnce ? MirrorOptions.WRITE_BLOCKING : MirrorOptions.BACKGROUND));
-        await().atMost(SOON).until(() -> job.status() == Status.READY);
+        await().atMost(TIMEOUT).until(() -> job.status() == Status.READY);
         job.complete();
         job.awaitEnd();
         assertNull(job.error());
@@ -138,7 +138,7 @@ class BusyDiskTest {
     void a_backup_contains_no_write_made_after_its_start() throws Exception {
         byte[] before = expected.clone();
         BackupWork work = new BackupWork(options(), disk, copy, false, false, 0);
-        try (Change change = graph.change(SOON, work.touched().toArray(Node[]::new))) {
+        try (Change change = graph.change(TIMEOUT, work.touched().toArray(Node[]::new))) {
             work.begin(change);
             change.commit();
         }

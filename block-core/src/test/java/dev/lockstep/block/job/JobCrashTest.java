@@ -48,7 +48,7 @@ class JobCrashTest {
         }
 
         Gate file() {
-            return new Gate(new Tail(device, 2L * SIZE));
+            return new Gate(new OffsetView(device, 2L * SIZE));
         }
 
         BlockDevice top() throws BlockException {
@@ -122,9 +122,9 @@ class JobCrashTest {
                         null));
     }
 
-    private static void judge(Disk disk, byte[] guest, Random random) throws Exception {
+    private static void verify(Disk disk, byte[] guest, Random random) throws Exception {
         long states = new CrashStates(disk.device())
-                .judgeEach(
+                .verifyEach(
                         random,
                         STATES_MAX,
                         state -> assertArrayEquals(
@@ -146,7 +146,7 @@ class JobCrashTest {
             ((Layer) top).makeEmpty();
             top.close();
             assertArrayEquals(guest, DiskModel.read(disk.below(OLD), 0, SIZE), "the base");
-            judge(disk, guest, random);
+            verify(disk, guest, random);
         }
     }
 
@@ -166,7 +166,7 @@ class JobCrashTest {
                     qed
                             ? QedDevice.header(disk.file()).backingFile()
                             : Qcow2Device.header(disk.file()).backingFile());
-            judge(disk, guest, random);
+            verify(disk, guest, random);
         }
     }
 
@@ -179,8 +179,8 @@ class JobCrashTest {
         BlockDevice top = disk.top();
         Job job = new CommitJob(new Gate(top), 1, disk.below(OLD));
         job.cancel(new BlockException(Kind.GONE, "it was interrupted"));
-        BlockException told = assertThrows(BlockException.class, job::run);
-        assertEquals("it was interrupted", told.getMessage());
+        BlockException failure = assertThrows(BlockException.class, job::run);
+        assertEquals("it was interrupted", failure.getMessage());
         top.close();
         assertArrayEquals(guest, disk.guest());
     }

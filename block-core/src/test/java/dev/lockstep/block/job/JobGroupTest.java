@@ -34,28 +34,28 @@ class JobGroupTest {
         };
         JobTerms terms = new JobTerms(autoFinalize, false, 0, OnError.REPORT, OnError.REPORT, group);
         group.expect();
-        return new LiveJob(id, "backup", terms, work, new Silent());
+        return new LiveJob(id, "backup", terms, work, new ReadyListener());
     }
 
     /// One job waits for manual finalisation, and is then either finalised or cancelled.
     @ParameterizedTest
     @ValueSource(booleans = {true, false})
-    void either_all_jobs_commit_or_all_abort(boolean goesOn) throws Exception {
+    void either_all_jobs_commit_or_all_abort(boolean finalized) throws Exception {
         LiveJob one = job("one", true);
         LiveJob other = job("other", false);
         one.start();
         other.start();
         await().atMost(Duration.ofMinutes(1))
                 .until(() -> one.status() == Status.PENDING && other.status() == Status.PENDING);
-        if (goesOn) {
+        if (finalized) {
             other.finish();
         } else {
             other.cancel(true);
         }
         one.awaitEnd();
         other.awaitEnd();
-        assertEquals(goesOn ? 2 : 0, committed.get());
-        assertEquals(goesOn ? 0 : 2, aborted.get());
+        assertEquals(finalized ? 2 : 0, committed.get());
+        assertEquals(finalized ? 0 : 2, aborted.get());
     }
 
     @Test

@@ -53,14 +53,14 @@ import org.junit.jupiter.params.provider.ValueSource;
 class LiveJobTest {
     private static final int UNIT = 64 << 10;
     private static final int SIZE = 6 * UNIT;
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration AWAIT_TIMEOUT = Duration.ofMinutes(1);
 
     private final Graph graph = new Graph();
     private final byte[] expected = new byte[SIZE];
-    private final Silent heard = new Silent();
+    private final ReadyListener listener = new ReadyListener();
     private FaultDevice source;
     private FaultDevice target;
-    private Duration timeout = SOON;
+    private Duration timeout = AWAIT_TIMEOUT;
 
     @SuppressWarnings("NullAway.Init") // job() makes it
     private Node disk;
@@ -72,7 +72,7 @@ class LiveJobTest {
     private Gate guest;
 
     /// The job types under test.
-    enum Kinds {
+    enum JobType {
         MIRROR,
         BACKUP,
         STREAM,
@@ -94,7 +94,7 @@ class LiveJobTest {
         return node;
     }
 
-    private LiveJob job(Kinds kind, JobTerms terms) throws BlockException {
+    private LiveJob job(JobType kind, JobTerms terms) throws BlockException {
         disk = node("disk", source, Map.of());
         LiveOptions options = options();
         LiveWork work = switch (kind) {
@@ -107,7 +107,8 @@ class LiveJobTest {
                 copy = node("copy", target, Map.of());
                 guest = graph.connect(disk, "guest", Access.shared(false));
                 BackupWork backup = new BackupWork(options, disk, copy, false, false, 0);
-                try (Change change = graph.change(SOON, backup.touched().toArray(Node[]::new))) {
+                try (Change change =
+                        graph.change(AWAIT_TIMEOUT, backup.touched().toArray(Node[]::new))) {
                     backup.begin(change);
                     change.commit();
                 }
@@ -129,7 +130,7 @@ class LiveJobTest {
                 yield new MergeWork(options, above, copy, () -> {});
             }
         };
-        return new LiveJob("j", kind.name(), terms, work, heard);
+        return new LiveJob("j", kind.name(), terms, work, listener);
     }
 
     private LiveOptions options() {
@@ -141,8 +142,8 @@ class LiveJobTest {
     }
 
     /// A disk that fails to write its metadata on close.
-    private static final class ClosesBadly extends FilterDevice {
-        ClosesBadly(BlockDevice disk) {
+    private static final class FailsOnClose extends FilterDevice {
+        FailsOnClose(BlockDevice disk) {
             super(new Gate(disk));
         }
 
@@ -154,7 +155,7 @@ class LiveJobTest {
 
     private static void awaitStatus(LiveJob job, Status... any) {
         Set<Status> wanted = EnumSet.copyOf(Arrays.asList(any));
-        await().atMost(SOON).until(() -> wanted.contains(job.status()));
+        await().atMost(AWAIT_TIMEOUT).until(() -> wanted.contains(job.status()));
     }
 
     private static JobTerms onError(OnError what) {
@@ -175,7 +176,7 @@ class LiveJobTest {
     @ParameterizedTest
     @EnumSource
     @Slow
-    void every_request_may_fail(Kinds kind) throws Exception {
+    void every_request_may_fail(JobType kind) throws Exception {
         for (boolean reads : new boolean[] {true, false}) {
             for (OnError what : EnumSet.of(OnError.REPORT, OnError.IGNORE, OnError.STOP)) {
                 boolean hit = true;
@@ -187,7 +188,7 @@ class LiveJobTest {
         }
     }
 
-    private boolean failsOnce(Kinds kind, boolean reads, OnError what, int k) throws Exception {
+    private boolean failsOnce(JobType kind, boolean reads, OnError what, int k) throws Exception {
         make();
         LiveJob job = job(kind, onError(what));
         Fault fault = Fault.error(Kind.IO).after(k).times(1);
@@ -208,7 +209,7 @@ class LiveJobTest {
         job.awaitEnd();
         boolean hit = rule.hits() > 0;
         rule.remove();
-        boolean fails = hit && (what == OnError.REPORT || (what == OnError.IGNORE && kind == Kinds.STREAM));
+        boolean fails = hit && (what == OnError.REPORT || (what == OnError.IGNORE && kind == JobType.STREAM));
         String at = "%s %s %s %d".formatted(kind, reads, what, k);
         if (fails) {
             assertNotNull(job.error(), at);
@@ -227,7 +228,7 @@ class LiveJobTest {
     /// A job that is cancelled immediately reports the same progress regardless of machine load.
     @ParameterizedTest
     @EnumSource
-    void a_job_cancelled_immediately_has_copied_its_first_chunk(Kinds kind) throws Exception {
+    void a_job_cancelled_immediately_has_copied_its_first_chunk(JobType kind) throws Exception {
         LiveJob job = job(kind, new JobTerms(true, false, 1, OnError.REPORT, OnError.REPORT, null));
         job.start();
         job.cancel(true);
@@ -236,10 +237,10 @@ class LiveJobTest {
     }
 
     /// A disk whose peer is lost.
-    private static final class Lost extends FilterDevice implements Abortable {
+    private static final class DisconnectedDevice extends FilterDevice implements Abortable {
         private final FaultDevice.Rule requests;
 
-        Lost(BlockDevice disk, FaultDevice.Rule requests) {
+        DisconnectedDevice(BlockDevice disk, FaultDevice.Rule requests) {
             super(new Gate(disk));
             this.requests = requests;
         }
@@ -258,11 +259,11 @@ class LiveJobTest {
     void a_cancelled_job_does_not_wait_for_its_target(boolean atOnce) throws Exception {
         disk = node("disk", source, Map.of());
         FaultDevice.Rule held = target.add(Fault.hold().on(Operation.WRITE));
-        copy = node("copy", new Lost(target, held), Map.of());
+        copy = node("copy", new DisconnectedDevice(target, held), Map.of());
         LiveWork work = new MirrorWork(options(), disk, copy, MirrorOptions.BACKGROUND);
-        LiveJob job = new LiveJob("j", "mirror", waiting(), work, new Silent());
+        LiveJob job = new LiveJob("j", "mirror", waiting(), work, new ReadyListener());
         job.start();
-        await().atMost(SOON).until(() -> held.hits() > 0);
+        await().atMost(AWAIT_TIMEOUT).until(() -> held.hits() > 0);
         job.cancel(atOnce);
         job.awaitEnd();
         assertTrue(job.isCancelled());
@@ -271,14 +272,14 @@ class LiveJobTest {
     @Test
     void a_mirror_that_is_cancelled_before_its_target_is_flushed_was_never_ready() throws Exception {
         FaultDevice.Rule held = target.add(Fault.hold().on(Operation.FLUSH));
-        LiveJob job = job(Kinds.MIRROR, waiting());
+        LiveJob job = job(JobType.MIRROR, waiting());
         job.start();
-        await().atMost(SOON).until(() -> held.hits() > 0);
+        await().atMost(AWAIT_TIMEOUT).until(() -> held.hits() > 0);
         assertEquals(Status.RUNNING, job.status());
         job.cancel(true);
         held.remove();
         job.awaitEnd();
-        assertFalse(heard.ready);
+        assertFalse(listener.ready);
     }
 
     /// Sends every command to a job in one state. Only the commands valid in that state are accepted.
@@ -286,19 +287,19 @@ class LiveJobTest {
     @EnumSource(names = {"RUNNING", "PAUSED", "READY", "STANDBY", "PENDING", "CONCLUDED"})
     void orders_are_taken_when_they_fit(Status snapshot) throws Exception {
         boolean ready = snapshot == Status.READY || snapshot == Status.STANDBY;
-        for (Kinds kind : ready ? EnumSet.of(Kinds.MIRROR) : EnumSet.allOf(Kinds.class)) {
+        for (JobType kind : ready ? EnumSet.of(JobType.MIRROR) : EnumSet.allOf(JobType.class)) {
             orders_are_taken_when_they_fit(kind, snapshot);
         }
     }
 
-    private void orders_are_taken_when_they_fit(Kinds kind, Status snapshot) throws Exception {
+    private void orders_are_taken_when_they_fit(JobType kind, Status snapshot) throws Exception {
         for (Verb verb : EnumSet.complementOf(EnumSet.of(Verb.SET_SPEED, Verb.CHANGE))) {
             make();
             LiveJob job = job(kind, waiting());
             FaultDevice.Rule held = source.add(Fault.hold().on(Operation.READ));
-            bring(job, snapshot, held);
-            boolean rests = snapshot == Status.PAUSED || snapshot == Status.STANDBY;
-            boolean fits = verb.fits(snapshot) && (verb != Verb.PAUSE || !rests) && (verb != Verb.RESUME || rests);
+            driveTo(job, snapshot, held);
+            boolean paused = snapshot == Status.PAUSED || snapshot == Status.STANDBY;
+            boolean fits = verb.fits(snapshot) && (verb != Verb.PAUSE || !paused) && (verb != Verb.RESUME || paused);
             if (fits) {
                 tell(job, verb);
             } else {
@@ -322,13 +323,13 @@ class LiveJobTest {
 
     @Test
     void a_mirror_cannot_be_cancelled_during_its_switch() throws Exception {
-        LiveJob job = job(Kinds.MIRROR, waiting());
-        bring(job, Status.PENDING, source.add(Fault.hold().on(Operation.READ)));
+        LiveJob job = job(JobType.MIRROR, waiting());
+        driveTo(job, Status.PENDING, source.add(Fault.hold().on(Operation.READ)));
         expected[0]++;
         guest.write(0, ByteBuffer.wrap(expected, 0, 1), WriteFlag.NONE);
         FaultDevice.Rule held = source.add(Fault.hold().on(Operation.READ));
         job.finish();
-        await().atMost(SOON).until(() -> held.hits() > 0);
+        await().atMost(AWAIT_TIMEOUT).until(() -> held.hits() > 0);
         assertThrows(BlockException.class, () -> job.cancel(true));
         held.remove();
         job.awaitEnd();
@@ -347,15 +348,15 @@ class LiveJobTest {
         copy = node("copy", large, Map.of());
         guest = graph.connect(disk, "guest", Access.shared(false));
         LiveWork work = new MirrorWork(options(), disk, copy, MirrorOptions.WRITE_BLOCKING);
-        LiveJob job = new LiveJob("j", "mirror", waiting(), work, new Silent());
+        LiveJob job = new LiveJob("j", "mirror", waiting(), work, new ReadyListener());
         job.start();
         awaitStatus(job, Status.READY);
         FaultDevice.Rule held = target.add(Fault.hold().on(Operation.WRITE).times(1));
         guest.discard(0, UNIT);
-        await().atMost(SOON).until(() -> held.hits() > 0);
+        await().atMost(AWAIT_TIMEOUT).until(() -> held.hits() > 0);
         guest.write(3 * UNIT, ByteBuffer.wrap(new byte[] {1, 2, 3}), WriteFlag.NONE);
         held.remove();
-        await().atMost(SOON).until(job::isSynced);
+        await().atMost(AWAIT_TIMEOUT).until(job::isSynced);
         job.cancel(false);
         awaitStatus(job, Status.PENDING);
         job.finish();
@@ -365,8 +366,8 @@ class LiveJobTest {
 
     @Test
     void the_final_copy_of_a_mirror_is_marked_in_the_target_bitmaps() throws Exception {
-        LiveJob job = job(Kinds.MIRROR, waiting());
-        bring(job, Status.PENDING, source.add(Fault.hold().on(Operation.READ)));
+        LiveJob job = job(JobType.MIRROR, waiting());
+        driveTo(job, Status.PENDING, source.add(Fault.hold().on(Operation.READ)));
         copy.bitmaps().add("b", UNIT, false);
         guest.write(0, ByteBuffer.wrap(expected, 0, 1), WriteFlag.NONE);
         job.finish();
@@ -376,12 +377,12 @@ class LiveJobTest {
 
     @Test
     void a_mirror_away_from_a_failing_disk_succeeds() throws Exception {
-        Node failing = node("failing", new ClosesBadly(source), Map.of());
+        Node failing = node("failing", new FailsOnClose(source), Map.of());
         graph.leaveToUsers(failing);
         copy = node("copy", target, Map.of());
         guest = graph.connect(failing, "guest", Access.shared(false));
         LiveWork work = new MirrorWork(options(), failing, copy, MirrorOptions.BACKGROUND);
-        LiveJob job = new LiveJob("j", "mirror", onError(OnError.REPORT), work, new Silent());
+        LiveJob job = new LiveJob("j", "mirror", onError(OnError.REPORT), work, new ReadyListener());
         job.start();
         awaitStatus(job, Status.READY);
         job.complete();
@@ -394,23 +395,23 @@ class LiveJobTest {
     @Test
     void a_backup_whose_target_fails_to_close_reports_one_failure() throws Exception {
         disk = node("disk", source, Map.of());
-        copy = node("copy", new ClosesBadly(target), Map.of());
+        copy = node("copy", new FailsOnClose(target), Map.of());
         graph.leaveToUsers(copy);
         BackupWork work = new BackupWork(options(), disk, copy, false, false, 0);
-        List<Boolean> told = new CopyOnWriteArrayList<>();
+        List<Boolean> reports = new CopyOnWriteArrayList<>();
         work.copyOnly(new ClusterBitmap(SIZE / UNIT), UNIT);
-        work.tell(told::add);
-        LiveJob job = new LiveJob("j", "backup", onError(OnError.REPORT), work, new Silent());
+        work.tell(reports::add);
+        LiveJob job = new LiveJob("j", "backup", onError(OnError.REPORT), work, new ReadyListener());
         job.start();
         job.awaitEnd();
         assertNotNull(job.error());
-        assertEquals(List.of(false), told);
+        assertEquals(List.of(false), reports);
         assertEquals(List.of(disk), graph.nodes());
     }
 
     @ParameterizedTest
     @EnumSource
-    void a_job_that_ends_while_a_request_hangs_leaves_nothing_behind(Kinds kind) throws Exception {
+    void a_job_that_ends_while_a_request_hangs_leaves_nothing_behind(JobType kind) throws Exception {
         timeout = Duration.ofMillis(10);
         LiveJob job = job(kind, waiting());
         job.start();
@@ -419,7 +420,7 @@ class LiveJobTest {
                 .map(each -> each.add(Fault.hold().on(Operation.READ)))
                 .toList();
         Thread reader = Thread.ofVirtual().start(() -> assertDoesNotThrow(() -> bytes(guest)));
-        await().atMost(SOON).until(() -> held.stream().anyMatch(rule -> rule.hits() > 0));
+        await().atMost(AWAIT_TIMEOUT).until(() -> held.stream().anyMatch(rule -> rule.hits() > 0));
         job.cancel(true);
         awaitStatus(job, Status.ABORTING);
         held.forEach(FaultDevice.Rule::remove);
@@ -430,11 +431,11 @@ class LiveJobTest {
 
     @ParameterizedTest
     @EnumSource
-    void graph_changes_wait_for_the_writes_of_a_job(Kinds kind) throws Exception {
+    void graph_changes_wait_for_the_writes_of_a_job(JobType kind) throws Exception {
         LiveJob job = job(kind, onError(OnError.REPORT));
         FaultDevice.Rule held = target.add(Fault.hold().on(Operation.WRITE, Operation.ZERO));
         job.start();
-        await().atMost(SOON).until(() -> held.hits() > 0);
+        await().atMost(AWAIT_TIMEOUT).until(() -> held.hits() > 0);
         BlockException late = assertThrows(BlockException.class, () -> graph.change(Duration.ofMillis(10), copy));
         assertEquals(Kind.TIMEOUT, late.kind());
         held.remove();
@@ -453,7 +454,7 @@ class LiveJobTest {
     }
 
     /// @param held keeps the job from being ready
-    private static void bring(LiveJob job, Status snapshot, FaultDevice.Rule held) throws BlockException {
+    private static void driveTo(LiveJob job, Status snapshot, FaultDevice.Rule held) throws BlockException {
         job.start();
         if (snapshot == Status.RUNNING) {
             return;

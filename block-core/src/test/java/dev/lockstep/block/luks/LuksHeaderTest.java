@@ -66,10 +66,10 @@ class LuksHeaderTest {
     void a_damaged_header_is_refused_or_harmless() throws BlockException {
         long seed = Seeds.next("LuksHeaderTest");
         Random random = new Random(seed);
-        byte[] sound = new byte[LuksHeader.BYTES];
-        header().get(sound);
+        byte[] valid = new byte[LuksHeader.BYTES];
+        header().get(valid);
         for (int round = 0; round < 50_000; round++) {
-            byte[] bytes = sound.clone();
+            byte[] bytes = valid.clone();
             for (int flips = random.nextInt(4); flips >= 0; flips--) {
                 int at = random.nextInt(4) == 0 ? random.nextInt(592) : 104 + random.nextInt(8);
                 bytes[random.nextBoolean() ? at : 208 + random.nextInt(384)] = (byte) random.nextInt();

@@ -40,7 +40,7 @@ class ChainTest {
     private static final long MIB = 1 << 20;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private final Graph graph = new Graph();
     private final Registry registry = Registry.ofCore();
@@ -49,7 +49,7 @@ class ChainTest {
     /// the backing file `../base`.
     @BeforeEach
     void makeImages() throws Exception {
-        Files.createDirectory(folder.resolve("sub"));
+        Files.createDirectory(directory.resolve("sub"));
         qemuImg("create", "-f", "qcow2", "base", "1M");
         qemuIo("write -P 1 0 1M", "base");
         qemuImg("create", "-f", "qcow2", "-b", "../base", "-F", "qcow2", "sub/mid", "2M");
@@ -115,14 +115,14 @@ class ChainTest {
             assertEquals("qcow2", child(opened.root(), "backing").driver());
             assertEquals(1, bytes(opened, 0).getFirst());
         }
-        Files.write(folder.resolve("plain"), new byte[] {5, 5});
+        Files.write(directory.resolve("plain"), new byte[] {5, 5});
         record("top", "plain", null);
         try (Opened opened = open(image("top"))) {
             assertEquals("raw", child(opened.root(), "backing").driver());
             assertEquals(List.of(5, 0, 0), bytes(opened, 0, 512, MIB - 1));
             assertEquals(List.of(), opened.guessedRaw());
         }
-        Files.writeString(folder.resolve("foreign"), "Bochs Virtual HD Image");
+        Files.writeString(directory.resolve("foreign"), "Bochs Virtual HD Image");
         record("top", "foreign", null);
         assertRefused(
                 "cannot open the backing file 'foreign' of %s: %s is a bochs image"
@@ -144,8 +144,8 @@ class ChainTest {
     @Test
     void a_cyclic_chain_is_rejected_under_any_file_name() throws Exception {
         qemuImg("create", "-f", "qcow2", "top", "1M");
-        Files.createLink(folder.resolve("hard"), folder.resolve("top"));
-        Files.createSymbolicLink(folder.resolve("soft"), folder.resolve("top"));
+        Files.createLink(directory.resolve("hard"), directory.resolve("top"));
+        Files.createSymbolicLink(directory.resolve("soft"), directory.resolve("top"));
         for (String again : List.of("top", "./sub/../top", "hard", "soft", path("top"))) {
             record("top", again, "qcow2");
             assertRefused("occurs in it twice", image("top"));
@@ -157,9 +157,9 @@ class ChainTest {
 
     @Test
     void the_chain_limit_applies_when_a_chain_is_opened_and_when_it_grows() throws Exception {
-        FileDevice.create(FileOptions.of(folder.resolve("0")), 512).close();
+        FileDevice.create(FileOptions.of(directory.resolve("0")), 512).close();
         for (int number = 1; number <= ChainLimit.IMAGES_MAX; number++) {
-            try (FileDevice file = FileDevice.create(FileOptions.of(folder.resolve("" + number)), 512)) {
+            try (FileDevice file = FileDevice.create(FileOptions.of(directory.resolve("" + number)), 512)) {
                 CreateOptions small = CreateOptions.of(512);
                 Qcow2Creator.create(new Gate(file), null, small);
             }
@@ -204,7 +204,7 @@ class ChainTest {
             assertEquals(6, bytes(opened, 0).getFirst());
             assertEquals("file", child(opened.root(), "data-file").driver());
         }
-        Files.move(folder.resolve("data"), folder.resolve("moved"));
+        Files.move(directory.resolve("data"), directory.resolve("moved"));
         assertRefused("cannot open the data file '%s' of".formatted(path("data")), image("top"));
         Options moved = Options.EMPTY.with("driver", "file").with("filename", path("moved"));
         try (Opened opened = open(image("top").with("data-file", moved))) {
@@ -237,7 +237,7 @@ class ChainTest {
             assertEquals("n", opened.root().name());
         }
         assertRefused("does not support the option 'offset'", any.with("offset", "1M"));
-        Files.write(folder.resolve("plain"), new byte[4096]);
+        Files.write(directory.resolve("plain"), new byte[4096]);
         Options plain = Options.EMPTY.with("file", file("plain"));
         try (Opened opened = open(plain.with("offset", "1K"))) {
             assertEquals(3072, opened.root().device().size());
@@ -264,7 +264,7 @@ class ChainTest {
     }
 
     private String path(String name) {
-        return folder + "/" + name;
+        return directory + "/" + name;
     }
 
     private Node child(Node node, String role) {
@@ -291,14 +291,14 @@ class ChainTest {
     }
 
     private byte[] head(String name) throws IOException {
-        byte[] bytes = Files.readAllBytes(folder.resolve(name));
+        byte[] bytes = Files.readAllBytes(directory.resolve(name));
         assertArrayEquals(new byte[] {'Q', 'F', 'I'}, Arrays.copyOf(bytes, 3));
         return bytes;
     }
 
     /// Records a backing file name without requiring the file to exist.
     private void record(String name, String backing, @Nullable String format) throws Exception {
-        try (FileDevice file = FileDevice.open(FileOptions.of(folder.resolve(name)))) {
+        try (FileDevice file = FileDevice.open(FileOptions.of(directory.resolve(name)))) {
             Gate gate = new Gate(file);
             ByteBuffer head = ByteBuffer.allocate((int) Math.min(64 << 10, file.size()));
             gate.read(0, head);
@@ -318,7 +318,7 @@ class ChainTest {
     }
 
     private void qemuImg(String command, String... rest) throws Exception {
-        Host.run(Stream.concat(Stream.of("env", "--chdir=" + folder, "qemu-img", command), Stream.of(rest))
+        Host.run(Stream.concat(Stream.of("env", "--chdir=" + directory, "qemu-img", command), Stream.of(rest))
                 .toArray(String[]::new));
     }
 

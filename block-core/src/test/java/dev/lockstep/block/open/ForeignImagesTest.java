@@ -37,13 +37,13 @@ class ForeignImagesTest {
     private static final int MIB = 1 << 20;
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     private final class Directory implements DiskFormat.Files {
         @Override
         public void make(String name, Writing writing) throws BlockException {
             try {
-                Files.write(folder.resolve(name), new byte[0]);
+                Files.write(directory.resolve(name), new byte[0]);
             } catch (IOException e) {
                 throw new UncheckedIOException(e);
             }
@@ -55,7 +55,7 @@ class ForeignImagesTest {
             use(
                     Options.EMPTY
                             .with("driver", "file")
-                            .with("filename", folder.resolve(name).toString()),
+                            .with("filename", directory.resolve(name).toString()),
                     false,
                     reading);
         }
@@ -75,7 +75,7 @@ class ForeignImagesTest {
     }
 
     private Options image(String name) {
-        return ImageName.path(folder.resolve(name).toString());
+        return ImageName.path(directory.resolve(name).toString());
     }
 
     private void write(Options image, int value) throws BlockException {
@@ -97,9 +97,9 @@ class ForeignImagesTest {
     }
 
     private void edit(String name, Consumer<ByteBuffer> change) throws IOException {
-        byte[] bytes = Files.readAllBytes(folder.resolve(name));
+        byte[] bytes = Files.readAllBytes(directory.resolve(name));
         change.accept(ByteBuffer.wrap(bytes));
-        Files.write(folder.resolve(name), bytes);
+        Files.write(directory.resolve(name), bytes);
     }
 
     @ParameterizedTest
@@ -111,15 +111,15 @@ class ForeignImagesTest {
         assertEquals(1, read(image("child"), 0));
         write(image("base"), 2);
         assertRejected("has been modified: its CID is", image("child"), 0);
-        Files.write(folder.resolve("raw"), new byte[] {3});
+        Files.write(directory.resolve("raw"), new byte[] {3});
         assertEquals(3, read(image("child").with("backing", image("raw").with("driver", "raw")), 0));
     }
 
     @Test
     void a_write_changes_the_cid_of_a_utf_16_descriptor() throws Exception {
-        Files.write(folder.resolve("flat"), new byte[MIB]);
+        Files.write(directory.resolve("flat"), new byte[MIB]);
         Files.writeString(
-                folder.resolve("base"), "\ufeffversion=1\r\n CID = \"a\" # c\r\nRW 2048 FLAT \"flat\"", UTF_16LE);
+                directory.resolve("base"), "\ufeffversion=1\r\n CID = \"a\" # c\r\nRW 2048 FLAT \"flat\"", UTF_16LE);
         create("vmdk", "child", MIB, Map.of("backing_file", "base"));
         assertEquals(0, read(image("child"), 0));
         write(image("base"), 2);
@@ -128,7 +128,7 @@ class ForeignImagesTest {
 
     @Test
     void a_vmdk_that_needs_a_parent_without_naming_it_is_rejected() throws Exception {
-        Files.writeString(folder.resolve("child"), "version=1\nparentCID=1234\nRW 8 ZERO");
+        Files.writeString(directory.resolve("child"), "version=1\nparentCID=1234\nRW 8 ZERO");
         assertRejected("does not record its name", image("child"), 0);
     }
 
@@ -146,7 +146,7 @@ class ForeignImagesTest {
     void a_vhd_parent_with_another_uuid_is_rejected(String subformat) throws Exception {
         create("vpc", "base", MIB, Map.of("subformat", subformat));
         write(image("base").with("driver", "vpc"), 1);
-        byte[] base = Files.readAllBytes(folder.resolve("base"));
+        byte[] base = Files.readAllBytes(directory.resolve("base"));
         create("vpc", "child", MIB, Map.of());
         edit("child", bytes -> {
             sumVhd(bytes.putInt(60, 4), 0, 512, 64);
@@ -220,7 +220,7 @@ class ForeignImagesTest {
     void no_flipped_bit_in_a_compressed_grain_returns_wrong_data() throws Exception {
         create("vmdk", "disk", MIB, Map.of("subformat", "streamOptimized"));
         write(image("disk"), 7);
-        byte[] good = Files.readAllBytes(folder.resolve("disk"));
+        byte[] good = Files.readAllBytes(directory.resolve("disk"));
         int grain = 64 << 10;
         ByteBuffer expected = ByteBuffer.allocate(grain);
         Arrays.fill(expected.array(), 0, 4096, (byte) 7);
@@ -228,7 +228,7 @@ class ForeignImagesTest {
         for (int at = 0; at < ByteBuffer.wrap(good).order(LITTLE_ENDIAN).getInt(grain + 8); at++) {
             byte[] bad = good.clone();
             bad[grain + 12 + at] ^= (byte) (1 << at % 8);
-            Files.write(folder.resolve("disk"), bad);
+            Files.write(directory.resolve("disk"), bad);
             try {
                 ByteBuffer data = ByteBuffer.allocate(grain);
                 use(image("disk"), true, disk -> disk.read(0, data));
@@ -244,10 +244,10 @@ class ForeignImagesTest {
     void a_sesparse_snapshot_is_read_over_its_parent() throws Exception {
         byte[] flat = new byte[17 * MIB];
         Arrays.fill(flat, (byte) 1);
-        Files.write(folder.resolve("flat"), flat);
-        Files.writeString(folder.resolve("base"), "version=1\nCID=12\nRW 34816 VMFS \"flat\"");
+        Files.write(directory.resolve("flat"), flat);
+        Files.writeString(directory.resolve("base"), "version=1\nCID=12\nRW 34816 VMFS \"flat\"");
         Files.writeString(
-                folder.resolve("child"),
+                directory.resolve("child"),
                 "version=1\nparentCID=12\nparentFileNameHint=\"base\"\nRW 34816 SESPARSE \"sesparse\"");
         ByteBuffer extent = ByteBuffer.allocate(17 * MIB).order(LITTLE_ENDIAN);
         extent.asLongBuffer()
@@ -259,7 +259,7 @@ class ForeignImagesTest {
                 .putLong(1L << 60)
                 .putLong(2L << 60);
         extent.putLong(0).putLong(4L << 60).put(256 * 512 + 4098 * 4096, (byte) 7);
-        Files.write(folder.resolve("sesparse"), extent.array());
+        Files.write(directory.resolve("sesparse"), extent.array());
         for (var grain : Map.of(0, 7, 1, 0, 2, 0, 3, 1, 4096, 1).entrySet()) {
             assertEquals(grain.getValue(), read(image("child"), grain.getKey() * 4096L), "grain " + grain.getKey());
         }
@@ -290,9 +290,9 @@ class ForeignImagesTest {
     @Test
     void a_dmg_is_not_taken_for_a_raw_image() throws Exception {
         byte[] bytes = ("x".repeat(700) + "koly\0\0\0\4" + "\0".repeat(504)).getBytes(ISO_8859_1);
-        Files.write(folder.resolve("a.dmg"), bytes);
+        Files.write(directory.resolve("a.dmg"), bytes);
         assertRejected("is a dmg image", image("a.dmg"), 0);
-        Files.write(folder.resolve("a.dmg"), Arrays.copyOf(bytes, 700));
+        Files.write(directory.resolve("a.dmg"), Arrays.copyOf(bytes, 700));
         assertEquals('x', read(image("a.dmg"), 0));
     }
 }

@@ -26,7 +26,7 @@ import org.junit.jupiter.api.io.TempDir;
 /// Tests that an option tree opens as devices or fails with an error that names the invalid key.
 class RegistryTest {
     @TempDir
-    Path folder;
+    Path directory;
 
     private final Graph graph = new Graph();
     private final Registry registry = Registry.ofCore();
@@ -34,7 +34,7 @@ class RegistryTest {
 
     @BeforeEach
     void makeDisk() throws IOException {
-        disk = folder.resolve("d");
+        disk = directory.resolve("d");
         byte[] bytes = new byte[4096];
         bytes[1024] = 7;
         Files.write(disk, bytes);

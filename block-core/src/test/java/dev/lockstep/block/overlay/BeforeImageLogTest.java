@@ -33,10 +33,10 @@ class BeforeImageLogTest {
     private final Random random = new Random(Seeds.get());
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private FileDevice file(String name, long size) throws BlockException {
-        return FileDevice.create(FileOptions.of(folder.resolve(name)).with(CacheMode.UNSAFE), size);
+        return FileDevice.create(FileOptions.of(directory.resolve(name)).with(CacheMode.UNSAFE), size);
     }
 
     private static BeforeImageLog open(Gate disk, Gate store) throws BlockException {
@@ -108,7 +108,7 @@ class BeforeImageLogTest {
                 overwrite(log, new Gate(disk), random.nextInt(20 * BLOCK), 1 + random.nextInt(4 * BLOCK));
             }
             new CrashStates(disk, store)
-                    .judgeEach(
+                    .verifyEach(
                             random,
                             4,
                             state -> crashWhileWriting(

@@ -54,12 +54,12 @@ class BufferOverlayTest extends BlockDeviceContract {
         int size = 16 << 20;
         FaultDevice sparse = new FaultDevice(new Gate(new MemoryDevice(size)));
         sparse.add(Fault.error(Kind.IO).on(Fault.Operation.READ));
-        try (FileDevice place = FileDevice.inMemory("store", size)) {
+        try (FileDevice storeFile = FileDevice.inMemory("store", size)) {
             BufferOverlay before =
-                    new BufferOverlay("before", new Gate(sparse), place, CLUSTER, ByteBudget.unlimited());
+                    new BufferOverlay("before", new Gate(sparse), storeFile, CLUSTER, ByteBudget.unlimited());
             before.preserve(0, size);
             assertEquals(size, before.heldBytes());
-            assertEquals(0, place.allocatedBytes());
+            assertEquals(0, storeFile.allocatedBytes());
         }
     }
 

@@ -19,11 +19,11 @@ import org.junit.jupiter.api.io.TempDir;
 
 class BufferStoreTest {
     @TempDir
-    private Path folder = Path.of("");
+    private Path directory = Path.of("");
 
     @Test
     void a_missing_directory_is_created_and_left_empty() throws Exception {
-        Path deep = folder.resolve("a/b");
+        Path deep = directory.resolve("a/b");
         BlockDevice store = BufferStore.inFolder(deep).create("hidden", 1 << 20);
         try (var files = Files.list(deep)) {
             assertEquals(List.of(), files.toList());
@@ -34,7 +34,7 @@ class BufferStoreTest {
 
     @Test
     void an_unusable_directory_is_named_in_the_error() throws Exception {
-        Path file = Files.createFile(folder.resolve("file"));
+        Path file = Files.createFile(directory.resolve("file"));
         BufferStore stores = BufferStore.inFolder(file);
         BlockDeviceContract.assertKind(Kind.IO, () -> stores.create("hidden", 1 << 20));
     }
@@ -72,10 +72,10 @@ class BufferStoreTest {
     }
 
     @Nested
-    class InFolder extends OverStore {
+    class InDirectory extends OverStore {
         @Override
         BufferStore stores() {
-            return BufferStore.inFolder(folder);
+            return BufferStore.inFolder(directory);
         }
     }
 }

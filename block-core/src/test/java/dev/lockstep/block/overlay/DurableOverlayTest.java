@@ -72,8 +72,8 @@ class DurableOverlayTest {
     }
 
     @Nested
-    class OverAnImageOfItsLength extends InFiles {
-        OverAnImageOfItsLength() {
+    class OverAnImageOfEqualSize extends InFiles {
+        OverAnImageOfEqualSize() {
             super(0);
         }
     }

@@ -50,8 +50,8 @@ class DurableStoreTest {
         below.device().close();
     }
 
-    private BufferOverlay open(RecordingDevice somewhere) throws BlockException {
-        DurableStore store = DurableStore.open(new Gate(somewhere), data);
+    private BufferOverlay open(RecordingDevice device) throws BlockException {
+        DurableStore store = DurableStore.open(new Gate(device), data);
         return BufferOverlay.open("overlay", below, store, ByteBudget.unlimited());
     }
 

@@ -46,13 +46,13 @@ class OverlayCrashTest {
             // An extra sync may persist data too early and so expose a bug.
             moves[LENGTH] = Move.WRITE_DURABLY;
             sectors[LENGTH] = USED[0];
-            prove(moves, sectors);
+            checkCrashes(moves, sectors);
         }
         System.out.printf("OverlayCrashTest: %d histories, %d states%n", histories, states);
         assertTrue(states > 10L * histories, "hardly any states");
     }
 
-    private void prove(Move[] moves, int[] sectors) throws Exception {
+    private void checkCrashes(Move[] moves, int[] sectors) throws Exception {
         byte[] below = new byte[(CLUSTER_SECTORS + 4) * SECTOR];
         for (int sector : USED) {
             Arrays.fill(below, sector * SECTOR, (sector + 1) * SECTOR, (byte) -1);
@@ -64,14 +64,14 @@ class OverlayCrashTest {
                 history.play(moves[step], sectors[step]);
                 history.check();
             }
-            judge(files, history, 1 << 10);
+            verify(files, history, 1 << 10);
         } catch (AssertionError e) {
             throw new AssertionError(Arrays.toString(moves) + Arrays.toString(sectors), e);
         }
     }
 
-    private void judge(OverlayFiles files, OverlayHistory history, int most) throws Exception {
-        states += new CrashStates(files.devices()).judgeEach(new Random(1), most, state -> {
+    private void verify(OverlayFiles files, OverlayHistory history, int most) throws Exception {
+        states += new CrashStates(files.devices()).verifyEach(new Random(1), most, state -> {
             OverlayFiles survived = OverlayFiles.of(state.files());
             Gate gate = new Gate(survived.open());
             byte[] found = DiskModel.read(gate, 0, (int) gate.size());
@@ -91,7 +91,7 @@ class OverlayCrashTest {
         for (; more.test(histories); histories++) {
             long seed = seeds.nextLong();
             try {
-                proveLong(new Random(seed), 1 + histories % 4);
+                checkLongHistory(new Random(seed), 1 + histories % 4);
             } catch (AssertionError e) {
                 throw new AssertionError("seed " + seed, e);
             }
@@ -101,7 +101,7 @@ class OverlayCrashTest {
     }
 
     /// Writers share clusters but not sectors. Whole-cluster operations run only if there is one writer.
-    private void proveLong(Random random, int writers) throws Exception {
+    private void checkLongHistory(Random random, int writers) throws Exception {
         int sectors = 5 * CLUSTER_SECTORS + 3;
         byte[] below = BlockDeviceContract.randomBytes(random, sectors * SECTOR);
         OverlayFiles files = OverlayFiles.create(below, below.length);
@@ -125,7 +125,7 @@ class OverlayCrashTest {
                 history.play(random(random), 0);
             }
         }
-        judge(files, history, 40);
+        verify(files, history, 40);
     }
 
     private static Move random(Random random) {

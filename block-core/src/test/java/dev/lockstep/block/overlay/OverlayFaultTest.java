@@ -28,7 +28,7 @@ class OverlayFaultTest {
     private static final int TIMES = 6;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private final Random random = new Random(Seeds.next("OverlayFaultTest"));
     private final byte[] below = BlockDeviceContract.randomBytes(random, DISK_BYTES);
@@ -49,9 +49,9 @@ class OverlayFaultTest {
 
     private int failAt(String file, String event, int time) throws Exception {
         OverlayFiles made = OverlayFiles.create(below, DISK_BYTES);
-        Files.write(folder.resolve("file"), made.map().contents());
-        Files.write(folder.resolve("data-file"), made.data().contents());
-        Files.write(folder.resolve("backing"), below);
+        Files.write(directory.resolve("file"), made.map().contents());
+        Files.write(directory.resolve("data-file"), made.data().contents());
+        Files.write(directory.resolve("backing"), below);
         GuestHistory guest = new GuestHistory(below);
         int failures = 0;
         try (Tree tree = Tree.open(options(file, event, time))) {
@@ -70,7 +70,7 @@ class OverlayFaultTest {
     private String[] options(String failing, String event, int time) {
         List<String> options = new ArrayList<>(List.of("driver=overlay"));
         for (String file : List.of("file", "data-file", "backing")) {
-            String path = folder.resolve(file).toString();
+            String path = directory.resolve(file).toString();
             if (!file.equals(failing)) {
                 options.addAll(List.of(file + ".driver=file", file + ".filename=" + path));
                 continue;

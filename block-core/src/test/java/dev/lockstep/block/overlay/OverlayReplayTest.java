@@ -29,7 +29,7 @@ class OverlayReplayTest {
     private static final int OPERATIONS = 60;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private final Random random = new Random(Seeds.next("OverlayReplayTest"));
     private final byte[] below = BlockDeviceContract.randomBytes(random, DISK_BYTES);
@@ -57,8 +57,8 @@ class OverlayReplayTest {
     void an_overlay_replayed_to_any_log_entry_contains_the_flushed_data() throws Exception {
         OverlayFiles made = OverlayFiles.create(below, DISK_BYTES);
         byte[] empty = Arrays.copyOf(made.map().contents(), MAP_BYTES + DISK_BYTES);
-        Path disk = Files.write(folder.resolve("disk"), empty);
-        Path log = Files.createFile(folder.resolve("log"));
+        Path disk = Files.write(directory.resolve("disk"), empty);
+        Path log = Files.createFile(directory.resolve("log"));
         LoggedHistory history = new LoggedHistory(random, log, below);
         try (Tree tree = Tree.open(
                 "driver=blklogwrites",
@@ -73,7 +73,7 @@ class OverlayReplayTest {
                 }
             }
         }
-        int judged = history.judgeEach(empty, file -> DiskModel.read(open(new Gate(memory(file))), 0, DISK_BYTES));
+        int judged = history.verifyEach(empty, file -> DiskModel.read(open(new Gate(memory(file))), 0, DISK_BYTES));
         assertTrue(judged > OPERATIONS, "the log has what the overlay wrote");
     }
 }

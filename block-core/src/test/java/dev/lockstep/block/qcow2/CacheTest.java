@@ -5,7 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertTimeoutPreemptively;
 
 import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.DiskModel;
-import dev.lockstep.block.Folder;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
@@ -20,17 +20,17 @@ import org.junit.jupiter.api.io.TempDir;
 class CacheTest {
     private static final int SIZE = 2 << 20;
 
-    @TempDir(factory = Folder.class)
-    private Path folder;
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
 
     /// Each slice of a table maps 32 KiB here, and the smallest cache has eight.
     @Test
     void one_request_may_change_more_tables_than_the_cache_holds() throws Exception {
-        Recipe recipe = Recipe.of("cluster_size=512", SIZE);
-        Path image = folder.resolve("image.qcow2");
-        recipe.create(image);
+        ImageSpec spec = ImageSpec.of("cluster_size=512", SIZE);
+        Path image = directory.resolve("image.qcow2");
+        spec.create(image);
         byte[] bytes = BlockDeviceContract.randomBytes(new Random(1), SIZE);
-        try (OpenImage opened = OpenImage.open(recipe, image, false)) {
+        try (OpenImage opened = OpenImage.open(spec, image, false)) {
             Gate gate = opened.gate();
             assertTimeoutPreemptively(
                     Duration.ofMinutes(1), () -> gate.write(0, ByteBuffer.wrap(bytes), WriteFlag.NONE));

@@ -36,7 +36,7 @@ class CompressedImageTest {
     private final Random random = new Random(Seeds.next("CompressedImageTest"));
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @ParameterizedTest
     @ValueSource(strings = {"zlib", "zstd"})
@@ -90,7 +90,7 @@ class CompressedImageTest {
                     opened.gate.read(0, seen);
                     assertEquals(ByteBuffer.wrap(disk), seen.flip(), options);
                 }
-                judge(disk);
+                verify(disk);
             }
         }
     }
@@ -137,7 +137,7 @@ class CompressedImageTest {
                 write.get();
             }
         }
-        judge(disk);
+        verify(disk);
     }
 
     @Test
@@ -151,7 +151,7 @@ class CompressedImageTest {
         try (Opened opened = new Opened()) {
             opened.gate.writeCompressed(0, ByteBuffer.wrap(disk));
         }
-        judge(disk);
+        verify(disk);
         // One cluster each: header, refcount table, refcount block, L1 table, L2 table and all the data.
         assertEquals(6L * cluster, Files.size(image()));
     }
@@ -165,7 +165,7 @@ class CompressedImageTest {
         try (Opened opened = new Opened()) {
             opened.gate.writeCompressed(0, ByteBuffer.wrap(noise));
         }
-        judge(noise);
+        verify(noise);
         String found = Host.run("qemu-img", "check", image().toString());
         assertTrue(found.contains(" 0.00% compressed"), found);
     }
@@ -206,7 +206,7 @@ class CompressedImageTest {
         }
     }
 
-    private void judge(byte[] disk) throws Exception {
+    private void verify(byte[] disk) throws Exception {
         Files.write(raw(), disk);
         Host.run("qemu-img", "check", image().toString());
         Host.run("qemu-img", "compare", "-f", "raw", "-F", "qcow2", raw().toString(), image().toString());
@@ -234,11 +234,11 @@ class CompressedImageTest {
     }
 
     private Path image() {
-        return folder.resolve("disk.qcow2");
+        return directory.resolve("disk.qcow2");
     }
 
     private Path raw() {
-        return folder.resolve("disk.raw");
+        return directory.resolve("disk.raw");
     }
 
     private final class Opened implements AutoCloseable {

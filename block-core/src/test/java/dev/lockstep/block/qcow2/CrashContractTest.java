@@ -4,13 +4,13 @@ import static org.junit.jupiter.api.Assertions.assertNotEquals;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockDeviceContract;
-import dev.lockstep.block.Folder;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.CrashStates;
 import dev.lockstep.block.crash.RecordingDevice;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.block.qcow2.Recipe.Below;
+import dev.lockstep.block.qcow2.ImageSpec.Backing;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -25,16 +25,16 @@ import org.junit.jupiter.api.io.TempDir;
 @NeedsPeers
 class CrashContractTest {
     abstract static class Image extends BlockDeviceContract {
-        private final Recipe recipe;
+        private final ImageSpec spec;
 
-        @TempDir(factory = Folder.class)
-        private @Nullable Path folder;
+        @TempDir(factory = MemoryTempDir.class)
+        private @Nullable Path directory;
 
         private @Nullable RecordingDevice disk;
         private @Nullable OpenImage opened;
 
-        Image(String options, Below below) {
-            recipe = new Recipe(options, size(), below);
+        Image(String options, Backing below) {
+            spec = new ImageSpec(options, size(), below);
         }
 
         @Override
@@ -44,7 +44,7 @@ class CrashContractTest {
 
         @Override
         protected BlockDevice create(byte[] contents) throws Exception {
-            recipe.create(path());
+            spec.create(path());
             BlockDevice device = open(new RecordingDevice(Files.readAllBytes(path())));
             device.write(0, ByteBuffer.wrap(contents), WriteFlag.NONE);
             return device;
@@ -66,7 +66,7 @@ class CrashContractTest {
         @Override
         protected void checkHealth(BlockDevice device) throws Exception {
             byte[] contents = Objects.requireNonNull(disk).contents();
-            boolean dirty = !recipe.old() && (contents[79] & 1) != 0;
+            boolean dirty = !spec.old() && (contents[79] & 1) != 0;
             if (!dirty) {
                 Files.write(path(), contents);
                 assertNotEquals(Peer.Health.CORRUPT, Peer.check(path()));
@@ -82,55 +82,55 @@ class CrashContractTest {
 
         private BlockDevice open(RecordingDevice file) throws Exception {
             disk = file;
-            OpenImage image = OpenImage.open(recipe, new Gate(file), null, path(), OpenImage.TIGHT);
+            OpenImage image = OpenImage.open(spec, new Gate(file), null, path(), OpenImage.TIGHT);
             opened = image;
             return image.device();
         }
 
         private Path path() {
-            return Objects.requireNonNull(folder).resolve("image.qcow2");
+            return Objects.requireNonNull(directory).resolve("image.qcow2");
         }
     }
 
     @Nested
     class Default extends Image {
         Default() {
-            super("cluster_size=65536", Below.NOTHING);
+            super("cluster_size=65536", Backing.NOTHING);
         }
     }
 
     @Nested
     class SmallClusters extends Image {
         SmallClusters() {
-            super("cluster_size=512,refcount_bits=64", Below.NOTHING);
+            super("cluster_size=512,refcount_bits=64", Backing.NOTHING);
         }
     }
 
     @Nested
     class VersionTwoOverAnImage extends Image {
         VersionTwoOverAnImage() {
-            super("cluster_size=4096,compat=0.10", Below.QCOW2);
+            super("cluster_size=4096,compat=0.10", Backing.QCOW2);
         }
     }
 
     @Nested
     class LazyRefcountsOverAFile extends Image {
         LazyRefcountsOverAFile() {
-            super("cluster_size=4096,lazy_refcounts=on", Below.RAW);
+            super("cluster_size=4096,lazy_refcounts=on", Backing.RAW);
         }
     }
 
     @Nested
     class SubclustersOverAFile extends Image {
         SubclustersOverAFile() {
-            super("cluster_size=65536,extended_l2=on", Below.SHORT_RAW);
+            super("cluster_size=65536,extended_l2=on", Backing.SHORT_RAW);
         }
     }
 
     @Nested
     class PreallocatedWithOneBitRefcounts extends Image {
         PreallocatedWithOneBitRefcounts() {
-            super("cluster_size=4096,refcount_bits=1,preallocation=metadata", Below.NOTHING);
+            super("cluster_size=4096,refcount_bits=1,preallocation=metadata", Backing.NOTHING);
         }
     }
 }

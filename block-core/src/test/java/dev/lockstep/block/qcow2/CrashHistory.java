@@ -20,7 +20,7 @@ import java.util.Set;
 /// @param gate the gate to the image
 /// @param changes the whole-image operations; none if there are several writers
 /// @param clock the underlying disk, which provides the timestamps
-record CrashHistory(Recipe recipe, Gate gate, ImageChanges changes, GuestHistory guest, RecordingDevice clock) {
+record CrashHistory(ImageSpec spec, Gate gate, ImageChanges changes, GuestHistory guest, RecordingDevice clock) {
     private static final int STEPS = 24;
     private static final int STRIPE_BYTES = 3 * SECTOR_BYTES;
 
@@ -31,21 +31,22 @@ record CrashHistory(Recipe recipe, Gate gate, ImageChanges changes, GuestHistory
         // A few preferred offsets make overwrites and the reuse of freed clusters likely.
         int[] favourites = random.ints(4, 0, size).toArray();
         for (int step = 0; step < steps; step++) {
-            int place = random.nextInt(3) == 0 ? random.nextInt(size) : favourites[random.nextInt(favourites.length)];
+            int position =
+                    random.nextInt(3) == 0 ? random.nextInt(size) : favourites[random.nextInt(favourites.length)];
             if (changes.step(random, (Qcow2Device) gate.device(), guest, clock)) {
                 size = (int) gate.remeasure();
             } else {
-                step(random, Math.min(place, size - 1), writer, writers);
+                step(random, Math.min(position, size - 1), writer, writers);
             }
         }
     }
 
-    private void step(Random random, int place, int writer, int writers) throws BlockException {
+    private void step(Random random, int position, int writer, int writers) throws BlockException {
         int from = 0;
         int size = (int) gate.size();
         int to = size;
         if (writers > 1) {
-            int stripe = place / STRIPE_BYTES / writers * writers + writer;
+            int stripe = position / STRIPE_BYTES / writers * writers + writer;
             from = Math.min(stripe * STRIPE_BYTES, size - SECTOR_BYTES);
             to = Math.min(from + STRIPE_BYTES, size);
             if (from / STRIPE_BYTES % writers != writer) {
@@ -53,8 +54,8 @@ record CrashHistory(Recipe recipe, Gate gate, ImageChanges changes, GuestHistory
             }
         }
         int grain = grain(random, writers);
-        int offset = Math.max(from, Math.min(place, to - 1) / grain * grain);
-        int length = 1 + random.nextInt(random.nextInt(4) == 0 ? 40_000 : 2 * recipe.clusterBytes());
+        int offset = Math.max(from, Math.min(position, to - 1) / grain * grain);
+        int length = 1 + random.nextInt(random.nextInt(4) == 0 ? 40_000 : 2 * spec.clusterBytes());
         length = Math.min(to - offset, Math.ceilDiv(length, grain) * grain);
         switch (random.nextInt(11)) {
             case 0, 1, 2, 3 -> write(random, offset, length);
@@ -70,7 +71,7 @@ record CrashHistory(Recipe recipe, Gate gate, ImageChanges changes, GuestHistory
         return switch (random.nextInt(4)) {
             case 0 -> 1;
             case 1 -> SECTOR_BYTES;
-            default -> writers > 1 ? SECTOR_BYTES : recipe.clusterBytes();
+            default -> writers > 1 ? SECTOR_BYTES : spec.clusterBytes();
         };
     }
 
@@ -89,12 +90,12 @@ record CrashHistory(Recipe recipe, Gate gate, ImageChanges changes, GuestHistory
     }
 
     /// Writes a whole compressed cluster, half of it random. With several writers, none owns a whole cluster.
-    private void compressed(Random random, int place, int writers) throws BlockException {
-        if (writers > 1 || recipe.external()) {
+    private void compressed(Random random, int position, int writers) throws BlockException {
+        if (writers > 1 || spec.external()) {
             return;
         }
-        int cluster = recipe.clusterBytes();
-        int offset = place / cluster * cluster;
+        int cluster = spec.clusterBytes();
+        int offset = position / cluster * cluster;
         byte[] bytes = new byte[(int) Math.min(cluster, gate.size() - offset)];
         byte[] noise = BlockDeviceContract.randomBytes(random, bytes.length / 2);
         System.arraycopy(noise, 0, bytes, 0, noise.length);
@@ -117,7 +118,7 @@ record CrashHistory(Recipe recipe, Gate gate, ImageChanges changes, GuestHistory
         gate.discard(offset, length);
         long ended = clock.tick();
         byte[] found = DiskModel.read(gate, offset, length);
-        byte[] below = recipe.old() ? recipe.contents(offset, length) : new byte[length];
+        byte[] below = spec.old() ? spec.contents(offset, length) : new byte[length];
         guest.discarded(began, ended, offset, found, below);
     }
 

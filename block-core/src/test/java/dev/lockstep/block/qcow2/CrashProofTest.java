@@ -7,8 +7,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
-import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
@@ -23,7 +23,7 @@ import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.format.Repair;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.qcow2.ImageChanges.Kind;
-import dev.lockstep.block.qcow2.Recipe.Below;
+import dev.lockstep.block.qcow2.ImageSpec.Backing;
 import dev.lockstep.block.qcow2.bitmaps.ImageBitmaps;
 import dev.lockstep.block.qcow2.check.Qcow2Checker;
 import java.io.IOException;
@@ -70,25 +70,25 @@ class CrashProofTest {
 
     /// A test scenario: the image, its initial contents, the number of concurrent writers and the whole-image
     /// operations.
-    private record Scene(Recipe recipe, List<String> before, int writers, Set<Kind> changes) {
-        static Scene of(String options, int size) {
-            return new Scene(Recipe.of(options, size), List.of(), 1, Set.of());
+    private record Scenario(ImageSpec spec, List<String> before, int writers, Set<Kind> changes) {
+        static Scenario of(String options, int size) {
+            return new Scenario(ImageSpec.of(options, size), List.of(), 1, Set.of());
         }
 
-        Scene above(Below below) {
-            return new Scene(recipe.above(below), before, writers, changes);
+        Scenario above(Backing below) {
+            return new Scenario(spec.above(below), before, writers, changes);
         }
 
-        Scene after(String... commands) {
-            return new Scene(recipe, List.of(commands), writers, changes);
+        Scenario after(String... commands) {
+            return new Scenario(spec, List.of(commands), writers, changes);
         }
 
-        Scene writers(int count) {
-            return new Scene(recipe, before, count, changes);
+        Scenario writers(int count) {
+            return new Scenario(spec, before, count, changes);
         }
 
-        Scene with(Kind... kinds) {
-            return new Scene(recipe, before, writers, Set.of(kinds));
+        Scenario with(Kind... kinds) {
+            return new Scenario(spec, before, writers, Set.of(kinds));
         }
 
         boolean hasBitmap() {
@@ -98,12 +98,12 @@ class CrashProofTest {
         /// Whether a crash may leave COPIED flags that do not match the refcounts. This is harmless. It
         /// happens during snapshot creation or deletion in version 2, which has no dirty flag.
         boolean leavesFlags() {
-            return recipe.old() && changes.contains(Kind.SNAPSHOTS);
+            return spec.old() && changes.contains(Kind.SNAPSHOTS);
         }
 
         /// Returns the maximum disk size in bytes.
-        int room() {
-            return changes.contains(Kind.RESIZES) ? 2 * recipe.size() : recipe.size();
+        int maxSize() {
+            return changes.contains(Kind.RESIZES) ? 2 * spec.size() : spec.size();
         }
     }
 
@@ -121,66 +121,68 @@ class CrashProofTest {
             return data == null ? null : new Gate(new RecordingDevice(data));
         }
 
-        boolean isDirty(Scene scene) {
-            return (image[79] & 1) != 0 && !scene.recipe.old();
+        boolean isDirty(Scenario scenario) {
+            return (image[79] & 1) != 0 && !scenario.spec.old();
         }
     }
 
     /// The history of an image, as seen by its guest and by the code that manages it.
     @SuppressWarnings("ArrayRecordComponent") // Not compared.
-    private record Told(GuestHistory guest, ImageChanges changes, byte[] before) {}
+    private record ImageHistory(GuestHistory guest, ImageChanges changes, byte[] before) {}
 
-    private static final List<Scene> SCENES = List.of(
-            Scene.of("cluster_size=512", 200_704),
-            Scene.of("cluster_size=512", 400_896).writers(3),
+    private static final List<Scenario> SCENARIOS = List.of(
+            Scenario.of("cluster_size=512", 200_704),
+            Scenario.of("cluster_size=512", 400_896).writers(3),
             // Tables have 64 entries, so both the refcount blocks and the refcount table overflow.
-            Scene.of("cluster_size=512,refcount_bits=64", 3 << 20).after("write -q -P 1 0 1950k"),
-            Scene.of("cluster_size=512,refcount_bits=1", 200_704)
-                    .above(Below.SHORT_RAW)
+            Scenario.of("cluster_size=512,refcount_bits=64", 3 << 20).after("write -q -P 1 0 1950k"),
+            Scenario.of("cluster_size=512,refcount_bits=1", 200_704)
+                    .above(Backing.SHORT_RAW)
                     .writers(2),
-            Scene.of("cluster_size=512,compat=0.10", 200_704).above(Below.QCOW2),
-            Scene.of("cluster_size=4096", 400_896).above(Below.RAW).writers(3),
-            Scene.of("cluster_size=4096,lazy_refcounts=on", 400_896).writers(2),
-            Scene.of("cluster_size=512,lazy_refcounts=on", 200_704).above(Below.RAW),
-            Scene.of("cluster_size=16384,extended_l2=on", 800_256)
-                    .above(Below.RAW)
+            Scenario.of("cluster_size=512,compat=0.10", 200_704).above(Backing.QCOW2),
+            Scenario.of("cluster_size=4096", 400_896).above(Backing.RAW).writers(3),
+            Scenario.of("cluster_size=4096,lazy_refcounts=on", 400_896).writers(2),
+            Scenario.of("cluster_size=512,lazy_refcounts=on", 200_704).above(Backing.RAW),
+            Scenario.of("cluster_size=16384,extended_l2=on", 800_256)
+                    .above(Backing.RAW)
                     .writers(2),
-            Scene.of("cluster_size=4096", 200_704).after("write -q -P 1 0 150k", "snapshot"),
-            Scene.of("cluster_size=512", 100_352)
+            Scenario.of("cluster_size=4096", 200_704).after("write -q -P 1 0 150k", "snapshot"),
+            Scenario.of("cluster_size=512", 100_352)
                     .after("write -q -P 1 0 98k", SNAPSHOT)
                     .writers(2),
-            Scene.of("cluster_size=4096", 200_704).after("write -q -c -P 1 0 64k", "write -q -c -P 2 64k 64k"),
-            Scene.of("cluster_size=4096,preallocation=metadata", 200_704),
-            Scene.of("cluster_size=512", 200_704).with(Kind.SNAPSHOTS),
-            Scene.of("cluster_size=4096,refcount_bits=2", 400_896)
-                    .above(Below.RAW)
+            Scenario.of("cluster_size=4096", 200_704).after("write -q -c -P 1 0 64k", "write -q -c -P 2 64k 64k"),
+            Scenario.of("cluster_size=4096,preallocation=metadata", 200_704),
+            Scenario.of("cluster_size=512", 200_704).with(Kind.SNAPSHOTS),
+            Scenario.of("cluster_size=4096,refcount_bits=2", 400_896)
+                    .above(Backing.RAW)
                     .with(Kind.SNAPSHOTS),
-            Scene.of("cluster_size=512,compat=0.10", 100_352).with(Kind.SNAPSHOTS, Kind.RESIZES),
-            Scene.of("cluster_size=16384,extended_l2=on,lazy_refcounts=on", 400_896)
+            Scenario.of("cluster_size=512,compat=0.10", 100_352).with(Kind.SNAPSHOTS, Kind.RESIZES),
+            Scenario.of("cluster_size=16384,extended_l2=on,lazy_refcounts=on", 400_896)
                     .with(Kind.SNAPSHOTS, Kind.RESIZES),
             // Some disks grow beyond the 2 MiB that one cluster of L1 entries covers.
-            Scene.of("cluster_size=512", 1_203_712).above(Below.RAW).with(Kind.RESIZES),
-            Scene.of("cluster_size=512", 200_704).after(BITMAP).writers(2),
-            Scene.of("cluster_size=4096,lazy_refcounts=on", 200_704).after("write -q -P 1 0 100k", BITMAP),
-            Scene.of("cluster_size=512,data_file_raw=off", 200_704).writers(2),
-            Scene.of("cluster_size=4096,data_file_raw=on", 200_704),
-            Scene.of("cluster_size=4096,data_file_raw=on", 200_704).with(Kind.RESIZES),
-            Scene.of("cluster_size=512", 200_704).after(BITMAP).with(Kind.RESIZES, Kind.SNAPSHOTS),
-            Scene.of("cluster_size=4096,data_file_raw=off", 200_704)
-                    .above(Below.RAW)
+            Scenario.of("cluster_size=512", 1_203_712).above(Backing.RAW).with(Kind.RESIZES),
+            Scenario.of("cluster_size=512", 200_704).after(BITMAP).writers(2),
+            Scenario.of("cluster_size=4096,lazy_refcounts=on", 200_704).after("write -q -P 1 0 100k", BITMAP),
+            Scenario.of("cluster_size=512,data_file_raw=off", 200_704).writers(2),
+            Scenario.of("cluster_size=4096,data_file_raw=on", 200_704),
+            Scenario.of("cluster_size=4096,data_file_raw=on", 200_704).with(Kind.RESIZES),
+            Scenario.of("cluster_size=512", 200_704).after(BITMAP).with(Kind.RESIZES, Kind.SNAPSHOTS),
+            Scenario.of("cluster_size=4096,data_file_raw=off", 200_704)
+                    .above(Backing.RAW)
                     .with(Kind.RESIZES),
-            Scene.of("cluster_size=4096", 200_704).with(Kind.HEADERS),
-            Scene.of("cluster_size=1024", 200_704).with(Kind.HEADERS),
-            Scene.of("cluster_size=2048,compat=0.10", 200_704).with(Kind.HEADERS),
-            Scene.of("cluster_size=65536,compat=0.10", 200_704).above(Below.RAW).with(Kind.HEADERS),
-            Scene.of("cluster_size=4096,data_file_raw=off", 200_704).with(Kind.HEADERS),
-            Scene.of("cluster_size=4096", 200_704)
-                    .above(Below.QCOW2)
+            Scenario.of("cluster_size=4096", 200_704).with(Kind.HEADERS),
+            Scenario.of("cluster_size=1024", 200_704).with(Kind.HEADERS),
+            Scenario.of("cluster_size=2048,compat=0.10", 200_704).with(Kind.HEADERS),
+            Scenario.of("cluster_size=65536,compat=0.10", 200_704)
+                    .above(Backing.RAW)
+                    .with(Kind.HEADERS),
+            Scenario.of("cluster_size=4096,data_file_raw=off", 200_704).with(Kind.HEADERS),
+            Scenario.of("cluster_size=4096", 200_704)
+                    .above(Backing.QCOW2)
                     .after(BITMAP)
                     .with(Kind.HEADERS, Kind.SNAPSHOTS, Kind.RESIZES));
 
-    @TempDir(factory = Folder.class)
-    private Path folder;
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
 
     private long states;
     private long judged;
@@ -189,15 +191,15 @@ class CrashProofTest {
     @Test
     void no_crash_loses_flushed_data_or_corrupts_the_image() throws Exception {
         Random seeds = new Random(Seeds.next("CrashProofTest"));
-        IntPredicate more = Rounds.atLeast(SCENES.size());
+        IntPredicate more = Rounds.atLeast(SCENARIOS.size());
         int histories = 0;
         for (; more.test(histories); histories++) {
             long seed = seeds.nextLong();
-            Scene scene = SCENES.get(histories % SCENES.size());
+            Scenario scenario = SCENARIOS.get(histories % SCENARIOS.size());
             try {
-                assertTimeoutPreemptively(HISTORY_TIMEOUT, () -> prove(scene, seed));
+                assertTimeoutPreemptively(HISTORY_TIMEOUT, () -> checkCrashes(scenario, seed));
             } catch (Throwable e) {
-                throw new AssertionError("seed %d: %s".formatted(seed, scene), e);
+                throw new AssertionError("seed %d: %s".formatted(seed, scenario), e);
             }
         }
         System.out.printf(
@@ -205,36 +207,40 @@ class CrashProofTest {
         assertTrue(states > 30L * histories, "hardly any states");
     }
 
-    private void prove(Scene scene, long seed) throws Exception {
+    private void checkCrashes(Scenario scenario, long seed) throws Exception {
         Random random = new Random(seed);
-        Path image = folder.resolve("image.qcow2");
-        byte[] fresh = create(scene, image);
+        Path image = directory.resolve("image.qcow2");
+        byte[] fresh = create(scenario, image);
         RecordingDevice disk = new RecordingDevice(fresh);
-        RecordingDevice data = scene.recipe.external() ? disk.beside(Files.readAllBytes(Recipe.dataFile(image))) : null;
-        Told told;
-        Qcow2Options options = switch (random.nextInt(scene.recipe.old() ? 2 : 3)) {
+        RecordingDevice data =
+                scenario.spec.external() ? disk.beside(Files.readAllBytes(ImageSpec.dataFile(image))) : null;
+        ImageHistory imageHistory;
+        Qcow2Options options = switch (random.nextInt(scenario.spec.old() ? 2 : 3)) {
             case 0 -> OpenImage.TIGHT;
-            case 1 -> OpenImage.ROOMY;
-            default -> OpenImage.KEEPING;
+            case 1 -> OpenImage.LARGE_CACHES;
+            default -> OpenImage.NO_DISCARD_UNREF;
         };
         try (OpenImage opened =
-                OpenImage.open(scene.recipe, new Gate(disk), data == null ? null : new Gate(data), image, options)) {
+                OpenImage.open(scenario.spec, new Gate(disk), data == null ? null : new Gate(data), image, options)) {
             Gate gate = opened.gate();
-            told = told(scene, read(gate, scene));
-            CrashHistory history = new CrashHistory(scene.recipe, gate, told.changes, told.guest, disk);
+            imageHistory = imageHistory(scenario, read(gate, scenario));
+            CrashHistory history =
+                    new CrashHistory(scenario.spec, gate, imageHistory.changes, imageHistory.guest, disk);
             BlockDeviceContract.runAll(
-                    scene.writers, writer -> history.run(new Random(seed + writer), writer, scene.writers));
-            told.guest.check(0, read(gate, scene));
+                    scenario.writers, writer -> history.run(new Random(seed + writer), writer, scenario.writers));
+            imageHistory.guest.check(0, read(gate, scenario));
         }
-        states += crash(scene, told, disk, data, false, random, image);
+        states += crash(scenario, imageHistory, disk, data, false, random, image);
         if (data != null) {
-            states += crash(scene, told, data, disk, true, random, image);
+            states += crash(scenario, imageHistory, data, disk, true, random, image);
         }
     }
 
-    private static Told told(Scene scene, byte[] contents) {
-        return new Told(
-                new GuestHistory(contents), new ImageChanges(scene.changes, scene.recipe, scene.room()), contents);
+    private static ImageHistory imageHistory(Scenario scenario, byte[] contents) {
+        return new ImageHistory(
+                new GuestHistory(contents),
+                new ImageChanges(scenario.changes, scenario.spec, scenario.maxSize()),
+                contents);
     }
 
     /// Checks the crash states of two files that are synced independently.
@@ -242,20 +248,20 @@ class CrashProofTest {
     /// @param varied the file whose every state is checked, combined with some states of the other file
     /// @param data whether `varied` is the external data file
     private long crash(
-            Scene scene,
-            Told told,
+            Scenario scenario,
+            ImageHistory imageHistory,
             RecordingDevice varied,
             @Nullable RecordingDevice other,
             boolean data,
             Random random,
             Path image)
             throws Exception {
-        return new CrashStates(varied).judgeEach(random, STATES_MAX, state -> {
+        return new CrashStates(varied).verifyEach(random, STATES_MAX, state -> {
             byte[] beside = other == null ? null : new CrashStates(other).at(state.instant(), random, chance(random));
             Crash crash = data && beside != null
                     ? new Crash(beside, state.contents(), state.instant(), state.choice())
                     : new Crash(state.contents(), beside, state.instant(), state.choice());
-            judgeOrKeep(scene, crash, told, image);
+            verifyOrKeep(scenario, crash, imageHistory, image);
         });
     }
 
@@ -264,18 +270,18 @@ class CrashProofTest {
         return Math.clamp(3 * random.nextDouble() - 1, 0, 1);
     }
 
-    private void judgeOrKeep(Scene scene, Crash crash, Told told, Path image) throws Exception {
+    private void verifyOrKeep(Scenario scenario, Crash crash, ImageHistory imageHistory, Path image) throws Exception {
         try {
-            judge(scene, crash, told, image);
+            verify(scenario, crash, imageHistory, image);
         } catch (AssertionError | IOException e) {
             Files.write(Path.of("target/crash.qcow2"), crash.image);
             throw new AssertionError("at %d, %s".formatted(crash.instant, crash.choice), e);
         }
     }
 
-    private byte[] create(Scene scene, Path image) throws Exception {
-        scene.recipe.create(image);
-        for (String command : scene.before) {
+    private byte[] create(Scenario scenario, Path image) throws Exception {
+        scenario.spec.create(image);
+        for (String command : scenario.before) {
             if (command.equals(SNAPSHOT)) {
                 Host.run("qemu-img", "snapshot", "-c", "before", image.toString());
             } else if (command.equals(BITMAP)) {
@@ -287,35 +293,35 @@ class CrashProofTest {
         return Files.readAllBytes(image);
     }
 
-    private void judge(Scene scene, Crash crash, Told told, Path image) throws Exception {
+    private void verify(Scenario scenario, Crash crash, ImageHistory imageHistory, Path image) throws Exception {
         RecordingDevice survivor = new RecordingDevice(crash.image);
         Gate file = new Gate(survivor);
-        boolean dirty = crash.isDirty(scene);
-        told.changes.checkHeader(crash.instant, file);
+        boolean dirty = crash.isDirty(scenario);
+        imageHistory.changes.checkHeader(crash.instant, file);
         if (!dirty) {
-            check(scene, file);
+            check(scenario, file);
         }
-        if (scene.hasBitmap()) {
-            judgeBitmap(scene, crash, told, image);
+        if (scenario.hasBitmap()) {
+            verifyBitmap(scenario, crash, imageHistory, image);
         }
-        judgeContents(scene, file, crash.dataFile(), told, crash.instant, image);
-        check(scene, file);
-        if (scene.changes.contains(Kind.SNAPSHOTS)) {
-            judgeSnapshots(scene, crash, told, image);
+        verifyContents(scenario, file, crash.dataFile(), imageHistory, crash.instant, image);
+        check(scenario, file);
+        if (scenario.changes.contains(Kind.SNAPSHOTS)) {
+            verifySnapshots(scenario, crash, imageHistory, image);
         }
         if (dirty && judged % REPAIRS_EVERY == 0) {
-            judgeRepair(scene, survivor, crash, told, image);
+            verifyRepair(scenario, survivor, crash, imageHistory, image);
         }
         if (judged++ % QEMU_EVERY == 0) {
-            showPeer(crash, dirty || scene.leavesFlags(), image);
+            checkWithQemu(crash, dirty || scenario.leavesFlags(), image);
         }
     }
 
-    private void showPeer(Crash crash, boolean repairs, Path image) throws Exception {
+    private void checkWithQemu(Crash crash, boolean repairs, Path image) throws Exception {
         shown++;
         Files.write(image, crash.image);
         if (crash.data != null) {
-            Files.write(Recipe.dataFile(image), crash.data);
+            Files.write(ImageSpec.dataFile(image), crash.data);
         }
         if (repairs) {
             Peer.repair(image);
@@ -325,46 +331,51 @@ class CrashProofTest {
     }
 
     /// Checks the crash states of a recorded repair, because a repair can also be interrupted.
-    private static void judgeRepair(Scene scene, RecordingDevice repaired, Crash crash, Told told, Path image)
+    private static void verifyRepair(
+            Scenario scenario, RecordingDevice repaired, Crash crash, ImageHistory imageHistory, Path image)
             throws Exception {
-        new CrashStates(repaired).judgeEach(new Random(crash.instant), REPAIR_STATES_MAX, state -> {
+        new CrashStates(repaired).verifyEach(new Random(crash.instant), REPAIR_STATES_MAX, state -> {
             Crash again = new Crash(state.contents(), crash.data, 0, "");
             Gate file = again.file();
-            if (!again.isDirty(scene)) {
-                check(scene, file);
+            if (!again.isDirty(scenario)) {
+                check(scenario, file);
             }
-            judgeContents(scene, file, again.dataFile(), told, crash.instant, image);
-            check(scene, file);
+            verifyContents(scenario, file, again.dataFile(), imageHistory, crash.instant, image);
+            check(scenario, file);
         });
     }
 
-    private static void judgeContents(Scene scene, Gate file, @Nullable Gate data, Told told, long instant, Path image)
+    private static void verifyContents(
+            Scenario scenario, Gate file, @Nullable Gate data, ImageHistory imageHistory, long instant, Path image)
             throws Exception {
-        try (OpenImage opened = OpenImage.open(scene.recipe, file, data, image, OpenImage.ROOMY)) {
-            told.changes.checkLength(instant, opened.gate().size());
-            told.guest.checkCrashed(instant, read(opened.gate(), scene));
+        try (OpenImage opened = OpenImage.open(scenario.spec, file, data, image, OpenImage.LARGE_CACHES)) {
+            imageHistory.changes.checkLength(instant, opened.gate().size());
+            imageHistory.guest.checkCrashed(instant, read(opened.gate(), scenario));
         }
     }
 
-    private static void judgeSnapshots(Scene scene, Crash crash, Told told, Path image) throws Exception {
+    private static void verifySnapshots(Scenario scenario, Crash crash, ImageHistory imageHistory, Path image)
+            throws Exception {
         Gate file = crash.file();
-        try (OpenImage opened = OpenImage.open(scene.recipe, file, crash.dataFile(), image, OpenImage.ROOMY)) {
-            if (scene.hasBitmap()) {
+        try (OpenImage opened = OpenImage.open(scenario.spec, file, crash.dataFile(), image, OpenImage.LARGE_CACHES)) {
+            if (scenario.hasBitmap()) {
                 // An inconsistent bitmap prevents resizing.
                 opened.device().bitmaps().remove("b");
             }
-            told.changes.checkSnapshots(crash.instant, opened.device());
+            imageHistory.changes.checkSnapshots(crash.instant, opened.device());
         }
-        check(scene, file);
+        check(scenario, file);
     }
 
     /// Asserts that a bitmap is marked inconsistent or covers every change, except for ranges added at the
     /// end of the disk.
-    private static void judgeBitmap(Scene scene, Crash crash, Told told, Path image) throws Exception {
-        byte[] before = told.before;
+    private static void verifyBitmap(Scenario scenario, Crash crash, ImageHistory imageHistory, Path image)
+            throws Exception {
+        byte[] before = imageHistory.before;
         byte[] now;
-        try (OpenImage opened = OpenImage.open(scene.recipe, crash.file(), crash.dataFile(), image, OpenImage.ROOMY)) {
-            now = read(opened.gate(), scene);
+        try (OpenImage opened =
+                OpenImage.open(scenario.spec, crash.file(), crash.dataFile(), image, OpenImage.LARGE_CACHES)) {
+            now = read(opened.gate(), scenario);
         }
         DirtyBitmaps bitmaps = ImageBitmaps.of(HostFile.ofImage(crash.file()), Qcow2Device.header(crash.file()), false)
                 .live();
@@ -373,7 +384,7 @@ class CrashProofTest {
             return;
         }
         ClusterBitmap bits = bitmap.bits();
-        int kept = told.changes.shortest();
+        int kept = imageHistory.changes.shortest();
         for (int at = 0; at < kept; at += RecordingDevice.SECTOR_BYTES) {
             int end = Math.min(at + RecordingDevice.SECTOR_BYTES, kept);
             long bit = at / RecordingDevice.SECTOR_BYTES;
@@ -384,14 +395,14 @@ class CrashProofTest {
     }
 
     /// Returns the disk contents, padded with zeroes to the maximum disk size.
-    private static byte[] read(Gate gate, Scene scene) throws BlockException {
-        return Arrays.copyOf(DiskModel.read(gate, 0, (int) gate.size()), scene.room());
+    private static byte[] read(Gate gate, Scenario scenario) throws BlockException {
+        return Arrays.copyOf(DiskModel.read(gate, 0, (int) gate.size()), scenario.maxSize());
     }
 
-    private static void check(Scene scene, Gate file) throws BlockException {
+    private static void check(Scenario scenario, Gate file) throws BlockException {
         List<String> findings = new ArrayList<>();
         CheckResult result = Qcow2Checker.check(file, Repair.NONE, findings::add);
-        if (scene.leavesFlags()) {
+        if (scenario.leavesFlags()) {
             findings.removeIf(each -> each.contains("COPIED") || each.startsWith("Leak"));
             assertEquals(List.of(), findings, "our check");
         } else {

@@ -30,7 +30,7 @@ class DataFileTest {
     private final Random random = new Random(Seeds.next("DataFileTest"));
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @ParameterizedTest
     @ValueSource(strings = {"off", "on"})
@@ -97,7 +97,7 @@ class DataFileTest {
             opened.gate.read(65536, page);
             assertEquals(ByteBuffer.allocate(4096), page.flip());
         }
-        assertEquals(7, Files.readAllBytes(data())[65536], "released though nobody asked");
+        assertEquals(7, Files.readAllBytes(data())[65536], "released without a discard");
     }
 
     @Test
@@ -143,15 +143,15 @@ class DataFileTest {
     }
 
     private Path image() {
-        return folder.resolve("disk.qcow2");
+        return directory.resolve("disk.qcow2");
     }
 
     private Path data() {
-        return folder.resolve("disk.data");
+        return directory.resolve("disk.data");
     }
 
     private Path raw() {
-        return folder.resolve("disk.raw");
+        return directory.resolve("disk.raw");
     }
 
     private final class Opened implements AutoCloseable {

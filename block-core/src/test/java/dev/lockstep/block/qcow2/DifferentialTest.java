@@ -7,12 +7,12 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Extent;
-import dev.lockstep.block.Folder;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.block.qcow2.Recipe.Below;
+import dev.lockstep.block.qcow2.ImageSpec.Backing;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -36,8 +36,8 @@ class DifferentialTest {
     /// The timeout that fails a hanging round. A round normally takes a second.
     private static final Duration ROUND_TIMEOUT = Duration.ofMinutes(2);
 
-    @TempDir(factory = Folder.class)
-    private Path folder;
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
 
     @Test
     void random_operations_on_random_images_match_qemu_io() throws Exception {
@@ -47,8 +47,8 @@ class DifferentialTest {
         for (; more.test(rounds); rounds++) {
             long seed = seeds.nextLong();
             Random random = new Random(seed);
-            Recipe recipe = Recipe.random(random);
-            compare(seed, recipe, random);
+            ImageSpec spec = ImageSpec.random(random);
+            compare(seed, spec, random);
         }
         System.out.println("DifferentialTest: %d images".formatted(rounds));
     }
@@ -58,7 +58,7 @@ class DifferentialTest {
     @ValueSource(longs = {5994105615258567802L, 5849487289179717861L})
     void regression_seeds_match_qemu_io(long seed) {
         Random random = new Random(seed);
-        compare(seed, Recipe.random(random), random);
+        compare(seed, ImageSpec.random(random), random);
     }
 
     @ParameterizedTest
@@ -83,48 +83,48 @@ class DifferentialTest {
             })
     void every_feature_matches_qemu_io(String options) throws Exception {
         long seed = Seeds.next("DifferentialTest " + options) + options.hashCode();
-        Recipe recipe = Recipe.of(options, (5 << 20) - 512);
-        compare(seed, recipe, new Random(seed));
+        ImageSpec spec = ImageSpec.of(options, (5 << 20) - 512);
+        compare(seed, spec, new Random(seed));
         if (!options.contains("preallocation") && !options.contains("raw=on")) {
-            Below below = List.of(Below.SHORT_RAW, Below.LONG_QCOW2, Below.OLD_COMPRESSED)
+            Backing below = List.of(Backing.SHORT_RAW, Backing.LONG_QCOW2, Backing.OLD_COMPRESSED)
                     .get(new Random(seed).nextInt(3));
-            compare(seed, recipe.above(below), new Random(seed));
+            compare(seed, spec.above(below), new Random(seed));
         }
     }
 
-    private void compare(long seed, Recipe recipe, Random random) {
-        assertTimeoutPreemptively(ROUND_TIMEOUT, () -> compareInTime(seed, recipe, random));
+    private void compare(long seed, ImageSpec spec, Random random) {
+        assertTimeoutPreemptively(ROUND_TIMEOUT, () -> compareInTime(seed, spec, random));
     }
 
-    private void compareInTime(long seed, Recipe recipe, Random random) throws Exception {
-        List<Operation> operations = Stream.generate(() -> Operation.random(random, recipe))
+    private void compareInTime(long seed, ImageSpec spec, Random random) throws Exception {
+        List<Operation> operations = Stream.generate(() -> Operation.random(random, spec))
                 .limit(5 + random.nextInt(60))
                 .toList();
         try {
-            Path ours = folder.resolve("ours.qcow2");
-            Path theirs = folder.resolve("theirs.qcow2");
-            recipe.create(ours);
-            recipe.create(theirs);
+            Path ours = directory.resolve("ours.qcow2");
+            Path theirs = directory.resolve("theirs.qcow2");
+            spec.create(ours);
+            spec.create(theirs);
             int half = operations.size() / 2;
-            applyOurs(recipe, ours, operations.subList(0, half));
+            applyOurs(spec, ours, operations.subList(0, half));
             Peer.apply(operations.subList(0, half), theirs);
-            judge(recipe, ours, theirs);
+            verify(spec, ours, theirs);
             // Each implementation continues on the image that the other wrote.
-            applyOurs(recipe, theirs, operations.subList(half, operations.size()));
+            applyOurs(spec, theirs, operations.subList(half, operations.size()));
             Peer.apply(operations.subList(half, operations.size()), ours);
-            judge(recipe, theirs, ours);
+            verify(spec, theirs, ours);
         } catch (AssertionError | IOException e) {
-            throw new AssertionError("seed %d, %s, %s".formatted(seed, recipe, operations), e);
+            throw new AssertionError("seed %d, %s, %s".formatted(seed, spec, operations), e);
         }
-        try (Stream<Path> files = Files.list(folder)) {
+        try (Stream<Path> files = Files.list(directory)) {
             for (Path file : files.toList()) {
                 Files.delete(file);
             }
         }
     }
 
-    private static void applyOurs(Recipe recipe, Path image, List<Operation> operations) throws IOException {
-        try (OpenImage opened = OpenImage.open(recipe, image, false)) {
+    private static void applyOurs(ImageSpec spec, Path image, List<Operation> operations) throws IOException {
+        try (OpenImage opened = OpenImage.open(spec, image, false)) {
             Gate gate = opened.gate();
             for (Operation operation : operations) {
                 operation.apply(gate);
@@ -133,49 +133,49 @@ class DifferentialTest {
         }
     }
 
-    private static void judge(Recipe recipe, Path ours, Path theirs) throws Exception {
+    private static void verify(ImageSpec spec, Path ours, Path theirs) throws Exception {
         Peer.checkClean("last written by ours", ours);
         Peer.checkClean("last written by qemu-io", theirs);
-        assertArrayEquals(read(recipe, theirs), read(recipe, ours), "what a guest finds");
+        assertArrayEquals(read(spec, theirs), read(spec, ours), "what a guest finds");
         Peer.compare(ours, theirs);
-        if (!recipe.rawData()) {
-            assertEquals(Peer.present(theirs), Peer.present(ours), "what the images say themselves");
+        if (!spec.rawData()) {
+            assertEquals(Peer.present(theirs), Peer.present(ours), "the images' own contents");
         }
-        if (!recipe.mapLooksThrough()) {
-            judgeExtents(recipe, ours);
-            judgeExtents(recipe, theirs);
+        if (!spec.mapQueriesFile()) {
+            verifyExtents(spec, ours);
+            verifyExtents(spec, theirs);
         }
     }
 
     /// Compares the extents with QEMU's. The only allowed difference is that Lockstep may detect that a range
     /// which QEMU reports as data was never written.
-    private static void judgeExtents(Recipe recipe, Path image) throws Exception {
+    private static void verifyExtents(ImageSpec spec, Path image) throws Exception {
         List<Extent> qemus = Peer.data(image);
-        byte[] contents = read(recipe, image);
-        for (Extent data : data(recipe, image)) {
+        byte[] contents = read(spec, image);
+        for (Extent data : data(spec, image)) {
             assertTrue(
                     qemus.stream()
                             .anyMatch(one -> one.depth() == data.depth()
                                     && one.offset() <= data.offset()
                                     && data.end() <= one.end()),
-                    () -> "%s of %s is no data in %s".formatted(data, image, qemus));
+                    () -> "%s of %s is not data in %s".formatted(data, image, qemus));
             Arrays.fill(contents, (int) data.offset(), (int) data.end(), (byte) 0);
         }
-        assertArrayEquals(new byte[contents.length], contents, "what is no data");
+        assertArrayEquals(new byte[contents.length], contents, "the ranges without data");
     }
 
-    private static byte[] read(Recipe recipe, Path image) throws IOException {
-        try (OpenImage opened = OpenImage.open(recipe, image, true)) {
-            return DiskModel.read(opened.gate(), 0, recipe.size());
+    private static byte[] read(ImageSpec spec, Path image) throws IOException {
+        try (OpenImage opened = OpenImage.open(spec, image, true)) {
+            return DiskModel.read(opened.gate(), 0, spec.size());
         }
     }
 
-    private static List<Extent> data(Recipe recipe, Path image) throws IOException {
+    private static List<Extent> data(ImageSpec spec, Path image) throws IOException {
         List<Extent> data = new ArrayList<>();
-        try (OpenImage opened = OpenImage.open(recipe, image, true)) {
+        try (OpenImage opened = OpenImage.open(spec, image, true)) {
             Gate gate = opened.gate();
-            for (long at = 0; at < recipe.size(); ) {
-                for (Extent extent : gate.extents(at, recipe.size() - at)) {
+            for (long at = 0; at < spec.size(); ) {
+                for (Extent extent : gate.extents(at, spec.size() - at)) {
                     at = extent.end();
                     if (extent.kind() == Extent.Kind.DATA) {
                         Peer.append(data, extent);

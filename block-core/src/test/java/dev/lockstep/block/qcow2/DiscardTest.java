@@ -7,7 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
-import dev.lockstep.block.Folder;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.RecordingDevice;
@@ -32,8 +32,8 @@ class DiscardTest {
     private static final int CLUSTER = 4096;
     private static final int SIZE = 64 * CLUSTER;
 
-    @TempDir(factory = Folder.class)
-    private Path folder;
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
 
     /// A file that counts the bytes discarded from it.
     private static final class Counting extends FilterDevice implements Resizable {
@@ -95,8 +95,9 @@ class DiscardTest {
     }
 
     private RecordingDevice create(String compat) throws Exception {
-        Path image = folder.resolve("image.qcow2");
-        Recipe.of("cluster_size=%d,compat=%s".formatted(CLUSTER, compat), SIZE).create(image);
+        Path image = directory.resolve("image.qcow2");
+        ImageSpec.of("cluster_size=%d,compat=%s".formatted(CLUSTER, compat), SIZE)
+                .create(image);
         return new RecordingDevice(Files.readAllBytes(image));
     }
 
@@ -107,13 +108,13 @@ class DiscardTest {
     }
 
     /// Clusters that one commit unmaps are freed by the next.
-    private static void settle(Gate gate) throws BlockException {
+    private static void flushTwice(Gate gate) throws BlockException {
         gate.flush();
         gate.flush();
     }
 
     private void checkClean(RecordingDevice file) throws Exception {
-        Path image = folder.resolve("image.qcow2");
+        Path image = directory.resolve("image.qcow2");
         Files.write(image, file.contents());
         Peer.checkClean("afterwards", image);
     }
@@ -130,19 +131,19 @@ class DiscardTest {
                 Qcow2Device.open(new Gate(file), null, null, options(request, snapshot, other, false), false)) {
             Gate gate = new Gate(device);
             write(gate, 0, 40, 1);
-            settle(gate);
-            assertEquals(0, file.clusters(), "nothing is given up");
+            flushTwice(gate);
+            assertEquals(0, file.clusters(), "nothing is deallocated");
             gate.discard(0, 4 * CLUSTER);
             gate.zero(4 * CLUSTER, 4 * CLUSTER, WriteFlag.UNMAP);
             gate.zero(8 * CLUSTER, 4 * CLUSTER, WriteFlag.NONE);
-            settle(gate);
+            flushTwice(gate);
             assertEquals(request ? 8 : 0, file.clusters(), "requests");
             gate.writeCompressed(16 * CLUSTER, ByteBuffer.allocate(CLUSTER));
-            settle(gate);
+            flushTwice(gate);
             assertEquals(other ? 1 : 0, file.clusters(), "what is replaced");
             SnapshotEntry _ = device.createSnapshot("one", Instant.EPOCH);
             write(gate, 20, 8, 2);
-            settle(gate);
+            flushTwice(gate);
             long before = file.clusters();
             assertTrue(before <= (other ? 2 : 0) + (snapshot ? 2 : 0), before + " tables");
             SnapshotEntry _ = device.deleteSnapshot("one");
@@ -163,30 +164,30 @@ class DiscardTest {
                 Qcow2Device.open(new Gate(file), null, null, options(request, true, true, true), false)) {
             Gate gate = new Gate(device);
             write(gate, 0, 8, 1);
-            settle(gate);
-            long[] places = places(device);
+            flushTwice(gate);
+            long[] offsets = offsets(device);
             long length = file.size();
             gate.discard(0, 4 * CLUSTER);
             gate.zero(4 * CLUSTER, 4 * CLUSTER, WriteFlag.UNMAP);
-            settle(gate);
+            flushTwice(gate);
             assertEquals(request ? 8 : 0, file.clusters());
             assertArrayEquals(new byte[8 * CLUSTER], DiskModel.read(gate, 0, 8 * CLUSTER));
             write(gate, 8, 4, 2);
             write(gate, 0, 8, 3);
-            settle(gate);
-            assertArrayEquals(places, places(device));
+            flushTwice(gate);
+            assertArrayEquals(offsets, offsets(device));
             // The file grows in steps.
             assertEquals(Math.ceilDiv(length + 4 * CLUSTER, 64 << 10) * (64L << 10), file.size());
         }
         checkClean(recorded);
     }
 
-    private static long[] places(Qcow2Device device) throws BlockException {
-        long[] places = new long[8];
-        for (int cluster = 0; cluster < places.length; cluster++) {
-            places[cluster] = device.locate((long) cluster * CLUSTER, CLUSTER).position();
+    private static long[] offsets(Qcow2Device device) throws BlockException {
+        long[] offsets = new long[8];
+        for (int cluster = 0; cluster < offsets.length; cluster++) {
+            offsets[cluster] = device.locate((long) cluster * CLUSTER, CLUSTER).position();
         }
-        return places;
+        return offsets;
     }
 
     @Test

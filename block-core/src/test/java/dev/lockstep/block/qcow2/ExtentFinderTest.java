@@ -4,8 +4,8 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Extent.Kind;
-import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
@@ -24,13 +24,13 @@ class ExtentFinderTest {
     private static final int MIB = 1 << 20;
     private static final int SIZE = 200 * MIB;
 
-    @TempDir(factory = Folder.class)
-    private Path folder;
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
 
     @ParameterizedTest
     @CsvSource({"metadata, ZERO", "off, HOLE"})
     void clusters_in_holes_of_the_file_read_as_zeroes(String preallocation, Kind rest) throws Exception {
-        Path image = folder.resolve("disk.qcow2");
+        Path image = directory.resolve("disk.qcow2");
         String options = "preallocation=" + preallocation;
         Host.run("qemu-img", "create", "-q", "-f", "qcow2", "-o", options, image.toString(), "200M");
         try (FileDevice file = FileDevice.open(FileOptions.of(image));

@@ -9,7 +9,7 @@ import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DiskModel;
-import dev.lockstep.block.Folder;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.RecordingDevice;
@@ -45,8 +45,8 @@ class FailureTest {
     /// The number of clusters that one refcount block covers. No request allocates more at once.
     private static final int ALLOCATED_MAX = CLUSTER / Short.BYTES;
 
-    @TempDir(factory = Folder.class)
-    private Path folder;
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
 
     /// Writes the whole disk, whose L2 tables do not fit in the cache, and fails each table read in turn.
     /// This covers the reads that look up the old mappings and those that precede setting the new ones.
@@ -98,7 +98,7 @@ class FailureTest {
             boolean isNew = Arrays.equals(found, at, at + CLUSTER, fresh, at, at + CLUSTER);
             assertTrue(
                     isNew || Arrays.equals(found, at, at + CLUSTER, before, at, at + CLUSTER),
-                    "the cluster at %d is neither what it was nor what it should be".formatted(at));
+                    "the cluster at %d holds neither its old nor its new data".formatted(at));
             written += isNew ? 1 : 0;
         }
         return written > 0 && written < SIZE / CLUSTER;
@@ -107,9 +107,9 @@ class FailureTest {
     /// Returns an image in a sufficiently large file. Each L2 table maps data that is shared with a snapshot,
     /// so no cluster can be written in place.
     private byte[] imageWithEveryTable(byte[] contents) throws Exception {
-        Path image = folder.resolve("image.qcow2");
-        Recipe recipe = Recipe.of("cluster_size=" + CLUSTER, SIZE);
-        recipe.create(image);
+        Path image = directory.resolve("image.qcow2");
+        ImageSpec spec = ImageSpec.of("cluster_size=" + CLUSTER, SIZE);
+        spec.create(image);
         RecordingDevice file = new RecordingDevice(Files.readAllBytes(image));
         try (Qcow2Device device = open(file)) {
             for (int at = 0; at < SIZE; at += TABLE_COVERAGE) {
@@ -216,8 +216,8 @@ class FailureTest {
     /// Space may run out at any point near where the refcount table has to move.
     @Test
     void an_image_on_a_full_disk_recovers_when_space_is_available_again() throws Exception {
-        Path path = folder.resolve("growing.qcow2");
-        Recipe.of("cluster_size=512,refcount_bits=64", 4 * SIZE).create(path);
+        Path path = directory.resolve("growing.qcow2");
+        ImageSpec.of("cluster_size=512,refcount_bits=64", 4 * SIZE).create(path);
         byte[] image = Files.readAllBytes(path);
         byte[] wanted = BlockDeviceContract.randomBytes(new Random(3), 4 * SIZE);
         // One cluster of the refcount table covers 2 MiB.
@@ -226,7 +226,7 @@ class FailureTest {
             Limited limited = new Limited(new Gate(file), 2 * SIZE + (long) clusters * CLUSTER);
             try (Qcow2Device device = open(limited)) {
                 Gate gate = new Gate(device);
-                assertTrue(fails(gate, wanted), "it had room");
+                assertTrue(fails(gate, wanted), "the file did not run out of space");
                 limited.most = Long.MAX_VALUE;
                 gate.write(0, ByteBuffer.wrap(wanted), WriteFlag.NONE);
                 gate.flush();

@@ -21,14 +21,14 @@ final class HeaderChanges {
     private static final int FIELDS_BYTES = 144;
 
     /// The values of the header's fields and extensions.
-    private record Said(
+    private record Fields(
             @Nullable String backing,
             @Nullable String format,
             @Nullable String dataFile,
             boolean lazy,
             int version) {
-        static Said by(Header header) {
-            return new Said(
+        static Fields by(Header header) {
+            return new Fields(
                     header.backingFile(),
                     header.backingFormat(),
                     header.externalDataFile(),
@@ -37,27 +37,27 @@ final class HeaderChanges {
         }
     }
 
-    private record Change(long began, long ended, Said said) {}
+    private record Change(long began, long ended, Fields fields) {}
 
     private interface Work {
         void run() throws BlockException;
     }
 
-    private final Recipe recipe;
+    private final ImageSpec spec;
     private final List<Change> changes = new ArrayList<>();
 
-    HeaderChanges(Recipe recipe) {
-        this.recipe = recipe;
+    HeaderChanges(ImageSpec spec) {
+        this.spec = spec;
     }
 
     /// Applies a random header change.
     void step(Random random, Qcow2Device device, RecordingDevice clock) throws BlockException {
         if (changes.isEmpty()) {
-            changes.add(new Change(0, 0, said(clock)));
+            changes.add(new Change(0, 0, fields(clock)));
         }
-        switch (random.nextInt(recipe.external() ? 4 : 3)) {
+        switch (random.nextInt(spec.external() ? 4 : 3)) {
             case 0 -> {
-                boolean lazy = random.nextBoolean() && !recipe.old();
+                boolean lazy = random.nextBoolean() && !spec.old();
                 change(clock, () -> device.amend(new Amendment(null, lazy, null, null)));
             }
             case 3 -> {
@@ -74,9 +74,9 @@ final class HeaderChanges {
 
     /// Returns a random name short enough for two such names to fit in the header cluster.
     private String name(Random random) {
-        int cluster = recipe.clusterBytes();
-        int shared = recipe.external() ? cluster / 4 - 200 : (cluster - FIELDS_BYTES) / 2;
-        shared = Math.min(recipe.external() ? NAME_BYTES_MAX / 2 : NAME_BYTES_MAX, shared);
+        int cluster = spec.clusterBytes();
+        int shared = spec.external() ? cluster / 4 - 200 : (cluster - FIELDS_BYTES) / 2;
+        shared = Math.min(spec.external() ? NAME_BYTES_MAX / 2 : NAME_BYTES_MAX, shared);
         int bytes = random.nextBoolean() ? shared : 1 + random.nextInt(shared);
         return Character.toString('a' + random.nextInt(26)).repeat(bytes);
     }
@@ -84,11 +84,11 @@ final class HeaderChanges {
     private void change(RecordingDevice clock, Work work) throws BlockException {
         long began = clock.tick();
         work.run();
-        changes.add(new Change(began, clock.tick(), said(clock)));
+        changes.add(new Change(began, clock.tick(), fields(clock)));
     }
 
-    private static Said said(RecordingDevice disk) throws BlockException {
-        return Said.by(Qcow2Device.header(new Gate(disk)));
+    private static Fields fields(RecordingDevice disk) throws BlockException {
+        return Fields.by(Qcow2Device.header(new Gate(disk)));
     }
 
     /// Asserts that the header is valid for a crash at the given instant.
@@ -96,16 +96,16 @@ final class HeaderChanges {
         if (changes.isEmpty()) {
             return;
         }
-        List<Said> possible = new ArrayList<>();
+        List<Fields> possible = new ArrayList<>();
         for (Change change : changes) {
             if (change.ended <= instant) {
                 possible.clear();
             }
             if (change.began <= instant) {
-                possible.add(change.said);
+                possible.add(change.fields);
             }
         }
-        Said found = Said.by(Qcow2Device.header(file));
+        Fields found = Fields.by(Qcow2Device.header(file));
         assertTrue(possible.contains(found), () -> found + ", not one of " + possible);
     }
 }

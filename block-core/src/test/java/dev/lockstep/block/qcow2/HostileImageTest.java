@@ -7,8 +7,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import com.sun.management.ThreadMXBean;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
@@ -49,8 +49,8 @@ class HostileImageTest {
     private static final long COPIED = 1L << 63;
     private static final long COMPRESSED = 1L << 62;
 
-    @TempDir(factory = Folder.class)
-    private Path folder;
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
 
     @Test
     void random_corruption_causes_only_clean_errors() throws Exception {
@@ -96,8 +96,8 @@ class HostileImageTest {
                 "cluster_size=512",
                 "cluster_size=4096,lazy_refcounts=on,compression_type=zstd",
                 "cluster_size=16384,extended_l2=on")) {
-            Path image = folder.resolve("image.qcow2");
-            Recipe.of(options, 400_896).create(image);
+            Path image = directory.resolve("image.qcow2");
+            ImageSpec.of(options, 400_896).create(image);
             Host.run(
                     "qemu-io",
                     "-f",
@@ -123,13 +123,13 @@ class HostileImageTest {
     private static byte[] damage(byte[] image, Random random) {
         ByteBuffer words = ByteBuffer.wrap(image);
         for (int count = 1 + random.nextInt(6); count > 0; count--) {
-            int at = somewhere(image, random);
+            int at = randomOffset(image, random);
             int word = at & -8;
             switch (random.nextInt(7)) {
                 case 0 -> image[at] = (byte) random.nextInt();
                 case 1 -> image[at] ^= (byte) (1 << random.nextInt(8));
                 case 2 -> words.putLong(word, 1L << random.nextInt(64));
-                case 3 -> words.putLong(word, words.getLong(somewhere(image, random) & -8));
+                case 3 -> words.putLong(word, words.getLong(randomOffset(image, random) & -8));
                 case 4 -> words.putLong(word, (random.nextInt(image.length) & -512L) | COPIED);
                 case 5 -> words.putInt(at & -4, random.nextInt(5) - 2);
                 default -> words.putLong(word, -random.nextInt(3));
@@ -139,7 +139,7 @@ class HostileImageTest {
     }
 
     /// Returns an offset in the header or in a non-empty part of the image.
-    private static int somewhere(byte[] image, Random random) {
+    private static int randomOffset(byte[] image, Random random) {
         if (random.nextInt(4) == 0) {
             return random.nextInt(Math.min(image.length, 512));
         }
@@ -209,8 +209,8 @@ class HostileImageTest {
     /// The second table has not been loaded yet when the cluster is written.
     @Test
     void an_l2_table_that_was_never_loaded_is_not_overwritten_with_data() throws Exception {
-        Path file = folder.resolve("tables.qcow2");
-        Recipe.of("cluster_size=512", 128 << 10).create(file);
+        Path file = directory.resolve("tables.qcow2");
+        ImageSpec.of("cluster_size=512", 128 << 10).create(file);
         Host.run("qemu-io", "-f", "qcow2", "-c", "write -q 0 512", "-c", "write -q 64k 512", file + "");
         ByteBuffer image = ByteBuffer.wrap(Files.readAllBytes(file));
         int l1 = (int) image.getLong(40);
@@ -226,9 +226,9 @@ class HostileImageTest {
     @Test
     void a_table_that_points_to_itself_causes_only_clean_errors() throws Exception {
         assertCorrupt(new Prober(patch(L1, 8, L1 | COPIED), null).probe(new WritesAtZero()));
-        for (long place : new long[] {REFCOUNT_TABLE, 1L << 50, 512}) {
+        for (long offset : new long[] {REFCOUNT_TABLE, 1L << 50, 512}) {
             // Nothing is mapped, so that the write has to allocate.
-            byte[] image = patch(REFCOUNT_TABLE, 8, place, L2, 8, 0);
+            byte[] image = patch(REFCOUNT_TABLE, 8, offset, L2, 8, 0);
             assertCorrupt(new Prober(image, null).probe(new WritesAtZero()));
         }
     }
@@ -298,8 +298,8 @@ class HostileImageTest {
     /// Returns an image with one data cluster and some patched fields, each given as offset, width in bytes and
     /// value.
     private byte[] patch(long... changes) throws IOException, InterruptedException {
-        Path file = folder.resolve("patched.qcow2");
-        Recipe.of("cluster_size=65536", 1 << 20).create(file);
+        Path file = directory.resolve("patched.qcow2");
+        ImageSpec.of("cluster_size=65536", 1 << 20).create(file);
         Host.run("qemu-io", "-f", "qcow2", "-c", "write -q -P 1 0 64k", file.toString());
         ByteBuffer image = ByteBuffer.wrap(Files.readAllBytes(file));
         assertEquals(L2 | COPIED, image.getLong(L1));

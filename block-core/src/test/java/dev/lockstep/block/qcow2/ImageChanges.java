@@ -41,30 +41,30 @@ final class ImageChanges {
     @SuppressWarnings("ArrayRecordComponent") // Snapshots are not compared.
     private record Snapshot(String name, byte[] contents, long began, long ended, long deleteBegan, long deleteEnded) {
         /// Whether the snapshot must exist after a crash at the given instant.
-        boolean must(long instant) {
+        boolean mustExistAt(long instant) {
             return ended <= instant && (deleteBegan == NEVER || deleteBegan > instant);
         }
 
         /// Whether the snapshot may exist after a crash at the given instant.
-        boolean may(long instant) {
+        boolean mayExistAt(long instant) {
             return began <= instant && (deleteEnded == NEVER || deleteEnded > instant);
         }
     }
 
     private final Set<Kind> kinds;
-    private final Recipe recipe;
-    private final int room;
+    private final ImageSpec spec;
+    private final int maxSize;
     private final HeaderChanges headers;
     private final List<Length> lengths = new ArrayList<>();
     private final List<Snapshot> snapshots = new ArrayList<>();
 
-    /// @param room the maximum disk size in bytes
-    ImageChanges(Set<Kind> kinds, Recipe recipe, int room) {
+    /// @param maxSize the maximum disk size in bytes
+    ImageChanges(Set<Kind> kinds, ImageSpec spec, int maxSize) {
         this.kinds = kinds;
-        this.recipe = recipe;
-        this.room = room;
-        headers = new HeaderChanges(recipe);
-        lengths.add(new Length(0, 0, recipe.size()));
+        this.spec = spec;
+        this.maxSize = maxSize;
+        headers = new HeaderChanges(spec);
+        lengths.add(new Length(0, 0, spec.size()));
     }
 
     /// Occasionally applies a random operation.
@@ -129,7 +129,7 @@ final class ImageChanges {
         long began = clock.tick();
         SnapshotEntry _ = device.applySnapshot(snapshot.name);
         long ended = clock.tick();
-        guest.changed(began, ended, 0, Arrays.copyOf(snapshot.contents, room), true);
+        guest.changed(began, ended, 0, Arrays.copyOf(snapshot.contents, maxSize), true);
         lengths.add(new Length(began, ended, snapshot.contents.length));
     }
 
@@ -144,16 +144,16 @@ final class ImageChanges {
     /// Resizes the disk. During a shrink, the range being removed may show the backing file's contents.
     private boolean resize(Random random, Qcow2Device device, GuestHistory guest, RecordingDevice clock)
             throws BlockException {
-        if (recipe.old() && !present().isEmpty()) {
+        if (spec.old() && !present().isEmpty()) {
             return false;
         }
-        int length = random.nextInt(1, room / SECTOR_BYTES) * SECTOR_BYTES;
+        int length = random.nextInt(1, maxSize / SECTOR_BYTES) * SECTOR_BYTES;
         int lost = Math.max(0, (int) device.size() - length);
         long began = clock.tick();
         device.resize(length);
         long ended = clock.tick();
         if (lost > 0) {
-            byte[] below = recipe.contents(length, lost);
+            byte[] below = spec.contents(length, lost);
             guest.changed(began, ended, length, below, false);
             guest.changed(began, ended, length, new byte[lost], true);
         }
@@ -196,7 +196,8 @@ final class ImageChanges {
         for (Snapshot snapshot : snapshots) {
             boolean there = found.contains(snapshot.name);
             assertTrue(
-                    there ? snapshot.may(instant) : !snapshot.must(instant), () -> snapshot.name + " among " + found);
+                    there ? snapshot.mayExistAt(instant) : !snapshot.mustExistAt(instant),
+                    () -> snapshot.name + " among " + found);
         }
         for (String name : found) {
             Snapshot snapshot = known.get(name);

@@ -5,8 +5,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.sun.management.ThreadMXBean;
 import dev.lockstep.block.Extent;
-import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
@@ -25,8 +25,8 @@ import org.junit.jupiter.params.provider.CsvSource;
 class OpenCostTest {
     private static final Duration OPEN_MAX = Duration.ofMillis(500);
 
-    @TempDir(factory = Folder.class)
-    private Path folder;
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
 
     /// The L1 tables take 256 KiB, 128 B, 512 KiB and 32 MiB, which is the maximum.
     @ParameterizedTest
@@ -37,7 +37,7 @@ class OpenCostTest {
         "cluster_size=512, 127G, 200"
     })
     void opening_a_large_sparse_image_is_cheap(String options, String size, int mebibytesMax) throws Exception {
-        Path image = folder.resolve("large.qcow2");
+        Path image = directory.resolve("large.qcow2");
         Host.run("qemu-img", "create", "-q", "-f", "qcow2", "-o", options, image + "", size);
         openAndRead(image);
         ThreadMXBean memory = (ThreadMXBean) ManagementFactory.getThreadMXBean();

@@ -5,7 +5,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.block.qcow2.Recipe.Below;
+import dev.lockstep.block.qcow2.ImageSpec.Backing;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
@@ -14,13 +14,13 @@ import org.jspecify.annotations.Nullable;
 /// An open qcow2 image with all its underlying devices. Closing it closes all of them.
 final class OpenImage implements AutoCloseable {
     /// Options with caches large enough to avoid eviction. Discards are passed to the file.
-    static final Qcow2Options ROOMY = options(Qcow2Options.UNSAID, Qcow2Options.UNSAID, false);
+    static final Qcow2Options LARGE_CACHES = options(Qcow2Options.UNSAID, Qcow2Options.UNSAID, false);
 
     /// Options with the smallest possible caches.
     static final Qcow2Options TIGHT = options(0, 512, false);
 
     /// Options under which discarded clusters stay allocated. Not valid for version 2.
-    static final Qcow2Options KEEPING = options(0, 512, true);
+    static final Qcow2Options NO_DISCARD_UNREF = options(0, 512, true);
 
     /// All open devices, starting with the image.
     private final List<BlockDevice> devices = new ArrayList<>();
@@ -48,11 +48,11 @@ final class OpenImage implements AutoCloseable {
     }
 
     /// Opens an image that was created from a recipe.
-    static OpenImage open(Recipe recipe, Path image, boolean readOnly) throws BlockException {
-        OpenImage opened = new OpenImage(readOnly ? ROOMY : TIGHT);
+    static OpenImage open(ImageSpec spec, Path image, boolean readOnly) throws BlockException {
+        OpenImage opened = new OpenImage(readOnly ? LARGE_CACHES : TIGHT);
         try {
-            Gate data = recipe.external() ? opened.file(Recipe.dataFile(image), readOnly) : null;
-            opened.add(recipe, opened.file(image, readOnly), data, image, readOnly);
+            Gate data = spec.external() ? opened.file(ImageSpec.dataFile(image), readOnly) : null;
+            opened.add(spec, opened.file(image, readOnly), data, image, readOnly);
             return opened;
         } catch (BlockException e) {
             opened.close();
@@ -61,11 +61,11 @@ final class OpenImage implements AutoCloseable {
     }
 
     /// Opens an image on the given devices for its file and, if it has one, its external data file.
-    static OpenImage open(Recipe recipe, Gate file, @Nullable Gate data, Path image, Qcow2Options options)
+    static OpenImage open(ImageSpec spec, Gate file, @Nullable Gate data, Path image, Qcow2Options options)
             throws BlockException {
         OpenImage opened = new OpenImage(options);
         try {
-            opened.add(recipe, file, data, image, false);
+            opened.add(spec, file, data, image, false);
             return opened;
         } catch (BlockException e) {
             opened.close();
@@ -89,17 +89,17 @@ final class OpenImage implements AutoCloseable {
         }
     }
 
-    private void add(Recipe recipe, Gate file, @Nullable Gate data, Path image, boolean readOnly)
+    private void add(ImageSpec spec, Gate file, @Nullable Gate data, Path image, boolean readOnly)
             throws BlockException {
-        add(Qcow2Device.open(file, backing(recipe, image), data, options, readOnly));
+        add(Qcow2Device.open(file, backing(spec, image), data, options, readOnly));
     }
 
-    private @Nullable Gate backing(Recipe recipe, Path image) throws BlockException {
-        if (recipe.below() == Below.NOTHING) {
+    private @Nullable Gate backing(ImageSpec spec, Path image) throws BlockException {
+        if (spec.below() == Backing.NOTHING) {
             return null;
         }
-        Gate file = file(recipe.backingFile(image), true);
-        return recipe.below().raw() ? file : Gate.readOnly(add(Qcow2Device.open(file, null, null, options, true)));
+        Gate file = file(spec.backingFile(image), true);
+        return spec.below().raw() ? file : Gate.readOnly(add(Qcow2Device.open(file, null, null, options, true)));
     }
 
     private Gate file(Path path, boolean readOnly) throws BlockException {

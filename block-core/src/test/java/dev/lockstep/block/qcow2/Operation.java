@@ -26,20 +26,20 @@ record Operation(Kind kind, long offset, int length, int value) {
     private static final int BYTES_MAX = 300_000;
 
     /// Returns a random operation that is valid for the image.
-    static Operation random(Random random, Recipe recipe) {
+    static Operation random(Random random, ImageSpec spec) {
         Kind kind = Kind.values()[random.nextInt(Kind.values().length)];
-        if (kind == Kind.COMPRESSED && recipe.external()) {
+        if (kind == Kind.COMPRESSED && spec.external()) {
             kind = Kind.WRITE;
         }
         // QEMU ignores discards on a version 2 image with a backing file.
-        if (recipe.old() && recipe.below() != Recipe.Below.NOTHING) {
+        if (spec.old() && spec.below() != ImageSpec.Backing.NOTHING) {
             kind = switch (kind) {
                 case DISCARD -> Kind.UNMAP;
                 case COMPRESSED -> Kind.WRITE;
                 default -> kind;
             };
         }
-        int cluster = recipe.clusterBytes();
+        int cluster = spec.clusterBytes();
         int grain = switch (random.nextInt(4)) {
             case 0 -> 1;
             case 1 -> 512;
@@ -48,14 +48,14 @@ record Operation(Kind kind, long offset, int length, int value) {
         if (kind == Kind.COMPRESSED || kind == Kind.DISCARD) {
             grain = cluster;
         }
-        int offset = random.nextInt(recipe.size()) / grain * grain;
+        int offset = random.nextInt(spec.size()) / grain * grain;
         int most = random.nextInt(8) == 0 ? BYTES_MAX : 4 * cluster;
         int length = Math.min(BYTES_MAX, 1 + random.nextInt(most));
         length = (length + grain - 1) / grain * grain;
         if (kind == Kind.COMPRESSED) {
             length = cluster;
         }
-        return new Operation(kind, offset, Math.min(length, recipe.size() - offset), 1 + random.nextInt(255));
+        return new Operation(kind, offset, Math.min(length, spec.size() - offset), 1 + random.nextInt(255));
     }
 
     /// Applies the operation with Lockstep. Every other write is allocated in advance, which must not be visible.

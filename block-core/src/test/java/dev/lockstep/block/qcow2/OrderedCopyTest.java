@@ -8,8 +8,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DiskModel;
-import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
@@ -45,23 +45,23 @@ class OrderedCopyTest {
             "cluster_size=65536,extended_l2=on",
             "cluster_size=4096,compression_type=zstd");
 
-    @TempDir(factory = Folder.class)
-    private Path folder;
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
 
     private final Random random = new Random(Seeds.next("OrderedCopyTest"));
     private final Gate source = new Gate(new MemoryDevice(SIZE));
 
     @Test
     void the_image_is_the_same_whatever_the_number_of_workers() throws Exception {
-        scribble();
+        writeRandomData();
         byte[] disk = DiskModel.read(source, 0, SIZE);
         for (String options : OPTIONS) {
             for (boolean compressed : new boolean[] {false, true}) {
-                boolean pressed = compressed && !options.contains("extended");
-                byte[] one = copy(options, 1, pressed);
-                byte[] many = copy(options, 16, pressed);
+                boolean expectCompressed = compressed && !options.contains("extended");
+                byte[] one = copy(options, 1, expectCompressed);
+                byte[] many = copy(options, 16, expectCompressed);
                 assertArrayEquals(one, many, options);
-                judge(disk, options);
+                verify(disk, options);
             }
         }
     }
@@ -72,13 +72,13 @@ class OrderedCopyTest {
             source.write(at, noise(1 << 16), WriteFlag.NONE);
         }
         copy("cluster_size=65536", 16, false);
-        String told = Host.run("qemu-img", "check", folder.resolve("image").toString());
-        assertTrue(told.contains("100.00% allocated, 0.00% fragmented"), told);
+        String output = Host.run("qemu-img", "check", directory.resolve("image").toString());
+        assertTrue(output.contains("100.00% allocated, 0.00% fragmented"), output);
     }
 
     @Test
     void a_failure_during_the_copy_stops_the_waiting_workers() throws Exception {
-        scribble();
+        writeRandomData();
         Fault fault = Fault.error(Kind.NO_SPACE).on(Operation.WRITE).after(5);
         try (FileDevice file = FileDevice.open(FileOptions.of(create("cluster_size=65536")))) {
             Gate faulty = new Gate(new FaultDevice(new Gate(file), fault));
@@ -112,21 +112,21 @@ class OrderedCopyTest {
     }
 
     private Path create(String options) throws Exception {
-        Path image = folder.resolve("image");
+        Path image = directory.resolve("image");
         Host.run("qemu-img", "create", "-q", "-f", "qcow2", "-o", options, image.toString(), SIZE + "");
         return image;
     }
 
-    private void judge(byte[] disk, String options) throws Exception {
-        Path raw = folder.resolve("raw");
-        String image = folder.resolve("image").toString();
+    private void verify(byte[] disk, String options) throws Exception {
+        Path raw = directory.resolve("raw");
+        String image = directory.resolve("image").toString();
         Host.run("qemu-img", "check", "-q", image);
         Host.run("qemu-img", "convert", "-O", "raw", image, raw.toString());
         assertArrayEquals(disk, Files.readAllBytes(raw), options);
     }
 
     /// Writes random data, text and zeroes.
-    private void scribble() throws BlockException {
+    private void writeRandomData() throws BlockException {
         for (int i = 0; i < 40; i++) {
             int length = 1 + random.nextInt(200_000);
             int offset = random.nextInt(SIZE - length);

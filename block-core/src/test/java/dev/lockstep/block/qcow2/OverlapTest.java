@@ -5,7 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
-import dev.lockstep.block.Folder;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.RecordingDevice;
@@ -30,8 +30,8 @@ class OverlapTest {
     private static final int CLUSTER = 64 << 10;
     private static final int SUBCLUSTER = CLUSTER / 32;
 
-    @TempDir(factory = Folder.class)
-    private Path folder;
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
 
     private interface Requests {
         void run(Gate gate) throws BlockException;
@@ -41,8 +41,8 @@ class OverlapTest {
     ///
     /// @param held the guest offset of the slow write
     private byte[] pass(String options, Requests before, long held, Requests slow, Requests others) throws Exception {
-        Path image = folder.resolve("image.qcow2");
-        Recipe.of(options, SIZE).create(image);
+        Path image = directory.resolve("image.qcow2");
+        ImageSpec.of(options, SIZE).create(image);
         FaultDevice faults = new FaultDevice(new Gate(new RecordingDevice(Files.readAllBytes(image))));
         try (Qcow2Device device = Qcow2Device.open(new Gate(faults), null, null, Qcow2Options.DEFAULTS, false);
                 ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {

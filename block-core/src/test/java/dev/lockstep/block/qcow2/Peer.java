@@ -41,7 +41,7 @@ final class Peer {
                 compressed = operation.kind() == Operation.Kind.COMPRESSED;
             }
             command.add(image.toString());
-            assertEquals("", Host.run(command.toArray(String[]::new)), "what qemu-io said");
+            assertEquals("", Host.run(command.toArray(String[]::new)), "output of qemu-io");
         }
     }
 
@@ -57,7 +57,8 @@ final class Peer {
 
     /// Names the image for QEMU without its backing file, and with its data file regardless of the recorded name.
     private static String alone(Path image) {
-        String data = Files.exists(Recipe.dataFile(image)) ? ",\"data-file\":" + file(Recipe.dataFile(image)) : "";
+        String data =
+                Files.exists(ImageSpec.dataFile(image)) ? ",\"data-file\":" + file(ImageSpec.dataFile(image)) : "";
         return "json:{\"driver\":\"qcow2\",\"backing\":null,\"file\":%s%s}".formatted(file(image), data);
     }
 
@@ -93,13 +94,13 @@ final class Peer {
         return mapped(image, 4, Extent.Kind.ZERO);
     }
 
-    private static List<Extent> mapped(Path image, int truth, Extent.Kind kind)
+    private static List<Extent> mapped(Path image, int field, Extent.Kind kind)
             throws IOException, InterruptedException {
         String json = Host.run("qemu-img", "map", "--output=json", "-f", "qcow2", image.toString());
         List<Extent> found = new ArrayList<>();
         for (String line : json.lines().toList()) {
             Matcher entry = MAP_ENTRY.matcher(line);
-            if (entry.find() && Boolean.parseBoolean(entry.group(truth))) {
+            if (entry.find() && Boolean.parseBoolean(entry.group(field))) {
                 Extent extent = new Extent(
                         Long.parseLong(entry.group(1)),
                         Long.parseLong(entry.group(2)),

@@ -83,11 +83,11 @@ final class Prober {
 
     private void change(Gate gate, Random random) {
         for (int step = 0; step < 12; step++) {
-            long room = Math.min(gate.size(), random.nextBoolean() ? WINDOW_BYTES : 1L << 62);
-            if (room == 0) {
+            long window = Math.min(gate.size(), random.nextBoolean() ? WINDOW_BYTES : 1L << 62);
+            if (window == 0) {
                 return;
             }
-            long offset = random.nextLong(room);
+            long offset = random.nextLong(window);
             int length = (int) Math.min(1 + random.nextInt(40_000), gate.size() - offset);
             switch (random.nextInt(6)) {
                 case 0, 1 ->

@@ -23,7 +23,7 @@ class Qcow2ContractTest {
         private final String options;
 
         @TempDir
-        private @Nullable Path folder;
+        private @Nullable Path directory;
 
         private @Nullable FileDevice file;
 
@@ -68,7 +68,7 @@ class Qcow2ContractTest {
         }
 
         private Path path() {
-            return Objects.requireNonNull(folder).resolve("disk.qcow2");
+            return Objects.requireNonNull(directory).resolve("disk.qcow2");
         }
     }
 

@@ -1,7 +1,7 @@
 package dev.lockstep.block.qcow2;
 
-import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
@@ -22,15 +22,15 @@ class RefcountGrowthTest {
     private static final int PIECE = 64 << 10;
     private static final int PIECES = 128;
 
-    @TempDir(factory = Folder.class)
-    private Path folder;
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
 
     @ParameterizedTest
     @ValueSource(strings = {"16", "32", "64", "64,lazy_refcounts=on"})
     void images_stay_consistent_while_their_refcount_table_moves(String bits) throws Exception {
         Random random = new Random(Seeds.next("RefcountGrowthTest"));
         for (int turn = 0; turn < 4; turn++) {
-            String image = folder.resolve("disk.qcow2").toString();
+            String image = directory.resolve("disk.qcow2").toString();
             String options = "cluster_size=512,refcount_bits=" + bits;
             String size = Integer.toString(PIECES * PIECE);
             Host.run("qemu-img", "create", "-q", "-f", "qcow2", "-o", options, image, size);

@@ -8,8 +8,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DiskModel;
-import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
@@ -49,11 +49,11 @@ class ResizeTest {
             "cluster_size=16384,extended_l2=on",
             "cluster_size=65536,lazy_refcounts=on");
 
-    @TempDir(factory = Folder.class)
-    private Path folder;
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
 
     private byte[] create(String options, int size) throws Exception {
-        Path image = folder.resolve("image");
+        Path image = directory.resolve("image");
         Host.run("qemu-img", "create", "-q", "-f", "qcow2", "-o", options, image.toString(), size + "");
         return Files.readAllBytes(image);
     }
@@ -87,7 +87,7 @@ class ResizeTest {
                         assertEquals(length, gate.size());
                         assertArrayEquals(model, DiskModel.read(gate, 0, length), options);
                     }
-                    Path image = folder.resolve("image");
+                    Path image = directory.resolve("image");
                     Files.write(image, file.contents());
                     Peer.checkClean(options, image);
                 }
@@ -126,7 +126,7 @@ class ResizeTest {
                     gate.write(behind, ByteBuffer.wrap(state), WriteFlag.NONE);
                     device.createSnapshot("running", Instant.EPOCH);
                 }
-                sayThatTheRestIsState(file, state.length);
+                declareVmState(file, state.length);
                 try (Qcow2Device device = open(file, null)) {
                     device.applySnapshot("running");
                     assertEquals(SIZE, device.size());
@@ -144,7 +144,7 @@ class ResizeTest {
                 if (header.version() >= 3) {
                     checkSnapshot(file, behind, state);
                 }
-                Path image = folder.resolve("image");
+                Path image = directory.resolve("image");
                 Files.write(image, file.contents());
                 Peer.checkClean(options, image);
             }
@@ -161,7 +161,7 @@ class ResizeTest {
     }
 
     /// Turns the snapshot of a larger disk into a snapshot of a disk of [#SIZE] bytes plus VM state.
-    private static void sayThatTheRestIsState(RecordingDevice file, int stateBytes) throws BlockException {
+    private static void declareVmState(RecordingDevice file, int stateBytes) throws BlockException {
         long entry = Qcow2Device.header(new Gate(file)).snapshotsOffset();
         ByteBuffer extra =
                 ByteBuffer.allocate(16).putLong(stateBytes).putLong(SIZE).flip();
@@ -187,7 +187,7 @@ class ResizeTest {
                 try (Qcow2Device device = open(file, null)) {
                     device.resize(length);
                 }
-                new CrashStates(file).judgeEach(random, 30, state -> {
+                new CrashStates(file).verifyEach(random, 30, state -> {
                     RecordingDevice left = new RecordingDevice(state.contents());
                     int kept = Math.min(length, SIZE);
                     try (Qcow2Device device = open(left, null)) {

@@ -8,8 +8,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DiskModel;
-import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
@@ -51,8 +51,8 @@ class SnapshotsTest {
             "cluster_size=4096,lazy_refcounts=on",
             "cluster_size=65536,refcount_bits=64");
 
-    @TempDir(factory = Folder.class)
-    private Path folder;
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
 
     /// An action on a device.
     @FunctionalInterface
@@ -73,7 +73,7 @@ class SnapshotsTest {
     }
 
     private Path create(String options) throws Exception {
-        Path image = folder.resolve("image");
+        Path image = directory.resolve("image");
         Host.run("qemu-img", "create", "-q", "-f", "qcow2", "-o", options, image.toString(), SIZE + "");
         return image;
     }
@@ -186,7 +186,7 @@ class SnapshotsTest {
     }
 
     private byte[] theirView(Path image, String name) throws Exception {
-        Path raw = folder.resolve("view");
+        Path raw = directory.resolve("view");
         Host.run("qemu-img", "convert", "-l", "snapshot.name=" + name, "-O", "raw", image.toString(), raw.toString());
         return Files.readAllBytes(raw);
     }
@@ -272,7 +272,7 @@ class SnapshotsTest {
         };
         with(new Gate(recorded), work);
         byte[] applied = operation == 1 ? model.snapshot("one") : model.disk;
-        new CrashStates(recorded).judgeEach(random, 30, state -> {
+        new CrashStates(recorded).verifyEach(random, 30, state -> {
             Gate left = new Gate(new RecordingDevice(state.contents()));
             String what = options + " " + operation + " " + state.choice();
             with(left, device -> {

@@ -23,7 +23,7 @@ import org.junit.jupiter.api.Test;
 
 /// Tests malicious and corrupted QED images.
 class HostileQedTest {
-    private static final Shape SHAPE = new Shape(4096, 2, 4 << 20, 0);
+    private static final Geometry GEOMETRY = new Geometry(4096, 2, 4 << 20, 0);
     private static final int L1 = 4096;
     private static final int L2 = L1 + 8192;
     private static final int DATA = L2 + 8192;
@@ -31,7 +31,7 @@ class HostileQedTest {
 
     /// Returns a cleanly closed image with four data clusters.
     private static byte[] image() throws BlockException {
-        RecordingDevice file = new RecordingDevice(SHAPE.made());
+        RecordingDevice file = new RecordingDevice(GEOMETRY.made());
         QedDevice device = QedDevice.open(new Gate(file), null, false);
         Gate gate = new Gate(device);
         // The L2 table comes first in the file if its first entry is a zero cluster.
@@ -101,9 +101,9 @@ class HostileQedTest {
         List<Long> wrong = List.of(4096L, 8192L, 2L, 4097L, 1L << 40, -4096L, Long.MIN_VALUE, -1L);
         byte[] fresh = image();
         int l2 = (int) ByteBuffer.wrap(fresh).order(ByteOrder.LITTLE_ENDIAN).getLong(L1);
-        for (int place : new int[] {L1, l2}) {
+        for (int position : new int[] {L1, l2}) {
             for (long value : wrong) {
-                RecordingDevice file = new RecordingDevice(with(image(), place, 8, value));
+                RecordingDevice file = new RecordingDevice(with(image(), position, 8, value));
                 Gate gate = new Gate(file);
                 QedDevice device = QedDevice.open(gate, null, false);
                 BlockException e = assertThrows(BlockException.class, () -> device.read(0, ByteBuffer.allocate(512)));
@@ -112,9 +112,9 @@ class HostileQedTest {
                 device.close();
                 CheckResult found = QedChecker.check(gate, Repair.NONE, _ -> {});
                 assertEquals(1, found.corruptions());
-                CheckResult mended = QedChecker.check(gate, Repair.ALL, _ -> {});
-                assertEquals(0, mended.corruptions());
-                assertEquals(1, mended.corruptionsFixed());
+                CheckResult repaired = QedChecker.check(gate, Repair.ALL, _ -> {});
+                assertEquals(0, repaired.corruptions());
+                assertEquals(1, repaired.corruptionsFixed());
             }
         }
     }
@@ -151,10 +151,10 @@ class HostileQedTest {
     @Test
     void random_corruption_causes_only_clean_errors() throws Exception {
         Random random = new Random(Seeds.next("HostileQedTest"));
-        byte[] sound = image();
+        byte[] valid = image();
         int opened = 0;
         for (int round = 0; round < IMAGES; round++) {
-            byte[] image = sound.clone();
+            byte[] image = valid.clone();
             for (int damage = 1 + random.nextInt(4); damage > 0; damage--) {
                 int area = List.of(0, 16, L1, L2, DATA).get(random.nextInt(5));
                 int at = area + random.nextInt(48);

@@ -4,8 +4,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockDeviceContract;
-import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.CrashStates;
@@ -28,16 +28,16 @@ import org.junit.jupiter.api.io.TempDir;
 @NeedsPeers
 class QedContractTest {
     abstract static class Image extends BlockDeviceContract {
-        private final Shape shape;
+        private final Geometry geometry;
 
-        @TempDir(factory = Folder.class)
-        private @Nullable Path folder;
+        @TempDir(factory = MemoryTempDir.class)
+        private @Nullable Path directory;
 
         private @Nullable RecordingDevice disk;
         private @Nullable QedDevice opened;
 
         Image(int clusterSize, int tableSize, int backingBytes) {
-            shape = new Shape(clusterSize, tableSize, size(), backingBytes);
+            geometry = new Geometry(clusterSize, tableSize, size(), backingBytes);
         }
 
         @Override
@@ -47,7 +47,7 @@ class QedContractTest {
 
         @Override
         protected BlockDevice create(byte[] contents) throws Exception {
-            BlockDevice device = open(new RecordingDevice(shape.made()));
+            BlockDevice device = open(new RecordingDevice(geometry.made()));
             device.write(0, ByteBuffer.wrap(contents), WriteFlag.NONE);
             return device;
         }
@@ -73,9 +73,9 @@ class QedContractTest {
         void close_and_check() throws Exception {
             if (opened != null) {
                 opened.close();
-                Path image = Objects.requireNonNull(folder).resolve("image.qed");
+                Path image = Objects.requireNonNull(directory).resolve("image.qed");
                 Files.write(image, Objects.requireNonNull(disk).contents());
-                Files.write(image.resolveSibling("base.raw"), shape.backing());
+                Files.write(image.resolveSibling("base.raw"), geometry.backing());
                 Host.Outcome outcome = Host.outcome("qemu-img", "check", image.toString());
                 assertTrue(Set.of(0, 3).contains(outcome.status()), outcome.output());
             }
@@ -83,7 +83,7 @@ class QedContractTest {
 
         private BlockDevice open(RecordingDevice file) throws Exception {
             disk = file;
-            QedDevice device = QedDevice.open(new Gate(file), shape.below(), false);
+            QedDevice device = QedDevice.open(new Gate(file), geometry.below(), false);
             opened = device;
             return device;
         }

@@ -6,8 +6,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
-import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
@@ -38,58 +38,58 @@ class QedCrashTest {
     private static final int WRITERS = 3;
     private static final int STRIPE_BYTES = 3 * RecordingDevice.SECTOR_BYTES;
 
-    private static final List<Shape> SHAPES = List.of(
-            new Shape(4096, 2, 400_896, 0),
-            new Shape(4096, 2, 400_896, 400_896),
-            new Shape(65536, 2, 700_416, 300_032),
+    private static final List<Geometry> GEOMETRIES = List.of(
+            new Geometry(4096, 2, 400_896, 0),
+            new Geometry(4096, 2, 400_896, 400_896),
+            new Geometry(65536, 2, 700_416, 300_032),
             // Larger than the 1024 clusters that one L2 table maps.
-            new Shape(4096, 2, (4 << 20) + (64 << 10), 0));
+            new Geometry(4096, 2, (4 << 20) + (64 << 10), 0));
 
-    @TempDir(factory = Folder.class)
-    private Path folder;
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
 
     private long judged;
 
     @Test
     void no_crash_loses_flushed_data_or_corrupts_the_image() throws Exception {
         Random seeds = new Random(Seeds.next("QedCrashTest"));
-        IntPredicate more = Rounds.atLeast(SHAPES.size());
+        IntPredicate more = Rounds.atLeast(GEOMETRIES.size());
         int histories = 0;
         for (; more.test(histories); histories++) {
             long seed = seeds.nextLong();
-            Shape shape = SHAPES.get(histories % SHAPES.size());
+            Geometry geometry = GEOMETRIES.get(histories % GEOMETRIES.size());
             try {
-                prove(shape, seed);
+                checkCrashes(geometry, seed);
             } catch (AssertionError | Exception e) {
-                throw new AssertionError("seed %d: %s".formatted(seed, shape), e);
+                throw new AssertionError("seed %d: %s".formatted(seed, geometry), e);
             }
         }
         System.out.printf("QedCrashTest: %d histories, %d states%n", histories, judged);
         assertTrue(judged > 30L * histories, "hardly any states");
     }
 
-    private void prove(Shape shape, long seed) throws Exception {
+    private void checkCrashes(Geometry geometry, long seed) throws Exception {
         Random random = new Random(seed);
-        RecordingDevice disk = new RecordingDevice(shape.made());
-        GuestHistory guest = new GuestHistory(shape.contents());
-        QedDevice device = QedDevice.open(new Gate(disk), shape.below(), false);
+        RecordingDevice disk = new RecordingDevice(geometry.made());
+        GuestHistory guest = new GuestHistory(geometry.contents());
+        QedDevice device = QedDevice.open(new Gate(disk), geometry.below(), false);
         Gate gate = new Gate(device);
         BlockDeviceContract.runAll(
-                WRITERS, writer -> write(shape, gate, guest, disk, new Random(seed + writer), writer));
-        guest.check(0, DiskModel.read(gate, 0, shape.size()));
+                WRITERS, writer -> write(geometry, gate, guest, disk, new Random(seed + writer), writer));
+        guest.check(0, DiskModel.read(gate, 0, geometry.size()));
         if (random.nextBoolean()) {
             device.close();
         }
-        new CrashStates(disk).judgeEach(random, STATES_MAX, state -> judge(shape, state, guest));
+        new CrashStates(disk).verifyEach(random, STATES_MAX, state -> verify(geometry, state, guest));
     }
 
     /// Each writer uses its own stripes, so writers share clusters but not sectors.
     private static void write(
-            Shape shape, Gate gate, GuestHistory guest, RecordingDevice clock, Random random, int writer)
+            Geometry geometry, Gate gate, GuestHistory guest, RecordingDevice clock, Random random, int writer)
             throws BlockException {
         for (int step = 3 + random.nextInt(20); step > 0; step--) {
-            int place = random.nextInt(shape.size() - STRIPE_BYTES * WRITERS);
-            int from = (place / STRIPE_BYTES / WRITERS * WRITERS + writer) * STRIPE_BYTES;
+            int position = random.nextInt(geometry.size() - STRIPE_BYTES * WRITERS);
+            int from = (position / STRIPE_BYTES / WRITERS * WRITERS + writer) * STRIPE_BYTES;
             int offset = from + random.nextInt(3) * RecordingDevice.SECTOR_BYTES;
             int length = from + STRIPE_BYTES - offset;
             long began = clock.tick();
@@ -115,17 +115,17 @@ class QedCrashTest {
         }
     }
 
-    private void judge(Shape shape, State state, GuestHistory guest) throws Exception {
+    private void verify(Geometry geometry, State state, GuestHistory guest) throws Exception {
         Gate file = new Gate(new RecordingDevice(state.contents()));
         CheckResult found = QedChecker.check(file, Repair.NONE, _ -> {});
         assertEquals(0, found.corruptions(), state.choice());
-        QedDevice device = QedDevice.open(file, shape.below(), false);
-        guest.checkCrashed(state.instant(), DiskModel.read(device, 0, shape.size()));
+        QedDevice device = QedDevice.open(file, geometry.below(), false);
+        guest.checkCrashed(state.instant(), DiskModel.read(device, 0, geometry.size()));
         device.close();
         if (judged++ % QEMU_EVERY == 0) {
-            Path image = folder.resolve("image.qed");
+            Path image = directory.resolve("image.qed");
             Files.write(image, state.contents());
-            Files.write(folder.resolve("base.raw"), shape.backing());
+            Files.write(directory.resolve("base.raw"), geometry.backing());
             Host.run("qemu-io", "-f", "qed", "-c", "read -q 0 512", image.toString());
             Host.Outcome check = Host.outcome("qemu-img", "check", "-r", "all", image.toString());
             assertTrue(check.status() == 0 || check.status() == 3, check.output());

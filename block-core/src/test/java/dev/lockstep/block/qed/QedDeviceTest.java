@@ -10,8 +10,8 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Extent;
-import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
@@ -36,21 +36,21 @@ import org.junit.jupiter.api.io.TempDir;
 /// Tests QED-specific behaviour that the block device contract does not cover.
 class QedDeviceTest {
     private static final int AUTOCLEAR = 32;
-    private static final Shape SHAPE = new Shape(4096, 2, 1 << 20, 300_032);
+    private static final Geometry GEOMETRY = new Geometry(4096, 2, 1 << 20, 300_032);
 
-    @TempDir(factory = Folder.class)
-    private Path folder;
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
 
     private final RecordingDevice disk;
     private final Gate file;
 
     QedDeviceTest() throws BlockException {
-        disk = new RecordingDevice(SHAPE.made());
+        disk = new RecordingDevice(GEOMETRY.made());
         file = new Gate(disk);
     }
 
     private QedDevice open() throws BlockException {
-        return QedDevice.open(file, SHAPE.below(), false);
+        return QedDevice.open(file, GEOMETRY.below(), false);
     }
 
     private boolean needsCheck() throws BlockException {
@@ -95,11 +95,11 @@ class QedDeviceTest {
         device.write(8192, bytes(4096, 7), WriteFlag.NONE);
         device.flush();
         // The device is left open to simulate a process crash.
-        QedDevice reader = QedDevice.open(Gate.readOnly(disk), SHAPE.below(), true);
+        QedDevice reader = QedDevice.open(Gate.readOnly(disk), GEOMETRY.below(), true);
         assertEquals(7, DiskModel.read(reader, 8192, 1)[0]);
         reader.close();
         assertTrue(needsCheck());
-        QedDevice.open(file, SHAPE.below(), false).close();
+        QedDevice.open(file, GEOMETRY.below(), false).close();
         assertFalse(needsCheck());
     }
 
@@ -116,7 +116,7 @@ class QedDeviceTest {
 
     @Test
     void a_grown_range_reads_as_zeroes_regardless_of_the_backing_file() throws Exception {
-        Shape small = new Shape(4096, 2, 100_352, 300_032);
+        Geometry small = new Geometry(4096, 2, 100_352, 300_032);
         RecordingDevice grown = new RecordingDevice(small.made());
         QedDevice device = QedDevice.open(new Gate(grown), small.below(), false);
         Gate gate = new Gate(device);
@@ -143,12 +143,12 @@ class QedDeviceTest {
         Gate gate = new Gate(device);
         assertFalse(gate.place(0, 4096), "something is below");
         long start = 400 << 10;
-        byte[] before = DiskModel.read(gate, 0, SHAPE.size());
+        byte[] before = DiskModel.read(gate, 0, GEOMETRY.size());
         // The table that maps these clusters follows the first of them.
         assertTrue(gate.place(start - 4096, 4096));
         assertTrue(gate.place(start, 64 << 10));
         assertTrue(gate.place(start + (64 << 10), 64 << 10));
-        assertArrayEquals(before, DiskModel.read(gate, 0, SHAPE.size()));
+        assertArrayEquals(before, DiskModel.read(gate, 0, GEOMETRY.size()));
         gate.write(start + (64 << 10), bytes(64 << 10, 2), WriteFlag.NONE);
         gate.write(start, bytes(64 << 10, 1), WriteFlag.NONE);
         assertEquals(128 << 10, device.locate(start, 256 << 10).length());
@@ -184,11 +184,11 @@ class QedDeviceTest {
         device.write(100, bytes(500_000, 7), WriteFlag.NONE);
         device.flush();
         device.makeEmpty();
-        assertArrayEquals(SHAPE.contents(), DiskModel.read(device, 0, SHAPE.size()));
+        assertArrayEquals(GEOMETRY.contents(), DiskModel.read(device, 0, GEOMETRY.size()));
         device.write(4096, bytes(4096, 9), WriteFlag.NONE);
-        byte[] expected = SHAPE.contents();
+        byte[] expected = GEOMETRY.contents();
         Arrays.fill(expected, 4096, 8192, (byte) 9);
-        assertArrayEquals(expected, DiskModel.read(device, 0, SHAPE.size()));
+        assertArrayEquals(expected, DiskModel.read(device, 0, GEOMETRY.size()));
         device.close();
         assertTrue(disk.size() < 100_000, () -> disk.size() + " bytes");
         assertTrue(QedChecker.check(file, Repair.NONE, _ -> {}).isClean());
@@ -197,7 +197,7 @@ class QedDeviceTest {
     @Test
     @NeedsPeers
     void a_large_sparse_image_is_opened_and_checked_quickly() throws Exception {
-        Path image = folder.resolve("large.qed");
+        Path image = directory.resolve("large.qed");
         Host.run("qemu-img", "create", "-q", "-f", "qed", image.toString(), "60T");
         // Measure only this thread's CPU time, because the machine may be busy.
         ThreadMXBean clock = ManagementFactory.getThreadMXBean();

@@ -4,8 +4,8 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.DiskModel;
-import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
@@ -30,20 +30,20 @@ import org.junit.jupiter.api.io.TempDir;
 @NeedsPeers
 class QedDifferentialTest {
 
-    @TempDir(factory = Folder.class)
-    private Path folder;
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
 
     /// An operation that both Lockstep and qemu-io can apply.
     ///
     /// @param value the fill byte; 0 means a write-zeroes request
     private record Operation(long offset, int length, int value) {
-        static Operation random(Random random, Shape shape) {
-            int grain = List.of(1, 512, shape.clusterSize()).get(random.nextInt(3));
-            int offset = random.nextInt(shape.size()) / grain * grain;
-            int length = 1 + random.nextInt(Math.min(300_000, 4 * shape.clusterSize()));
-            length = Math.min(shape.size() - offset, (length + grain - 1) / grain * grain);
+        static Operation random(Random random, Geometry geometry) {
+            int grain = List.of(1, 512, geometry.clusterSize()).get(random.nextInt(3));
+            int offset = random.nextInt(geometry.size()) / grain * grain;
+            int length = 1 + random.nextInt(Math.min(300_000, 4 * geometry.clusterSize()));
+            length = Math.min(geometry.size() - offset, (length + grain - 1) / grain * grain);
             // On a partial write to a zero cluster, QEMU 7.2 fills the rest from the backing file.
-            boolean zero = shape.backingBytes() == 0 && random.nextInt(3) == 0;
+            boolean zero = geometry.backingBytes() == 0 && random.nextInt(3) == 0;
             int value = zero ? 0 : 1 + random.nextInt(255);
             return new Operation(offset, length, value);
         }
@@ -72,37 +72,37 @@ class QedDifferentialTest {
         for (; more.test(rounds); rounds++) {
             long seed = seeds.nextLong();
             Random random = new Random(seed);
-            Shape shape = Shape.random(random);
-            List<Operation> operations = Stream.generate(() -> Operation.random(random, shape))
+            Geometry geometry = Geometry.random(random);
+            List<Operation> operations = Stream.generate(() -> Operation.random(random, geometry))
                     .limit(40)
                     .toList();
             try {
-                compare(shape, operations);
+                compare(geometry, operations);
             } catch (AssertionError | Exception e) {
-                throw new AssertionError("seed %d, %s, %s".formatted(seed, shape, operations), e);
+                throw new AssertionError("seed %d, %s, %s".formatted(seed, geometry, operations), e);
             }
         }
         System.out.println("QedDifferentialTest: %d images".formatted(rounds));
     }
 
-    private void compare(Shape shape, List<Operation> operations) throws Exception {
-        Path ours = folder.resolve("ours.qed");
-        Path theirs = folder.resolve("theirs.qed");
-        shape.create(theirs);
-        Files.write(ours, shape.made());
+    private void compare(Geometry geometry, List<Operation> operations) throws Exception {
+        Path ours = directory.resolve("ours.qed");
+        Path theirs = directory.resolve("theirs.qed");
+        geometry.create(theirs);
+        Files.write(ours, geometry.made());
         int half = operations.size() / 2;
-        applyOurs(shape, ours, operations.subList(0, half));
+        applyOurs(geometry, ours, operations.subList(0, half));
         applyTheirs(theirs, operations.subList(0, half));
-        judge(shape, ours, theirs);
+        verify(geometry, ours, theirs);
         // Each implementation continues on the image that the other wrote.
-        applyOurs(shape, theirs, operations.subList(half, operations.size()));
+        applyOurs(geometry, theirs, operations.subList(half, operations.size()));
         applyTheirs(ours, operations.subList(half, operations.size()));
-        judge(shape, theirs, ours);
+        verify(geometry, theirs, ours);
     }
 
-    private static void applyOurs(Shape shape, Path image, List<Operation> operations) throws Exception {
+    private static void applyOurs(Geometry geometry, Path image, List<Operation> operations) throws Exception {
         try (FileDevice file = FileDevice.open(FileOptions.of(image));
-                QedDevice device = QedDevice.open(new Gate(file), shape.below(), false)) {
+                QedDevice device = QedDevice.open(new Gate(file), geometry.below(), false)) {
             Gate gate = new Gate(device);
             for (Operation operation : operations) {
                 operation.apply(gate);
@@ -114,22 +114,22 @@ class QedDifferentialTest {
         List<String> command = new ArrayList<>(List.of("qemu-io", "-d", "unmap", "-f", "qed"));
         operations.forEach(each -> command.addAll(List.of("-c", each.command())));
         command.add(image.toString());
-        assertEquals("", Host.run(command.toArray(String[]::new)), "what qemu-io said");
+        assertEquals("", Host.run(command.toArray(String[]::new)), "output of qemu-io");
     }
 
-    private static void judge(Shape shape, Path ours, Path theirs) throws Exception {
+    private static void verify(Geometry geometry, Path ours, Path theirs) throws Exception {
         for (Path each : List.of(ours, theirs)) {
             Host.Outcome check = Host.outcome("qemu-img", "check", each.toString());
             assertEquals(0, check.status(), check.output());
         }
-        assertArrayEquals(read(shape, theirs), read(shape, ours), "what a guest finds");
+        assertArrayEquals(read(geometry, theirs), read(geometry, ours), "what a guest finds");
         Host.run("qemu-img", "compare", ours.toString(), theirs.toString());
     }
 
-    private static byte[] read(Shape shape, Path image) throws Exception {
+    private static byte[] read(Geometry geometry, Path image) throws Exception {
         try (FileDevice file = FileDevice.open(FileOptions.of(image).asReadOnly());
-                QedDevice device = QedDevice.open(Gate.readOnly(file), shape.below(), true)) {
-            return DiskModel.read(device, 0, shape.size());
+                QedDevice device = QedDevice.open(Gate.readOnly(file), geometry.below(), true)) {
+            return DiskModel.read(device, 0, geometry.size());
         }
     }
 }

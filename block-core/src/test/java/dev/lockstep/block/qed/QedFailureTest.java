@@ -80,18 +80,18 @@ class QedFailureTest {
     @Test
     void retried_writes_are_stored_and_the_image_stays_consistent() throws Exception {
         Random random = new Random(Seeds.next("QedFailureTest"));
-        Shape shape = new Shape(4096, 2, 1 << 20, 500_224);
+        Geometry geometry = new Geometry(4096, 2, 1 << 20, 500_224);
         int failures = 0;
         for (int round = 0; round < ROUNDS; round++) {
-            RecordingDevice disk = new RecordingDevice(shape.made());
+            RecordingDevice disk = new RecordingDevice(geometry.made());
             Unreliable file = new Unreliable(disk, random);
             file.failing = false;
-            QedDevice device = QedDevice.open(new Gate(file), shape.below(), false);
+            QedDevice device = QedDevice.open(new Gate(file), geometry.below(), false);
             file.failing = true;
-            byte[] model = shape.contents();
+            byte[] model = geometry.contents();
             Gate gate = new Gate(device);
             for (int step = 0; step < STEPS; step++) {
-                int offset = random.nextInt(shape.size() - 30_000);
+                int offset = random.nextInt(geometry.size() - 30_000);
                 int length = 1 + random.nextInt(30_000);
                 byte[] bytes = new byte[length];
                 if (random.nextInt(4) == 0) {
@@ -114,8 +114,8 @@ class QedFailureTest {
             }
             Gate after = new Gate(disk);
             assertEquals(0, QedChecker.check(after, Repair.NONE, _ -> {}).corruptions());
-            QedDevice again = QedDevice.open(after, shape.below(), false);
-            assertArrayEquals(model, DiskModel.read(again, 0, shape.size()));
+            QedDevice again = QedDevice.open(after, geometry.below(), false);
+            assertArrayEquals(model, DiskModel.read(again, 0, geometry.size()));
             again.close();
         }
         assertTrue(failures > ROUNDS * STEPS / 4, "hardly anything failed");
@@ -124,13 +124,13 @@ class QedFailureTest {
     /// A recording device holds at most 12 MiB.
     @Test
     void a_full_disk_reports_no_space_and_loses_no_data() throws Exception {
-        Shape shape = new Shape(65536, 2, 32 << 20, 0);
-        RecordingDevice disk = new RecordingDevice(shape.made());
+        Geometry geometry = new Geometry(65536, 2, 32 << 20, 0);
+        RecordingDevice disk = new RecordingDevice(geometry.made());
         QedDevice device = QedDevice.open(new Gate(disk), null, false);
         Gate gate = new Gate(device);
         byte[] bytes = BlockDeviceContract.randomBytes(new Random(1), 65536);
         BlockException full = assertThrows(BlockException.class, () -> {
-            for (long at = 0; at < shape.size(); at += bytes.length) {
+            for (long at = 0; at < geometry.size(); at += bytes.length) {
                 gate.write(at, ByteBuffer.wrap(bytes), WriteFlag.NONE);
             }
         });

@@ -11,7 +11,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DiskModel;
-import dev.lockstep.block.Folder;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
@@ -53,8 +53,8 @@ class ReplicationTest {
     private static final int SIZE = USED + 512;
     private static final Registry DRIVERS = Registry.ofCore().with("replication", ReplicationOpener::read);
 
-    @TempDir(factory = Folder.class)
-    Path folder;
+    @TempDir(factory = MemoryTempDir.class)
+    Path directory;
 
     private final Random random = new Random(Seeds.next("ReplicationTest"));
     private final Graph graph = new Graph();
@@ -110,7 +110,7 @@ class ReplicationTest {
         }
 
         /// Waits for a few more operations to complete.
-        void goOn() {
+        void awaitProgress() {
             int before = steps.get();
             await().until(() -> steps.get() > before + 20 || failure.get() != null);
         }
@@ -130,7 +130,7 @@ class ReplicationTest {
         memory.write(0, ByteBuffer.wrap(bytes), WriteFlag.NONE);
         graph.add(new Node("disk", "memory", "", disk, Map.of()));
         for (String name : new String[] {"active", "hidden"}) {
-            FileOptions path = FileOptions.of(folder.resolve(name));
+            FileOptions path = FileOptions.of(directory.resolve(name));
             try (FileDevice file = FileDevice.create(path, 0)) {
                 Qcow2Creator.create(new Gate(file), null, CreateOptions.of(SIZE));
             }
@@ -142,7 +142,7 @@ class ReplicationTest {
         for (String pair : pairs) {
             int equals = pair.indexOf('=');
             options = options.with(
-                    pair.substring(0, equals), pair.substring(equals + 1).replace("FOLDER", folder.toString()));
+                    pair.substring(0, equals), pair.substring(equals + 1).replace("FOLDER", directory.toString()));
         }
         Opened opened = DRIVERS.open(graph, options, Inherited.NOTHING);
         Node root = opened.root();
@@ -196,7 +196,7 @@ class ReplicationTest {
         return Objects.requireNonNull(graph.target(file));
     }
 
-    private boolean hasDiskToItself() {
+    private boolean isDirectlyOnDisk() {
         return below().equals(node("disk"));
     }
 
@@ -206,8 +206,8 @@ class ReplicationTest {
         for (int round = 0; round < 4; round++) {
             User there = new User(primary);
             User here = new User(guest);
-            there.goOn();
-            here.goOn();
+            there.awaitProgress();
+            here.awaitProgress();
             byte[] now = there.end();
             assertArrayEquals(here.end(), DiskModel.read(guest, 0, SIZE));
             assertArrayEquals(now, DiskModel.read(memory, 0, SIZE));
@@ -216,13 +216,13 @@ class ReplicationTest {
         }
         User here = new User(guest);
         User there = new User(primary);
-        here.goOn();
-        there.goOn();
+        here.awaitProgress();
+        there.awaitProgress();
         disk.add(Fault.delay(Duration.ofMillis(1)).on(Operation.WRITE));
         replication.stop(true);
-        here.goOn();
-        await().until(this::hasDiskToItself);
-        here.goOn();
+        here.awaitProgress();
+        await().until(this::isDirectlyOnDisk);
+        here.awaitProgress();
         byte[] expected = here.end();
         assertArrayEquals(expected, DiskModel.read(guest, 0, SIZE));
         assertArrayEquals(expected, DiskModel.read(memory, 0, SIZE));
@@ -239,15 +239,15 @@ class ReplicationTest {
     void a_failed_commit_keeps_the_images_and_can_be_retried() throws Exception {
         Gate guest = start();
         User here = new User(guest);
-        here.goOn();
+        here.awaitProgress();
         var broken = disk.add(Fault.error(Kind.IO).on(Operation.WRITE));
         replication.stop(true);
         await().until(() -> replication.problem() != null);
-        here.goOn();
+        here.awaitProgress();
         broken.remove();
         replication.stop(true);
-        await().until(this::hasDiskToItself);
-        here.goOn();
+        await().until(this::isDirectlyOnDisk);
+        here.awaitProgress();
         assertArrayEquals(here.end(), DiskModel.read(memory, 0, SIZE));
         assertNull(replication.problem());
     }
@@ -257,10 +257,10 @@ class ReplicationTest {
         Gate guest = start();
         guest.write(USED, ByteBuffer.wrap(new byte[] {1}), WriteFlag.NONE);
         User here = new User(guest);
-        here.goOn();
+        here.awaitProgress();
         var held = disk.add(Fault.hold().on(Operation.WRITE).in(USED, 1));
         replication.stop(true);
-        here.goOn();
+        here.awaitProgress();
         byte[] expected = here.end();
         guest.flush();
         Thread closing = Thread.startVirtualThread(replication::close);
@@ -331,7 +331,7 @@ class ReplicationTest {
         assertTrue(bare.getMessage().contains("'disk': it has no 'backing'"), bare.getMessage());
         graph.remove(node("secondary"));
         Node _ = addSecondary();
-        BlockException topless = assertThrows(BlockException.class, () -> replication.start(Mode.SECONDARY));
-        assertTrue(topless.getMessage().contains("top-id is 'top'"), topless.getMessage());
+        BlockException missingTop = assertThrows(BlockException.class, () -> replication.start(Mode.SECONDARY));
+        assertTrue(missingTop.getMessage().contains("top-id is 'top'"), missingTop.getMessage());
     }
 }

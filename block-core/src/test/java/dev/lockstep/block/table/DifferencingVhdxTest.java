@@ -36,14 +36,14 @@ class DifferencingVhdxTest {
         return parent;
     }
 
-    private static final Made MADE =
-            new Made("vhdx", "block_size=" + BLOCK, Gate.readOnly(new RecordingDevice(parent())));
+    private static final ImageFactory FACTORY =
+            new ImageFactory("vhdx", "block_size=" + BLOCK, Gate.readOnly(new RecordingDevice(parent())));
 
     /// Builds a differencing image. In the first block, sectors 2 to 7 and 9 are present. The second block is
     /// fully present, and the third is empty.
     private static byte[] image() throws BlockException {
-        RecordingDevice file = new RecordingDevice(MADE.create(SIZE));
-        Image dynamic = MADE.open(new Gate(file), false);
+        RecordingDevice file = new RecordingDevice(FACTORY.create(SIZE));
+        Image dynamic = FACTORY.open(new Gate(file), false);
         byte[] own = new byte[2 * BLOCK];
         Arrays.fill(own, (byte) 7);
         new Gate(dynamic.device()).write(0, ByteBuffer.wrap(own), WriteFlag.NONE);
@@ -77,11 +77,11 @@ class DifferencingVhdxTest {
         Arrays.fill(expected, BLOCK, 2 * BLOCK, (byte) 7);
         Arrays.fill(expected, 2 * BLOCK, 3 * BLOCK, (byte) 0);
         Gate file = new Gate(new RecordingDevice(image()));
-        Image image = MADE.open(file, true);
+        Image image = FACTORY.open(file, true);
         assertEquals("base disks/Käse.vhdx", image.facts().backingFile());
         assertArrayEquals(expected, DiskModel.read(new Gate(image.device()), 0, SIZE));
         assertEquals(0, image.checker().check(Repair.NONE, _ -> {}).corruptions());
-        BlockException refused = assertThrows(BlockException.class, () -> MADE.open(file, false));
+        BlockException refused = assertThrows(BlockException.class, () -> FACTORY.open(file, false));
         assertEquals(Kind.READ_ONLY, refused.kind());
     }
 
@@ -89,7 +89,7 @@ class DifferencingVhdxTest {
     void an_invalid_sector_bitmap_entry_is_reported_as_corruption() throws BlockException {
         byte[] bytes = image();
         Arrays.fill(bytes, TABLE + GROUP * Long.BYTES, TABLE + (GROUP + 1) * Long.BYTES, (byte) -1);
-        Image image = MADE.open(new Gate(new RecordingDevice(bytes)), true);
+        Image image = FACTORY.open(new Gate(new RecordingDevice(bytes)), true);
         BlockException missed =
                 assertThrows(BlockException.class, () -> DiskModel.read(new Gate(image.device()), 0, 512));
         assertEquals(Kind.CORRUPT, missed.kind());

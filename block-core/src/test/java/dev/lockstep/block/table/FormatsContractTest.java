@@ -6,8 +6,8 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
-import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.CrashStates;
@@ -31,16 +31,16 @@ import org.junit.jupiter.api.io.TempDir;
 @NeedsPeers
 class FormatsContractTest {
     abstract static class OfFormat extends BlockDeviceContract {
-        private final Made made;
+        private final ImageFactory made;
 
-        @TempDir(factory = Folder.class)
-        private @Nullable Path folder;
+        @TempDir(factory = MemoryTempDir.class)
+        private @Nullable Path directory;
 
         private @Nullable RecordingDevice disk;
         private @Nullable Image opened;
 
         OfFormat(String format, String settings, @Nullable Gate below) {
-            made = new Made(format, settings, below);
+            made = new ImageFactory(format, settings, below);
         }
 
         @Override
@@ -83,7 +83,7 @@ class FormatsContractTest {
             }
             byte[] contents = DiskModel.read(opened.device(), 0, size());
             opened.device().close();
-            Path image = Objects.requireNonNull(folder).resolve("image");
+            Path image = Objects.requireNonNull(directory).resolve("image");
             Path raw = image.resolveSibling("raw");
             Files.write(image, Objects.requireNonNull(disk).contents());
             Files.write(raw, contents);

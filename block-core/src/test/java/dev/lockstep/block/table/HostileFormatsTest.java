@@ -42,7 +42,7 @@ class HostileFormatsTest {
     void corrupting_any_field_is_handled_safely(String format, String settings) throws Exception {
         long seed = Seeds.next("HostileFormatsTest");
         Random random = new Random(seed);
-        Made made = new Made(format, settings, null);
+        ImageFactory made = new ImageFactory(format, settings, null);
         RecordingDevice file = new RecordingDevice(made.create(SIZE));
         Image image = made.open(new Gate(file), false);
         new Gate(image.device()).write(100, ByteBuffer.allocate(SIZE / 2).put(5, (byte) 1), WriteFlag.NONE);
@@ -51,9 +51,9 @@ class HostileFormatsTest {
         int refused = 0;
         for (int count = 0; count < IMAGES; count++) {
             byte[] changed = whole.clone();
-            int place = interesting(whole, random);
+            int offset = interesting(whole, random);
             for (int length = 1 << random.nextInt(4); length > 0; length--) {
-                changed[Math.min(place++, changed.length - 1)] = EDGE_BYTES[random.nextInt(EDGE_BYTES.length)];
+                changed[Math.min(offset++, changed.length - 1)] = EDGE_BYTES[random.nextInt(EDGE_BYTES.length)];
             }
             refused += use(made, changed, random.nextBoolean()) ? 0 : 1;
         }
@@ -64,7 +64,7 @@ class HostileFormatsTest {
     @ParameterizedTest
     @ValueSource(strings = {"vdi", "vpc", "vhdx", "vmdk", "parallels", "qcow"})
     void a_file_truncated_within_its_table_is_rejected(String format) throws Exception {
-        Made made = new Made(format, "", null);
+        ImageFactory made = new ImageFactory(format, "", null);
         byte[] start = Arrays.copyOf(made.create(8L << 30), 2048);
         BlockException refused =
                 assertThrows(BlockException.class, () -> made.open(Gate.readOnly(new RecordingDevice(start)), true));
@@ -74,9 +74,9 @@ class HostileFormatsTest {
     /// Returns an offset near a non-zero byte, which is likely to be in a field.
     private static int interesting(byte[] image, Random random) {
         for (int tries = 0; tries < 100_000; tries++) {
-            int place = random.nextInt(image.length);
-            if (image[place] != 0) {
-                return Math.max(0, place - random.nextInt(4));
+            int offset = random.nextInt(image.length);
+            if (image[offset] != 0) {
+                return Math.max(0, offset - random.nextInt(4));
             }
         }
         return random.nextInt(512);
@@ -85,7 +85,7 @@ class HostileFormatsTest {
     /// Opens and uses the image.
     ///
     /// @return whether every operation succeeded
-    private static boolean use(Made made, byte[] contents, boolean readOnly) {
+    private static boolean use(ImageFactory made, byte[] contents, boolean readOnly) {
         try {
             Image image = made.open(new Gate(new RecordingDevice(contents)), readOnly);
             Gate disk = new Gate(image.device());

@@ -27,7 +27,7 @@ class TableDeviceTest {
     @Test
     void writing_two_tables_does_not_overwrite_the_cluster_between_them() throws Exception {
         Gate below = Gate.readOnly(new RecordingDevice(new byte[4 * TABLE_COVERS]));
-        Made made = new Made("qcow", "backing_file=base", below);
+        ImageFactory made = new ImageFactory("qcow", "backing_file=base", below);
         Image image = made.open(new Gate(new RecordingDevice(made.create(4 * TABLE_COVERS))), false);
         Gate disk = new Gate(image.device());
         disk.write(0, sector(1), WriteFlag.NONE);
@@ -43,7 +43,7 @@ class TableDeviceTest {
     /// The table entries of this image cannot mark a grain as zero.
     @Test
     void zeroing_the_end_of_a_disk_preserves_the_rest_of_its_last_block() throws Exception {
-        Made made = new Made("vmdk", "subformat=streamOptimized", null);
+        ImageFactory made = new ImageFactory("vmdk", "subformat=streamOptimized", null);
         Image image = made.open(new Gate(new RecordingDevice(made.create(100_352))), false);
         Gate disk = new Gate(image.device());
         byte[] expected = new byte[(int) disk.size()];
@@ -58,7 +58,7 @@ class TableDeviceTest {
     /// An overlay detects a change to its parent VMDK by the parent's content ID (CID).
     @Test
     void overwriting_allocated_blocks_marks_the_image_as_changed() throws Exception {
-        Made made = new Made("vmdk", "", null);
+        ImageFactory made = new ImageFactory("vmdk", "", null);
         RecordingDevice file = new RecordingDevice(made.create(1 << 20));
         Object before = writeSector(made, file, 1);
         Object after = writeSector(made, file, 2);
@@ -68,7 +68,7 @@ class TableDeviceTest {
     @ParameterizedTest
     @ValueSource(strings = {"vdi", "vpc", "vhdx", "vmdk", "parallels", "qcow"})
     void writes_to_allocated_blocks_are_durable_after_close(String format) throws Exception {
-        Made made = new Made(format, "", null);
+        ImageFactory made = new ImageFactory(format, "", null);
         RecordingDevice file = new RecordingDevice(made.create(1 << 20));
         writeSector(made, file, 1);
         writeSector(made, file, 2);
@@ -80,7 +80,7 @@ class TableDeviceTest {
     /// Writes one sector to the image.
     ///
     /// @return the content ID that a VMDK reports afterwards
-    private static @Nullable Object writeSector(Made made, RecordingDevice file, int value) throws Exception {
+    private static @Nullable Object writeSector(ImageFactory made, RecordingDevice file, int value) throws Exception {
         Image image = made.open(new Gate(file), false);
         if (!image.device().writeNow(0, sector(value))) {
             image.device().write(0, sector(value), WriteFlag.NONE);

@@ -35,7 +35,7 @@ class DifferencingVhdTest {
     /// The parts of a VHD image with a parent.
     ///
     /// @param backing the parent image
-    private record Below(Gate file, boolean readOnly, Gate backing) implements Parts {
+    private record PartsWithBacking(Gate file, boolean readOnly, Gate backing) implements Parts {
         @Override
         public String filename() {
             return "disk.vhd";
@@ -65,7 +65,7 @@ class DifferencingVhdTest {
         Chs geometry = Chs.above(SIZE, true);
         Footer footer = Footer.of(DiskType.DYNAMIC, SIZE, geometry, true);
         VhdFormat.createDynamic(new Gate(file), footer);
-        Image dynamic = new VhdFormat().open(new Below(new Gate(file), false, below));
+        Image dynamic = new VhdFormat().open(new PartsWithBacking(new Gate(file), false, below));
         byte[] own = new byte[BLOCK];
         Arrays.fill(own, (byte) 7);
         new Gate(dynamic.device()).write(0, ByteBuffer.wrap(own), WriteFlag.NONE);
@@ -95,13 +95,13 @@ class DifferencingVhdTest {
         Arrays.fill(expected, 9 * 512, 10 * 512, (byte) 7);
 
         Gate file = new Gate(new RecordingDevice(image(below)));
-        Image image = new VhdFormat().open(new Below(file, true, below));
+        Image image = new VhdFormat().open(new PartsWithBacking(file, true, below));
         assertArrayEquals(expected, DiskModel.read(new Gate(image.device()), 0, SIZE));
         assertEquals("base disks/Käse.vhd", image.facts().backingFile());
         assertEquals(0, image.checker().check(Repair.NONE, _ -> {}).corruptions());
 
-        BlockException refused =
-                assertThrows(BlockException.class, () -> new VhdFormat().open(new Below(file, false, below)));
+        BlockException refused = assertThrows(
+                BlockException.class, () -> new VhdFormat().open(new PartsWithBacking(file, false, below)));
         assertTrue(refused.getMessage().contains("cannot be written"), refused.getMessage());
     }
 
@@ -115,7 +115,7 @@ class DifferencingVhdTest {
         fields.putInt(CHECKSUM, 0);
         fields.putInt(CHECKSUM, Footer.checksum(fields.slice(0, Footer.BYTES), CHECKSUM));
         RecordingDevice file = new RecordingDevice(bytes);
-        Image image = new VhdFormat().open(new Below(new Gate(file), false, none));
+        Image image = new VhdFormat().open(new PartsWithBacking(new Gate(file), false, none));
         new Gate(image.device()).write(0, ByteBuffer.allocate(512), WriteFlag.NONE);
         image.device().close();
         int bitmap = 512 * fields.getInt(3 * 512);
@@ -130,7 +130,7 @@ class DifferencingVhdTest {
         Chs geometry = Chs.above(SIZE, true);
         Footer.of(DiskType.FIXED, SIZE, geometry, true).bytes().get(0, fixed, SIZE, Footer.BYTES);
         Gate file = new Gate(new RecordingDevice(fixed));
-        Image image = new VhdFormat().open(new Below(file, false, other));
+        Image image = new VhdFormat().open(new PartsWithBacking(file, false, other));
         assertNull(image.facts().backingFile());
         assertArrayEquals(Arrays.copyOf(fixed, SIZE), DiskModel.read(image.device(), 0, SIZE));
     }

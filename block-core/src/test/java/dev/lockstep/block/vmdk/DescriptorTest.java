@@ -79,9 +79,9 @@ class DescriptorTest {
 
     @Test
     void an_extent_whose_size_overflows_is_rejected() {
-        String long_one = TEXT.replace("4192256", "99999999999999999999");
+        String oversized = TEXT.replace("4192256", "99999999999999999999");
         BlockException refused = assertThrows(
-                BlockException.class, () -> Descriptor.parse("disk", bytes(long_one, StandardCharsets.UTF_8)));
+                BlockException.class, () -> Descriptor.parse("disk", bytes(oversized, StandardCharsets.UTF_8)));
         assertTrue(
                 refused.getMessage().contains("line 8: the extent's size or offset is too large"),
                 refused.getMessage());

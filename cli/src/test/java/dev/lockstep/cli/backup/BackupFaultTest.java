@@ -31,7 +31,7 @@ class BackupFaultTest {
     private static final int CLUSTER = 64 << 10;
 
     @TempDir
-    Path folder;
+    Path tempDir;
 
     /// Fails from a given operation on.
     ///
@@ -145,9 +145,9 @@ class BackupFaultTest {
     @ParameterizedTest
     @ValueSource(booleans = {true, false})
     void an_interrupted_run_loses_no_backup_and_no_write(boolean kill) throws Exception {
-        Files.write(folder.resolve("a.raw"), new byte[4 * CLUSTER]);
-        Backups backups = new Backups(folder.resolve("repo"));
-        try (ServedDisks disks = new ServedDisks(folder, "a.raw");
+        Files.write(tempDir.resolve("a.raw"), new byte[4 * CLUSTER]);
+        Backups backups = new Backups(tempDir.resolve("repo"));
+        try (ServedDisks disks = new ServedDisks(tempDir, "a.raw");
                 Server server = Backups.connect(disks.address)) {
             NbdUri disk = disks.uri("a");
             assertEquals("full", backups.run(disks.address, disk));
@@ -186,9 +186,9 @@ class BackupFaultTest {
     @ParameterizedTest
     @ValueSource(booleans = {true, false})
     void an_interrupted_prune_loses_no_listed_backup_and_can_be_repeated(boolean kill) throws Exception {
-        Files.write(folder.resolve("a.raw"), new byte[3 * CLUSTER]);
-        Backups original = new Backups(folder.resolve("original"));
-        try (ServedDisks disks = new ServedDisks(folder, "a.raw")) {
+        Files.write(tempDir.resolve("a.raw"), new byte[3 * CLUSTER]);
+        Backups original = new Backups(tempDir.resolve("original"));
+        try (ServedDisks disks = new ServedDisks(tempDir, "a.raw")) {
             for (int id = 1; id <= 6; id++) {
                 Backups.write(disks.uri("a"), (long) (id % 3) * CLUSTER, CLUSTER, id == 4 ? 0 : id);
                 original.run(disks.address, disks.uri("a"));
@@ -196,7 +196,7 @@ class BackupFaultTest {
         }
         int step = 0;
         for (boolean fired = true; fired; step++) {
-            Backups backups = new Backups(Files.createDirectory(folder.resolve("repo" + step)));
+            Backups backups = new Backups(Files.createDirectory(tempDir.resolve("repo" + step)));
             backups.expected.putAll(original.expected);
             for (String file : Stream.concat(Stream.of("manifest.json"), original.imageFiles().stream())
                     .toList()) {

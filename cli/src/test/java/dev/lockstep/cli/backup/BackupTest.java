@@ -34,11 +34,11 @@ class BackupTest {
     private static final int SIZE = 16 * CLUSTER;
 
     @TempDir
-    Path folder;
+    Path tempDir;
 
     private Backups repository() throws IOException {
-        Files.write(folder.resolve("a.raw"), new byte[SIZE]);
-        return new Backups(folder.resolve("repo"));
+        Files.write(tempDir.resolve("a.raw"), new byte[SIZE]);
+        return new Backups(tempDir.resolve("repo"));
     }
 
     /// Runs a subcommand on `repo`, and returns its error message or an empty string.
@@ -50,7 +50,7 @@ class BackupTest {
             error.append(e);
             return 1;
         });
-        int status = line.execute(Stream.concat(Stream.of(subcommand, "--repo", folder + "/repo"), Stream.of(more))
+        int status = line.execute(Stream.concat(Stream.of(subcommand, "--repo", tempDir + "/repo"), Stream.of(more))
                 .toArray(String[]::new));
         assertEquals(error.isEmpty() ? 0 : 1, status);
         return error.toString();
@@ -65,8 +65,8 @@ class BackupTest {
     void increments_hold_only_the_changes_and_continue_after_a_restart() throws Exception {
         Backups backups = repository();
         // A size that qcow2 cannot represent exactly.
-        Files.write(folder.resolve("b.raw"), new byte[CLUSTER + 100]);
-        try (ServedDisks disks = new ServedDisks(folder, "a.raw", "b.raw")) {
+        Files.write(tempDir.resolve("b.raw"), new byte[CLUSTER + 100]);
+        try (ServedDisks disks = new ServedDisks(tempDir, "a.raw", "b.raw")) {
             Backups.write(disks.uri("a"), 0, SIZE, 1);
             assertEquals("full", backups.run(disks.address, disks.uri("a"), disks.uri("b")));
             backups.assertReported("first backup of a");
@@ -74,7 +74,7 @@ class BackupTest {
             Backups.write(disks.uri("a"), 4L * CLUSTER, 2 * CLUSTER, 0);
             Backups.write(disks.uri("b"), CLUSTER, 100, 3);
         }
-        try (ServedDisks disks = new ServedDisks(folder, "a.raw", "b.raw")) {
+        try (ServedDisks disks = new ServedDisks(tempDir, "a.raw", "b.raw")) {
             assertEquals("incremental", backups.run(disks.address, disks.uri("a"), disks.uri("b")));
             backups.assertReported("100 %");
             assertEquals("incremental", backups.run(disks.address, disks.uri("a"), disks.uri("b")));
@@ -89,7 +89,7 @@ class BackupTest {
     @Test
     void writes_during_a_run_belong_to_the_next_backup() throws Exception {
         Backups backups = repository();
-        try (ServedDisks disks = new ServedDisks(folder, "a.raw");
+        try (ServedDisks disks = new ServedDisks(tempDir, "a.raw");
                 Server server = Backups.connect(disks.address)) {
             Backups.write(disks.uri("a"), 0, SIZE, 1);
             for (int value : List.of(2, 3)) {
@@ -123,15 +123,15 @@ class BackupTest {
     @Test
     void a_full_backup_reports_why_the_bitmap_was_not_used() throws Exception {
         Backups backups = repository();
-        Backups other = new Backups(folder.resolve("other"));
-        try (ServedDisks disks = new ServedDisks(folder, "a.raw")) {
+        Backups other = new Backups(tempDir.resolve("other"));
+        try (ServedDisks disks = new ServedDisks(tempDir, "a.raw")) {
             backups.run(disks.address, disks.uri("a"));
         }
-        Path disk = folder.resolve("a.raw");
+        Path disk = tempDir.resolve("a.raw");
         byte[] changed = new byte[SIZE];
         changed[5] = 1;
         Files.setLastModifiedTime(Files.write(disk, changed), FileTime.fromMillis(0));
-        try (ServedDisks disks = new ServedDisks(folder, "a.raw")) {
+        try (ServedDisks disks = new ServedDisks(tempDir, "a.raw")) {
             Callable<String> run =
                     () -> backups.run(disks.address, disks.uri("a")) + ": " + backups.reported.getFirst();
             assertTrue(run.call().matches("full: .*is inconsistent.*"));
@@ -167,7 +167,7 @@ class BackupTest {
     @Test
     void damage_fails_verify_restore_and_prune() throws Exception {
         Backups backups = repository();
-        try (ServedDisks disks = new ServedDisks(folder, "a.raw")) {
+        try (ServedDisks disks = new ServedDisks(tempDir, "a.raw")) {
             Backups.write(disks.uri("a"), 0, CLUSTER, 1);
             backups.run(disks.address, disks.uri("a"));
             backups.run(disks.address, disks.uri("a"));
@@ -178,8 +178,8 @@ class BackupTest {
         bytes[bytes.length - 1] ^= 1;
         Files.write(base, bytes);
         assertFails("has damaged backups", "verify");
-        assertFails("000001-a.qcow2 does not match its checksum", "restore", folder + "/out");
-        assertFalse(Files.exists(folder.resolve("out")));
+        assertFails("000001-a.qcow2 does not match its checksum", "restore", tempDir + "/out");
+        assertFalse(Files.exists(tempDir.resolve("out")));
         assertFails("does not match its checksum", "prune", "--keep-last", "1");
         assertFails("has damaged backups", "verify");
 
@@ -206,17 +206,17 @@ class BackupTest {
     @Test
     void restore_selects_a_backup_and_protects_its_target() throws Exception {
         Backups backups = repository();
-        Files.write(folder.resolve("b.raw"), new byte[CLUSTER]);
-        String out = folder + "/out";
-        try (ServedDisks disks = new ServedDisks(folder, "a.raw", "b.raw")) {
+        Files.write(tempDir.resolve("b.raw"), new byte[CLUSTER]);
+        String out = tempDir + "/out";
+        try (ServedDisks disks = new ServedDisks(tempDir, "a.raw", "b.raw")) {
             String monitor = "--monitor=" + disks.address;
             Backups.write(disks.uri("a"), 0, 512, 1);
             assertEquals("", command("run", monitor));
             Backups.write(disks.uri("a"), 0, 512, 2);
-            assertEquals("", command("run", monitor, "--disk=a", "--listen=unix:" + folder + "/target"));
+            assertEquals("", command("run", monitor, "--disk=a", "--listen=unix:" + tempDir + "/target"));
             assertFails("no export or node 'c'", "run", monitor, "--disk=c");
             assertFails("--insecure", "run", monitor, "--listen=0.0.0.0:0");
-            assertFails("has this image open", "restore", "--force", folder + "/a.raw");
+            assertFails("has this image open", "restore", "--force", tempDir + "/a.raw");
             assertEquals(2, Backups.read(disks.uri("a"))[0]);
         }
         assertFails("choose one with --disk", "restore", "--at=1", out);
@@ -230,8 +230,8 @@ class BackupTest {
         assertEquals("", command("restore", "--force", "--at=" + Instant.now(), out));
         assertEquals(2, Files.readAllBytes(Path.of(out))[0]);
         assertEquals("", command("restore", out + ".qcow2"));
-        try (ServedDisks restored = new ServedDisks(folder, "out.qcow2")) {
-            assertArrayEquals(Files.readAllBytes(folder.resolve("a.raw")), Backups.read(restored.uri("out")));
+        try (ServedDisks restored = new ServedDisks(tempDir, "out.qcow2")) {
+            assertArrayEquals(Files.readAllBytes(tempDir.resolve("a.raw")), Backups.read(restored.uri("out")));
         }
         assertFails("would remove every backup", "prune");
         try (Repository _ = new Repository(backups.directory, Repository.Access.ADD, new RepositoryFiles())) {
@@ -261,7 +261,7 @@ class BackupTest {
     @NeedsPeers
     void qemu_img_reads_the_chains_before_and_after_a_prune() throws Exception {
         Backups backups = repository();
-        try (ServedDisks disks = new ServedDisks(folder, "a.raw")) {
+        try (ServedDisks disks = new ServedDisks(tempDir, "a.raw")) {
             for (int id = 1; id <= 4; id++) {
                 Backups.write(disks.uri("a"), (long) id * CLUSTER, 3 * CLUSTER, id % 3);
                 backups.run(disks.address, disks.uri("a"));
@@ -277,13 +277,13 @@ class BackupTest {
                                 .waitFor());
                 assertEquals(
                         0,
-                        new ProcessBuilder("qemu-img", "convert", image, folder + "/out")
+                        new ProcessBuilder("qemu-img", "convert", image, tempDir + "/out")
                                 .start()
                                 .waitFor());
                 assertArrayEquals(
                         Objects.requireNonNull(backups.expected.get(Integer.parseInt(file.substring(0, 6))))
                                 .get("a"),
-                        Files.readAllBytes(folder.resolve("out")));
+                        Files.readAllBytes(tempDir.resolve("out")));
             }
             backups.prune(new RepositoryFiles(), 2, 4);
         }

@@ -37,7 +37,7 @@ class PairBackupTest {
     private static final int CLUSTER = 64 << 10;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private final Map<String, PairNode> nodes = new HashMap<>();
     private List<String> names = List.of();
@@ -54,7 +54,7 @@ class PairBackupTest {
     @ValueSource(strings = {"vm1", "vda,vdb"})
     void backups_stay_incremental_across_switchovers_and_a_restart(String disks) throws Exception {
         names = List.of(disks.split(","));
-        Backups backups = new Backups(folder.resolve("repo"));
+        Backups backups = new Backups(directory.resolve("repo"));
         start("a", "b");
         start("b", "a");
         await().atMost(Duration.ofMinutes(1))
@@ -101,7 +101,7 @@ class PairBackupTest {
     private void start(String host, String peer) throws IOException {
         List<Disks.Disk> disks = new ArrayList<>();
         for (String name : names) {
-            Path file = folder.resolve(host + "-" + name);
+            Path file = directory.resolve(host + "-" + name);
             if (!Files.exists(file)) {
                 // The size leaves a gap before the next disk.
                 Files.write(file, new byte[16 * CLUSTER + 4096]);
@@ -113,11 +113,11 @@ class PairBackupTest {
                 PairNode.start(new SecondaryOptions(
                         "vm1",
                         new Disks(disks),
-                        new SecondaryOptions.Buffers.Durable(folder.resolve(host + ".buffers")),
+                        new SecondaryOptions.Buffers.Durable(directory.resolve(host + ".buffers")),
                         socket(host + ".target"),
                         socket(host + ".nbd"),
                         socket(host + ".mon"),
-                        folder.resolve(host + ".state"),
+                        directory.resolve(host + ".state"),
                         1 << 30,
                         OnPeerLoss.CONTINUE,
                         Duration.ofMinutes(1),
@@ -136,7 +136,7 @@ class PairBackupTest {
     }
 
     private Address socket(String name) {
-        return new Address.Unix(folder.resolve(name));
+        return new Address.Unix(directory.resolve(name));
     }
 
     /// Waits until a node is the primary of a running pair, and then writes another cluster of each disk.

@@ -6,13 +6,13 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import org.junit.jupiter.api.Test;
 
 class CalledAsTest {
-    private static final CalledAs OURSELVES = new CalledAs("lockstep");
+    private static final CalledAs LOCKSTEP = new CalledAs("lockstep");
     private static final CalledAs QEMU_IMG = new CalledAs("qemu-img");
 
     @Test
     void a_qemu_name_implies_a_command() {
         assertArrayEquals(new String[] {"img", "info"}, QEMU_IMG.commandLine("info"));
-        assertArrayEquals(new String[] {"img", "info"}, OURSELVES.commandLine("img", "info"));
+        assertArrayEquals(new String[] {"img", "info"}, LOCKSTEP.commandLine("img", "info"));
     }
 
     @Test
@@ -38,7 +38,7 @@ class CalledAsTest {
         };
         for (String[] line : lines) {
             assertEquals(line[1], QEMU_IMG.translate(line[0]));
-            assertEquals(line[0], OURSELVES.translate(line[0]));
+            assertEquals(line[0], LOCKSTEP.translate(line[0]));
         }
     }
 }

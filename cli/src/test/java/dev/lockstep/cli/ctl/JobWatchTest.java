@@ -20,7 +20,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 
 class JobWatchTest {
     @TempDir
-    private Path folder;
+    private Path directory;
 
     /// The job fails and is dismissed between two queries.
     @ParameterizedTest
@@ -40,7 +40,7 @@ class JobWatchTest {
                 }
                 return jobs;
             });
-            Address address = server.listen(new Address.Unix(folder.resolve("qmp.sock")));
+            Address address = server.listen(new Address.Unix(directory.resolve("qmp.sock")));
             try (QmpClient client = QmpClient.connect(address, Duration.ofMinutes(1), watch)) {
                 IOException failed = assertThrows(IOException.class, () -> watch.run(client, "j"));
                 assertEquals("job 'j' has failed: disk full", failed.getMessage());

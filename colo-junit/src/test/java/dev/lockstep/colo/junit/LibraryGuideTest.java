@@ -29,7 +29,7 @@ class LibraryGuideTest {
     private static final Pattern EXAMPLE = Pattern.compile("(?s)```java\n(.*?\nclass (\\w+).*?)```");
 
     @TempDir
-    Path folder;
+    Path tempDir;
 
     @TestFactory
     List<DynamicTest> every_example_works() throws IOException {
@@ -44,7 +44,7 @@ class LibraryGuideTest {
     }
 
     private void run(String name, String code) throws Exception {
-        Path directory = Files.createDirectory(folder.resolve(name));
+        Path directory = Files.createDirectory(tempDir.resolve(name));
         Path source = Files.writeString(directory.resolve(name + ".java"), code);
         ByteArrayOutputStream errors = new ByteArrayOutputStream();
         int status = ToolProvider.getSystemJavaCompiler()

@@ -43,7 +43,7 @@ import org.junit.jupiter.params.provider.MethodSource;
 /// the cell of `docs/replication-states.md` that the test is named after.
 @Slow
 class StoredStateTest {
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
     private static final String ON_DISK = "buffers on disk";
 
     /// States in which `colo secondary` without `--force` is rejected or continues as a primary.
@@ -54,9 +54,9 @@ class StoredStateTest {
     private static final Map<String, Optional<DurableRecord>> THEIRS = StoredStates.of(new Nonce(3, 3));
 
     @TempDir(factory = InMemory.class)
-    Path folder;
+    Path directory;
 
-    private Machines machines;
+    private NodeFixture fixture;
 
     /// Keeps the files in memory. These tests sync thousands of times and do not depend on how long that takes.
     static final class InMemory implements TempDirFactory {
@@ -73,7 +73,7 @@ class StoredStateTest {
 
     @BeforeEach
     void make() throws IOException {
-        machines = new Machines(folder);
+        fixture = new NodeFixture(directory);
     }
 
     static Stream<Cell> secondaryStarts() {
@@ -102,25 +102,26 @@ class StoredStateTest {
         boolean force = cell.number() == 2;
         Optional<DurableRecord> before = store("S", OURS, cell.row());
         if (cell.isRefused()) {
-            assertRefused(cell.reason(), () -> machines.secondary("S", force).close());
-            assertEquals(before, machines.stored("S"));
+            assertRefused(cell.reason(), () -> fixture.secondary("S", force).close());
+            assertEquals(before, fixture.stored("S"));
             return;
         }
-        try (Side side = secondary(cell, force)) {
-            boolean leads = cell.outcome().startsWith("serves on as the primary");
-            assertEquals(leads ? Role.PRIMARY : Role.SECONDARY, side.status().role());
-            String state = side.status().state().label();
-            boolean committed = leads && cell.row().endsWith(ON_DISK) && state.equals("degraded");
+        try (Side node = secondary(cell, force)) {
+            boolean expectPrimary = cell.outcome().startsWith("serves on as the primary");
+            assertEquals(
+                    expectPrimary ? Role.PRIMARY : Role.SECONDARY, node.status().role());
+            String state = node.status().state().label();
+            boolean committed = expectPrimary && cell.row().endsWith(ON_DISK) && state.equals("degraded");
             assertTrue(committed || cell.outcome().contains("`" + state + "`"), state);
             if (cell.row().endsWith(ON_DISK)) {
-                assertEquals(Machines.BUFFERED_BYTE, Machines.guestReads(side));
-                await().atMost(SOON).until(() -> side.status().state() == State.DEGRADED);
-                byte onDisk = leads ? Machines.BUFFERED_BYTE : Machines.SECONDARY_BYTE;
-                assertEquals(onDisk, machines.diskHolds("S"));
-            } else if (leads || cell.row().equals("secondary, clean")) {
-                assertEquals(Machines.SECONDARY_BYTE, Machines.guestReads(side));
+                assertEquals(NodeFixture.BUFFERED_BYTE, NodeFixture.guestReads(node));
+                await().atMost(TIMEOUT).until(() -> node.status().state() == State.DEGRADED);
+                byte onDisk = expectPrimary ? NodeFixture.BUFFERED_BYTE : NodeFixture.SECONDARY_BYTE;
+                assertEquals(onDisk, fixture.diskHolds("S"));
+            } else if (expectPrimary || cell.row().equals("secondary, clean")) {
+                assertEquals(NodeFixture.SECONDARY_BYTE, NodeFixture.guestReads(node));
             } else {
-                assertThrows(BlockException.class, () -> Machines.guestReads(side));
+                assertThrows(BlockException.class, () -> NodeFixture.guestReads(node));
             }
         }
     }
@@ -132,17 +133,17 @@ class StoredStateTest {
         Optional<DurableRecord> before = store("P", OURS, cell.row());
         if (cell.isRefused()) {
             assertRefused(cell.reason(), () -> start("P", SyncMode.UNSPECIFIED, force));
-            assertEquals(before, machines.stored("P"));
+            assertEquals(before, fixture.stored("P"));
         } else if (cell.outcome().endsWith("ends")) {
             assertRefused("", () -> start("P", SyncMode.UNSPECIFIED, force));
-            assertEquals(before, machines.stored("P"));
+            assertEquals(before, fixture.stored("P"));
         } else {
             assertTrue(cell.outcome().endsWith("serves alone"), cell.outcome());
-            try (Side side = machines.primary("P", SyncMode.UNSPECIFIED, force)) {
-                assertEquals(Machines.PRIMARY_BYTE, Machines.guestReads(side));
-                await().atMost(SOON).until(() -> side.status().state() == State.DEGRADED);
-                assertFalse(side.status().inSync());
-                assertNull(requireNonNull(side.status().peer()).lastHeardMs());
+            try (Side node = fixture.primary("P", SyncMode.UNSPECIFIED, force)) {
+                assertEquals(NodeFixture.PRIMARY_BYTE, NodeFixture.guestReads(node));
+                await().atMost(TIMEOUT).until(() -> node.status().state() == State.DEGRADED);
+                assertFalse(node.status().inSync());
+                assertNull(requireNonNull(node.status().peer()).lastHeardMs());
             }
             assertRefused("", () -> start("P", SyncMode.FULL, force));
         }
@@ -153,13 +154,13 @@ class StoredStateTest {
     void a_pair_joins_without_a_sync_option(Cell cell) throws Exception {
         store("P", OURS, cell.row());
         store("S", THEIRS, cell.column());
-        try (Side secondary = machines.secondary("S", NO_SECONDARY.contains(cell.column()))) {
+        try (Side secondary = fixture.secondary("S", NO_SECONDARY.contains(cell.column()))) {
             if (cell.isRefused()) {
                 assertRefusedByPair(cell.reason(), SyncMode.UNSPECIFIED, secondary);
                 return;
             }
-            try (Side primary = machines.primary("P", SyncMode.UNSPECIFIED, false)) {
-                assertPaired(primary, secondary, Machines.SECONDARY_BYTE);
+            try (Side primary = fixture.primary("P", SyncMode.UNSPECIFIED, false)) {
+                assertPaired(primary, secondary, NodeFixture.SECONDARY_BYTE);
             }
         }
     }
@@ -173,23 +174,23 @@ class StoredStateTest {
             overwriteBySecondForce();
             return;
         }
-        try (Side secondary = machines.secondary("S", false)) {
+        try (Side secondary = fixture.secondary("S", false)) {
             if (cell.isRefused()) {
                 assertRefusedByPair(cell.reason(), SyncMode.FULL, secondary);
             }
-            try (Side primary = machines.primary("P", SyncMode.FULL, cell.isRefused())) {
-                assertPaired(primary, secondary, Machines.PRIMARY_BYTE);
-                assertTrue(machines.disksEqual());
+            try (Side primary = fixture.primary("P", SyncMode.FULL, cell.isRefused())) {
+                assertPaired(primary, secondary, NodeFixture.PRIMARY_BYTE);
+                assertTrue(fixture.disksEqual());
             }
         }
     }
 
     /// A diverged node discards its history when it is started with `--force`. The primary then needs no `--force`.
     private void overwriteBySecondForce() throws Exception {
-        try (Side secondary = machines.secondary("S", true);
-                Side primary = machines.primary("P", SyncMode.FULL, false)) {
-            assertPaired(primary, secondary, Machines.PRIMARY_BYTE);
-            assertTrue(machines.disksEqual());
+        try (Side secondary = fixture.secondary("S", true);
+                Side primary = fixture.primary("P", SyncMode.FULL, false)) {
+            assertPaired(primary, secondary, NodeFixture.PRIMARY_BYTE);
+            assertTrue(fixture.disksEqual());
         }
     }
 
@@ -198,14 +199,14 @@ class StoredStateTest {
     void a_pair_joins_when_the_operator_confirms_the_disks(Cell cell) throws Exception {
         store("P", OURS, cell.row());
         store("S", THEIRS, cell.column());
-        boolean yields = NO_SECONDARY.contains(cell.column());
-        try (Side secondary = machines.secondary("S", yields)) {
-            boolean refused = cell.isRefused() && !yields;
+        boolean allowOverwrite = NO_SECONDARY.contains(cell.column());
+        try (Side secondary = fixture.secondary("S", allowOverwrite)) {
+            boolean refused = cell.isRefused() && !allowOverwrite;
             if (refused) {
                 assertRefusedByPair(cell.reason(), SyncMode.NONE, secondary);
             }
-            try (Side primary = machines.primary("P", SyncMode.NONE, refused)) {
-                assertPaired(primary, secondary, Machines.SECONDARY_BYTE);
+            try (Side primary = fixture.primary("P", SyncMode.NONE, refused)) {
+                assertPaired(primary, secondary, NodeFixture.SECONDARY_BYTE);
             }
         }
     }
@@ -215,11 +216,11 @@ class StoredStateTest {
     void a_promoted_node_that_is_serving_rejects_every_join(SyncMode sync) throws Exception {
         Optional<DurableRecord> before = store("P", OURS, "primary, paired, clean");
         store("S", THEIRS, "promoted");
-        try (Side promoted = machines.secondary("S", false)) {
+        try (Side promoted = fixture.secondary("S", false)) {
             assertRefused("a primary itself", () -> start("P", sync, true));
-            assertEquals(before, machines.stored("P"));
+            assertEquals(before, fixture.stored("P"));
             assertEquals(Role.PRIMARY, promoted.status().role());
-            assertEquals(Machines.SECONDARY_BYTE, Machines.guestReads(promoted));
+            assertEquals(NodeFixture.SECONDARY_BYTE, NodeFixture.guestReads(promoted));
         }
     }
 
@@ -231,19 +232,19 @@ class StoredStateTest {
         boolean force = cell.column().contains("--force");
         boolean startForce = cell.row().contains("alone") || NO_SECONDARY.contains(cell.row());
         boolean kept = cell.row().endsWith(ON_DISK) && to == FailoverTo.CHECKPOINT;
-        byte served = kept ? Machines.BUFFERED_BYTE : Machines.SECONDARY_BYTE;
-        try (Side side = secondary(cell, startForce)) {
+        byte served = kept ? NodeFixture.BUFFERED_BYTE : NodeFixture.SECONDARY_BYTE;
+        try (Side node = secondary(cell, startForce)) {
             if (cell.isRefused()) {
-                assertRefused(cell.reason(), () -> side.failover(to, force));
-                assertEquals(Role.SECONDARY, side.status().role());
+                assertRefused(cell.reason(), () -> node.failover(to, force));
+                assertEquals(Role.SECONDARY, node.status().role());
                 return;
             }
-            assertNull(side.failover(to, force).lastHeardMs());
-            assertEquals(Role.PRIMARY, side.status().role());
-            assertEquals(served, Machines.guestReads(side));
-            await().atMost(SOON).until(() -> side.status().state() == State.DEGRADED);
-            assertEquals(served, machines.diskHolds("S"));
-            assertRefused("", () -> side.failover(to, true));
+            assertNull(node.failover(to, force).lastHeardMs());
+            assertEquals(Role.PRIMARY, node.status().role());
+            assertEquals(served, NodeFixture.guestReads(node));
+            await().atMost(TIMEOUT).until(() -> node.status().state() == State.DEGRADED);
+            assertEquals(served, fixture.diskHolds("S"));
+            assertRefused("", () -> node.failover(to, true));
         }
     }
 
@@ -251,91 +252,91 @@ class StoredStateTest {
     @EnumSource(FailoverTo.class)
     void a_record_of_durable_buffers_is_not_trusted_without_them(FailoverTo to) throws Exception {
         store("S", OURS, "secondary, open, buffers on disk");
-        try (Side side = machines.secondary("S", false)) {
-            assertThrows(BlockException.class, () -> Machines.guestReads(side));
-            assertRefused("", () -> side.failover(to, false));
-            assertRefused("no checkpoint", () -> side.failover(FailoverTo.CHECKPOINT, true));
+        try (Side node = fixture.secondary("S", false)) {
+            assertThrows(BlockException.class, () -> NodeFixture.guestReads(node));
+            assertRefused("", () -> node.failover(to, false));
+            assertRefused("no checkpoint", () -> node.failover(FailoverTo.CHECKPOINT, true));
         }
         store("P", OURS, "failing over, buffers on disk");
         assertRefused(
                 "a failover was interrupted",
-                () -> machines.secondary("P", false).close());
+                () -> fixture.secondary("P", false).close());
     }
 
     @Test
     void missing_durable_buffers_are_not_trusted() throws Exception {
         Optional<DurableRecord> record = store("S", OURS, "secondary, open, buffers on disk");
-        machines.buffer(record.orElseThrow().at(record.get().epoch() + 1));
-        try (Side side = machines.durableSecondary("S", false)) {
-            assertThrows(BlockException.class, () -> Machines.guestReads(side));
-            assertRefused("no checkpoint", () -> side.failover(FailoverTo.CHECKPOINT, true));
+        fixture.buffer(record.orElseThrow().at(record.get().epoch() + 1));
+        try (Side node = fixture.durableSecondary("S", false)) {
+            assertThrows(BlockException.class, () -> NodeFixture.guestReads(node));
+            assertRefused("no checkpoint", () -> node.failover(FailoverTo.CHECKPOINT, true));
         }
         store("P", OURS, "failing over, buffers on disk");
         assertRefused(
                 "a failover was interrupted",
-                () -> machines.durableSecondary("P", false).close());
+                () -> fixture.durableSecondary("P", false).close());
     }
 
     /// Starts a secondary with the kind of buffers that the cell's record names.
     private Side secondary(Cell cell, boolean force) throws IOException {
         if (!cell.row().endsWith(ON_DISK)) {
-            return machines.secondary("S", force);
+            return fixture.secondary("S", force);
         }
-        machines.buffer(machines.stored("S").orElseThrow());
-        return machines.durableSecondary("S", force);
+        fixture.buffer(fixture.stored("S").orElseThrow());
+        return fixture.durableSecondary("S", force);
     }
 
     private Optional<DurableRecord> store(String host, Map<String, Optional<DurableRecord>> states, String name)
             throws IOException {
         Optional<DurableRecord> record = states.getOrDefault(name, Optional.empty());
         assertEquals(name.equals("nothing"), record.isEmpty(), name);
-        machines.store(host, record);
+        fixture.store(host, record);
         return record;
     }
 
     private void start(String host, SyncMode sync, boolean force) throws Exception {
-        machines.primary(host, sync, force).close();
+        fixture.primary(host, sync, force).close();
     }
 
     /// Asserts that the primary exits with the reason and the remedies, and that neither node has changed.
     private void assertRefusedByPair(String reason, SyncMode sync, Side secondary) throws Exception {
         String generation = String.valueOf(secondary.status().generation());
         long epoch = secondary.status().epoch();
-        Optional<DurableRecord> before = machines.stored("P");
+        Optional<DurableRecord> before = fixture.stored("P");
         assertRefused(reason, () -> start("P", sync, false));
-        assertEquals(before, machines.stored("P"));
+        assertEquals(before, fixture.stored("P"));
         assertEquals(generation, String.valueOf(secondary.status().generation()));
         assertEquals(epoch, secondary.status().epoch());
         assertEquals(Role.SECONDARY, secondary.status().role());
     }
 
     private static void assertRefused(String reason, Executable start) {
-        String said = String.valueOf(assertThrows(IOException.class, start).getMessage());
-        assertTrue(said.contains(reason), said);
-        assertFalse(said.contains("\n"), said);
-        assertTrue(reason.isEmpty() || said.length() > reason.length(), "no choice in: " + said);
+        String output = String.valueOf(assertThrows(IOException.class, start).getMessage());
+        assertTrue(output.contains(reason), output);
+        assertFalse(output.contains("\n"), output);
+        assertTrue(reason.isEmpty() || output.length() > reason.length(), "no choice in: " + output);
     }
 
     /// Asserts that both nodes run, that a checkpoint reaches both, and that both guests read the expected data.
     private static void assertPaired(Side primary, Side secondary, byte seen) throws Exception {
-        await().atMost(SOON).until(() -> primary.status().state() == State.RUNNING);
+        await().atMost(TIMEOUT).until(() -> primary.status().state() == State.RUNNING);
         assertEquals(State.RUNNING, secondary.status().state());
         assertTrue(primary.status().inSync());
         // After a join, a secondary learns its peer's address from the first heartbeat.
-        await().atMost(SOON).until(() -> secondary.status().peer() != null);
-        for (Side side : List.of(primary, secondary)) {
-            await().atMost(SOON).until(() -> hasHeartbeat(side));
+        await().atMost(TIMEOUT).until(() -> secondary.status().peer() != null);
+        for (Side node : List.of(primary, secondary)) {
+            await().atMost(TIMEOUT).until(() -> hasHeartbeat(node));
         }
         assertEquals(primary.status().generation(), secondary.status().generation());
         assertEquals(primary.status().epoch(), secondary.status().epoch());
         assertEquals(primary.checkpoint(), secondary.status().epoch());
-        assertEquals(Machines.PRIMARY_BYTE, Machines.guestReads(primary));
-        assertEquals(seen, Machines.guestReads(secondary));
+        assertEquals(NodeFixture.PRIMARY_BYTE, NodeFixture.guestReads(primary));
+        assertEquals(seen, NodeFixture.guestReads(secondary));
     }
 
     /// The first heartbeat arrives shortly after the join.
-    private static boolean hasHeartbeat(Side side) {
-        Status.Peer peer = side.status().peer();
+    private static boolean hasHeartbeat(Side node) {
+        Status.Peer peer = node.status().peer();
         return peer != null && peer.lastHeardMs() != null;
     }
 }

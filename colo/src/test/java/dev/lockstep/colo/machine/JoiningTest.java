@@ -9,7 +9,7 @@ import java.util.Optional;
 import org.junit.jupiter.api.Test;
 
 class JoiningTest {
-    private static final Nonce THERE = new Nonce(0, 1);
+    private static final Nonce PEER_ID = new Nonce(0, 1);
     private static final Settings REJOINING = TestSettings.of(Settings.Buffers.VOLATILE, true, false);
 
     private long nonces = 1;
@@ -18,7 +18,7 @@ class JoiningTest {
     void a_start_that_cannot_store_its_join_ends_the_process() {
         Step step = start(new StartDecision.Join(false), StoredState.of(Optional.empty()), SyncMode.FULL);
         step = replied(step, known(Optional.empty()));
-        step = replied(step, new Message.Joined(THERE));
+        step = replied(step, new Message.Joined(PEER_ID));
         step = next(step, new Event.Done(step.node().operation.ticket()));
         step = next(step, new Event.Failed(step.node().operation.ticket(), Event.FailureSource.STATE_FILE, "no space"));
         assertEquals(new Action.Exit(Optional.of("no space")), step.actions().getLast());
@@ -27,7 +27,7 @@ class JoiningTest {
     @Test
     void after_a_crash_only_a_disk_that_is_the_same_and_not_behind_is_copied_automatically() {
         DurableRecord ours =
-                new DurableRecord(Standing.PAIRED, Identity.first(THERE).at(5), true, true);
+                new DurableRecord(Standing.PAIRED, Identity.first(PEER_ID).at(5), true, true);
         DurableRecord theirs = ours.as(Standing.FOLLOWING);
         assertInstanceOf(Action.Send.class, restarted(DiskIdentity.SAME, ours, theirs.at(6)));
         assertInstanceOf(Action.Exit.class, restarted(DiskIdentity.UNKNOWN, ours, theirs));
@@ -46,7 +46,7 @@ class JoiningTest {
 
     @Test
     void a_replaced_disk_is_not_served_without_force() {
-        DurableRecord alone = new DurableRecord(Standing.ALONE, Identity.first(THERE), true, true);
+        DurableRecord alone = new DurableRecord(Standing.ALONE, Identity.first(PEER_ID), true, true);
         StoredState stored = new StoredState(Optional.of(alone), DiskIdentity.CHANGED, Optional.empty());
         assertEquals(new StartDecision.Follow(State.WAITING), StartDecision.decide(stored, Optional.empty(), false));
         assertEquals(new StartDecision.Join(false), StartDecision.decide(stored, Optional.of(Role.PRIMARY), false));
@@ -54,15 +54,15 @@ class JoiningTest {
 
     @Test
     void only_a_crashed_primary_that_tracked_its_degraded_writes_becomes_an_outdated_copy() {
-        DurableRecord primary = new DurableRecord(Standing.PAIRED, Identity.first(THERE), true, true);
-        assertEquals(Standing.STALE, notified(primary, Optional.of(THERE)));
+        DurableRecord primary = new DurableRecord(Standing.PAIRED, Identity.first(PEER_ID), true, true);
+        assertEquals(Standing.STALE, notified(primary, Optional.of(PEER_ID)));
         assertEquals(Standing.PAIRED, notified(primary, Optional.empty()));
         assertEquals(Standing.STALE, notified(primary.closed(), Optional.empty()));
     }
 
     /// Returns a node that served alone, some time after it has restarted and notified its peer.
     private ReplicaState longAfterStart(DiskIdentity disk) {
-        DurableRecord alone = new DurableRecord(Standing.ALONE, Identity.first(THERE), true, true);
+        DurableRecord alone = new DurableRecord(Standing.ALONE, Identity.first(PEER_ID), true, true);
         Step started = start(
                 new StartDecision.ServeOn(State.DEGRADED),
                 new StoredState(Optional.of(alone), disk, Optional.empty()),
@@ -98,11 +98,11 @@ class JoiningTest {
     }
 
     private static Message.Known known(Optional<DurableRecord> record) {
-        return new Message.Known(record, THERE, false, true, Optional.empty(), Optional.empty());
+        return new Message.Known(record, PEER_ID, false, true, Optional.empty(), Optional.empty());
     }
 
     private Step start(StartDecision decision, StoredState stored, SyncMode sync) {
-        return Machine.start(decision, REJOINING, stored, sync, false, THERE, input());
+        return Machine.start(decision, REJOINING, stored, sync, false, PEER_ID, input());
     }
 
     private Step replied(Step step, Message.Reply reply) {

@@ -4,7 +4,7 @@ package dev.lockstep.colo.machine;
 public final class TestSettings {
     private TestSettings() {}
 
-    /// Returns the settings of a node in `colo` mode that does only what it is told.
+    /// Returns the settings of a node in `colo` mode without automatic actions.
     public static Settings fixedRole(Settings.Buffers buffers) {
         return of(buffers, false, false);
     }

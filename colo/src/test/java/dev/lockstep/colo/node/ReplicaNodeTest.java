@@ -54,10 +54,10 @@ import org.junit.jupiter.params.provider.ValueSource;
 /// Tests what the clients of a pair see when its nodes change roles, fail and restart.
 class ReplicaNodeTest {
     private static final int SIZE = 4 << 20;
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private final Map<String, ReplicaNode> nodes = new HashMap<>();
     private final Map<String, FaultDevice> devices = new ConcurrentHashMap<>();
@@ -94,7 +94,7 @@ class ReplicaNodeTest {
             client.awaitProgress();
 
             crash("a");
-            await().atMost(SOON).until(() -> health("b").clients().waitingRequests() > 0);
+            await().atMost(TIMEOUT).until(() -> health("b").clients().waitingRequests() > 0);
             assertEquals(false, health("b").canServe());
             node("b").failover(FailoverTo.LATEST, false);
             client.awaitProgress();
@@ -110,9 +110,9 @@ class ReplicaNodeTest {
         startPair(it -> it);
         try (VerifyingClient client = new VerifyingClient(export(host))) {
             failWrites("a", Kind.IO);
-            await().atMost(SOON).until(() -> node("b").status().role() == Role.PRIMARY);
+            await().atMost(TIMEOUT).until(() -> node("b").status().role() == Role.PRIMARY);
             client.awaitProgress();
-            await().atMost(SOON).until(() -> health("a").disk() == DiskState.FAILED);
+            await().atMost(TIMEOUT).until(() -> health("a").disk() == DiskState.FAILED);
 
             rules.forEach(FaultDevice.Rule::remove);
             awaitPair("b", "a");
@@ -126,7 +126,7 @@ class ReplicaNodeTest {
         startPair(it -> it);
         try (VerifyingClient client = new VerifyingClient(export("b"))) {
             failWrites("b", Kind.NO_SPACE);
-            await().atMost(SOON).until(() -> node("a").status().state() == State.DEGRADED);
+            await().atMost(TIMEOUT).until(() -> node("a").status().state() == State.DEGRADED);
             client.awaitProgress();
         }
     }
@@ -135,12 +135,12 @@ class ReplicaNodeTest {
     void a_third_host_follows_the_primary() throws Exception {
         startPair(it -> it);
         try (AttachedVolume attached = AttachedVolume.start(
-                        List.of(peer("a"), peer("b")), socket("c", "guest"), null, PairTls.NONE, SOON);
+                        List.of(peer("a"), peer("b")), socket("c", "guest"), null, PairTls.NONE, TIMEOUT);
                 VerifyingClient client = new VerifyingClient(attached.exports().getFirst())) {
             switchOver("a", "b");
             client.awaitProgress();
             crash("b");
-            await().atMost(SOON).until(() -> node("a").status().state() == State.DEGRADED);
+            await().atMost(TIMEOUT).until(() -> node("a").status().state() == State.DEGRADED);
             node("a").failover(FailoverTo.LATEST, false);
             client.awaitProgress();
         }
@@ -162,7 +162,7 @@ class ReplicaNodeTest {
             }
 
             // A migration back starts a new QEMU on the first host.
-            await().atMost(SOON).until(() -> health("a").clients().connections() == 0);
+            await().atMost(TIMEOUT).until(() -> health("a").clients().connections() == 0);
             try (RemoteDevice back = open("a")) {
                 write(back, 6);
                 assertThrows(BlockException.class, () -> write(destination, 7));
@@ -194,13 +194,13 @@ class ReplicaNodeTest {
 
     @Test
     void hooks_get_the_role_change_and_their_failure_is_in_the_status() throws Exception {
-        Path log = folder.resolve("hooks");
+        Path log = directory.resolve("hooks");
         startPair(it -> it.onPromote("echo $LOCKSTEP_PAIR $LOCKSTEP_ROLE $LOCKSTEP_CAUSE >> " + log)
                 .onDemote("exit 3"));
-        await().atMost(SOON).until(() -> hookResult("a").equals("succeeded"));
+        await().atMost(TIMEOUT).until(() -> hookResult("a").equals("succeeded"));
         switchOver("a", "b");
-        await().atMost(SOON).until(() -> hookResult("b").equals("succeeded"));
-        await().atMost(SOON).until(() -> hookResult("a").equals("failed"));
+        await().atMost(TIMEOUT).until(() -> hookResult("b").equals("succeeded"));
+        await().atMost(TIMEOUT).until(() -> hookResult("a").equals("failed"));
         assertEquals(List.of("vm1 primary start", "vm1 primary switchover"), Files.readAllLines(log));
     }
 
@@ -212,7 +212,8 @@ class ReplicaNodeTest {
         }
         Objects.requireNonNull(nodes.remove("a")).close();
         Objects.requireNonNull(nodes.remove("b")).close();
-        Files.move(Files.write(folder.resolve("new"), new byte[SIZE]), disk("b"), StandardCopyOption.REPLACE_EXISTING);
+        Files.move(
+                Files.write(directory.resolve("new"), new byte[SIZE]), disk("b"), StandardCopyOption.REPLACE_EXISTING);
         start("b", it -> it);
         start("a", it -> it);
         awaitPair("a", "b");
@@ -224,7 +225,7 @@ class ReplicaNodeTest {
         start("a", it -> it);
         start("b", it -> it.mode(Mode.CHECKPOINT).buffers(new SecondaryOptions.Buffers.Ram()));
         node("a").failover(FailoverTo.LATEST, false);
-        await().atMost(SOON).untilAsserted(() -> {
+        await().atMost(TIMEOUT).untilAsserted(() -> {
             String status = node("a").status().toString();
             assertTrue(status.contains("--mode"), status);
         });
@@ -242,7 +243,7 @@ class ReplicaNodeTest {
         String other = host.equals("a") ? "b" : "a";
         NodeOptions.Builder builder = NodeOptions.builder("vm1", Disks.lone(disk(host), "raw"))
                 .mode(Mode.SYNC)
-                .state(folder.resolve(host + ".state"))
+                .state(directory.resolve(host + ".state"))
                 .export(socket(host, "guest"))
                 .listen(socket(host, "target"))
                 .monitor(socket(host, "monitor"))
@@ -267,7 +268,7 @@ class ReplicaNodeTest {
     }
 
     private void awaitPair(String primary, String secondary) {
-        await().atMost(SOON).until(() -> runsAs(primary, Role.PRIMARY) && runsAs(secondary, Role.SECONDARY));
+        await().atMost(TIMEOUT).until(() -> runsAs(primary, Role.PRIMARY) && runsAs(secondary, Role.SECONDARY));
     }
 
     private boolean runsAs(String host, Role role) {
@@ -295,11 +296,11 @@ class ReplicaNodeTest {
     }
 
     private Path disk(String host) {
-        return folder.resolve(host + ".raw");
+        return directory.resolve(host + ".raw");
     }
 
     private Address socket(String host, String name) {
-        return new Address.Unix(folder.resolve(host + "." + name));
+        return new Address.Unix(directory.resolve(host + "." + name));
     }
 
     private Peer peer(String host) {

@@ -73,7 +73,7 @@ final class FaultyDisk implements Startable, Abortable {
     public void read(long offset, ByteBuffer target) throws BlockException {
         check(offset, target.remaining());
         target.put(bytes, (int) offset, target.remaining());
-        dawdle();
+        slowDown();
     }
 
     @Override
@@ -83,7 +83,7 @@ final class FaultyDisk implements Startable, Abortable {
         }
         int at = (int) offset;
         while (source.hasRemaining()) {
-            dawdle();
+            slowDown();
             check(at, 1);
             int step = Math.min(BLOCK_BYTES, source.remaining());
             check(at, step);
@@ -108,7 +108,7 @@ final class FaultyDisk implements Startable, Abortable {
     @Override
     public void flush() throws BlockException {
         flushes.incrementAndGet();
-        dawdle();
+        slowDown();
         check(0, 0);
     }
 
@@ -188,7 +188,7 @@ final class FaultyDisk implements Startable, Abortable {
         }
     }
 
-    private void dawdle() {
+    private void slowDown() {
         if (random.nextInt(4) == 0) {
             LockSupport.parkNanos(random.nextInt(100_000));
         }

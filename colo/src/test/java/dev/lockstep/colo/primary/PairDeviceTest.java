@@ -37,8 +37,8 @@ class PairDeviceTest {
 
     private final FaultyDisk near = new FaultyDisk("near", SIZE, 1);
     private final FaultyDisk far = new FaultyDisk("far", SIZE, 2);
-    private final Recorder heard = new Recorder();
-    private final PairDevice pair = new PairDevice(new Gate(near), new OutOfSyncTracker(near.size()), heard);
+    private final Recorder notifications = new Recorder();
+    private final PairDevice pair = new PairDevice(new Gate(near), new OutOfSyncTracker(near.size()), notifications);
     private final Gate guest = new Gate(pair);
 
     /// Records the pair's notifications.
@@ -81,7 +81,7 @@ class PairDeviceTest {
             assertEquals(null, failure.get());
         }
 
-        void stillWaits() {
+        void assertStillPending() {
             await().during(SHORT).until(() -> !done());
         }
     }
@@ -109,14 +109,14 @@ class PairDeviceTest {
         List<Request> guests = new ArrayList<>();
         for (int i = 0; i < 8; i++) {
             Random random = new Random(seed + i);
-            guests.add(new Request(() -> scribble(random, 200)));
+            guests.add(new Request(() -> writeRandomData(random, 200)));
         }
         guests.forEach(Request::succeeds);
         assertSame();
-        assertEquals(0, heard.peerFailures.size());
+        assertEquals(0, notifications.peerFailures.size());
     }
 
-    private void scribble(Random random, int requests) throws BlockException {
+    private void writeRandomData(Random random, int requests) throws BlockException {
         for (int i = 0; i < requests; i++) {
             int length = 1 + random.nextInt(3000);
             // A few hot kilobytes, so that most requests overlap others.
@@ -146,8 +146,8 @@ class PairDeviceTest {
         FaultyDisk local = new FaultyDisk("near", SIZE, random.nextLong());
         FaultyDisk remote = new FaultyDisk("far", SIZE, random.nextLong());
         remote.failAtWrite = 1 + random.nextInt(200);
-        Recorder told = new Recorder();
-        PairDevice device = new PairDevice(new Gate(local), new OutOfSyncTracker(local.size()), told);
+        Recorder recorder = new Recorder();
+        PairDevice device = new PairDevice(new Gate(local), new OutOfSyncTracker(local.size()), recorder);
         device.attach(new Gate(remote), true);
         device.permit(Acknowledgement.BOTH);
         AtomicInteger acknowledged = new AtomicInteger();
@@ -161,7 +161,7 @@ class PairDeviceTest {
                 }
             }));
         }
-        await().until(() -> told.peerFailures.size() == 1);
+        await().until(() -> recorder.peerFailures.size() == 1);
         // Once every writer has hit the failure, no write completes until the decision.
         int[] before = {-1};
         await().until(() -> {
@@ -175,7 +175,7 @@ class PairDeviceTest {
         device.detach();
         writers.forEach(Request::succeeds);
         assertEquals(360, acknowledged.get());
-        assertEquals(1, told.peerFailures.size());
+        assertEquals(1, recorder.peerFailures.size());
         assertTrue(device.lacking().bytes() > 0);
     }
 
@@ -203,7 +203,7 @@ class PairDeviceTest {
                 new MetaContext.Status(size - 2 * OutOfSyncTracker.CLUSTER_BYTES, 0));
         assertEquals(written, context.statuses(0, size));
         ClusterBitmap before = pair.lacking().beginFlush();
-        assertEquals(written, context.statuses(0, size), "while both sides flush");
+        assertEquals(written, context.statuses(0, size), "while both nodes flush");
         pair.lacking().endFlush(before, true);
         assertEquals(List.of(new MetaContext.Status(size, 0)), context.statuses(0, size));
         pair.detach();
@@ -220,7 +220,7 @@ class PairDeviceTest {
         guest.write(0, bytes(4096, 7), WriteFlag.NONE);
         far.failure = new BlockException(Kind.IO, "no more");
         Request flush = new Request(guest::flush);
-        flush.stillWaits();
+        flush.assertStillPending();
         pair.permit(Acknowledgement.LOCAL_ONLY);
         flush.succeeds();
         assertEquals(OutOfSyncTracker.CLUSTER_BYTES, pair.lacking().bytes());
@@ -251,8 +251,8 @@ class PairDeviceTest {
         BlockException failure =
                 assertThrows(BlockException.class, () -> guest.write(4096, bytes(4096, 9), WriteFlag.NONE));
         assertEquals(Kind.IO, failure.kind());
-        assertEquals(1, heard.localFailures.size());
-        assertEquals(0, heard.peerFailures.size());
+        assertEquals(1, notifications.localFailures.size());
+        assertEquals(0, notifications.peerFailures.size());
         assertThrows(BlockException.class, pair::reconcile);
         near.badByte = -1;
         guest.flush();
@@ -275,7 +275,7 @@ class PairDeviceTest {
         far.fill((byte) 3);
         far.badByte = 5000;
         assertThrows(BlockException.class, this::repair);
-        assertEquals(0, heard.peerFailures.size());
+        assertEquals(0, notifications.peerFailures.size());
         far.badByte = -1;
         assertFalse(repair());
         assertTrue(repair());
@@ -302,12 +302,12 @@ class PairDeviceTest {
         pairUp();
         far.failure = new BlockException(Kind.GONE, "cut");
         Request inFlight = new Request(() -> guest.write(0, bytes(512, 1), WriteFlag.NONE));
-        await().until(() -> heard.peerFailures.size() == 1);
+        await().until(() -> notifications.peerFailures.size() == 1);
         pair.permit(Acknowledgement.HOLD);
         pair.detach();
         Request later = new Request(() -> guest.write(512, bytes(512, 2), WriteFlag.NONE));
-        later.stillWaits();
-        inFlight.stillWaits();
+        later.assertStillPending();
+        inFlight.assertStillPending();
         guest.read(0, ByteBuffer.allocate(4096));
         FaultyDisk next = new FaultyDisk("next", SIZE, 3);
         next.fill((byte) 0x55);
@@ -324,7 +324,7 @@ class PairDeviceTest {
         pairUp();
         pair.permit(Acknowledgement.HOLD);
         Request held = new Request(() -> guest.write(0, bytes(512, 1), WriteFlag.NONE));
-        held.stillWaits();
+        held.assertStillPending();
         guest.fail(new BlockException(Kind.GONE, "the server stops"));
         await().until(held::done);
         assertTrue(held.failure.get() instanceof BlockException);
@@ -337,7 +337,7 @@ class PairDeviceTest {
         FaultyDisk big = new FaultyDisk("near", 20 << 20, seed);
         FaultyDisk copy = new FaultyDisk("far", 20 << 20, seed + 1);
         copy.fill((byte) 0x77);
-        PairDevice device = new PairDevice(new Gate(big), new OutOfSyncTracker(big.size()), heard);
+        PairDevice device = new PairDevice(new Gate(big), new OutOfSyncTracker(big.size()), notifications);
         Random random = new Random(seed);
         for (int i = 0; i < 50; i++) {
             device.write(random.nextInt(18 << 20), bytes(5000, random.nextInt()), WriteFlag.NONE);
@@ -367,9 +367,9 @@ class PairDeviceTest {
         ResyncTask cancelled = new ResyncTask(pair, false);
         cancelled.cancel("the server stops");
         assertThrows(BlockException.class, cancelled::run);
-        assertEquals(0, heard.peerFailures.size());
+        assertEquals(0, notifications.peerFailures.size());
         far.failure = new BlockException(Kind.IO, "disk full");
         assertThrows(BlockException.class, () -> new ResyncTask(pair, false).run());
-        assertEquals(1, heard.peerFailures.size());
+        assertEquals(1, notifications.peerFailures.size());
     }
 }

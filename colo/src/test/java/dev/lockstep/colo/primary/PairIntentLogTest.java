@@ -24,11 +24,11 @@ import org.junit.jupiter.api.io.TempDir;
 
 /// Tests the write-intent bitmap on a file whose flushes start to fail permanently.
 class PairIntentLogTest {
-    private static final Optional<Nonce> WHOLE = Optional.of(new Nonce(1, 2));
+    private static final Optional<Nonce> LAST_SYNCED = Optional.of(new Nonce(1, 2));
     private static final long DISK_BYTES = 1L << 30;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private final FaultDevice device = new FaultDevice(new Gate(new MemoryDevice(1 << 20)));
     private Path file;
@@ -36,9 +36,9 @@ class PairIntentLogTest {
 
     @BeforeEach
     void begin() throws IOException {
-        file = Files.createFile(folder.resolve("disk.regions"));
+        file = Files.createFile(directory.resolve("disk.regions"));
         log = new PairIntentLog(file, RegionLog.open(device, DISK_BYTES), DISK_BYTES);
-        assertTrue(log.rebase(WHOLE));
+        assertTrue(log.rebase(LAST_SYNCED));
         RangeLock ranges = new RangeLock();
         log.clearMarks(true, region -> ranges.tryExclusive(region, 1));
         FaultDevice.Rule _ = device.add(Fault.error(Kind.IO).on(Operation.FLUSH));
@@ -47,18 +47,18 @@ class PairIntentLogTest {
     @Test
     void a_write_succeeds_even_if_it_cannot_be_marked() throws BlockException {
         log.mark(0, 1);
-        assertGivenUp();
+        assertAbandoned();
     }
 
     @Test
     void the_state_is_stored_even_if_the_bitmap_cannot_be_rebased() throws BlockException {
         assertFalse(log.rebase(Optional.of(new Nonce(3, 4))));
-        assertGivenUp();
+        assertAbandoned();
     }
 
-    private void assertGivenUp() {
+    private void assertAbandoned() {
         assertTrue(log.markNow(DISK_BYTES / 2, 1));
         assertEquals(Optional.empty(), log.wholeIn());
-        assertFalse(Files.exists(file), "the next process would believe it");
+        assertFalse(Files.exists(file), "the next process would trust the bitmap");
     }
 }

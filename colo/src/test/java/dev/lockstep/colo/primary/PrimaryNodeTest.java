@@ -56,10 +56,10 @@ import org.junit.jupiter.api.io.TempDir;
 /// Tests a primary over loopback, through the interfaces that its operator and its guest use.
 class PrimaryNodeTest {
     private static final int SIZE = 8 << 20;
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private final MemoryDevice far = new MemoryDevice("far", SIZE);
     private final AtomicReference<Optional<DurableRecord>> farRecord = new AtomicReference<>(Optional.empty());
@@ -73,7 +73,7 @@ class PrimaryNodeTest {
     }
 
     private Path makeDisk(String name) throws IOException {
-        Path disk = folder.resolve(name);
+        Path disk = directory.resolve(name);
         try (RandomAccessFile file = new RandomAccessFile(disk.toFile(), "rw")) {
             file.setLength(SIZE);
         }
@@ -149,7 +149,7 @@ class PrimaryNodeTest {
     }
 
     private static void awaitState(PrimaryNode node, State state) {
-        await().atMost(SOON).until(() -> node.status().state() == state);
+        await().atMost(TIMEOUT).until(() -> node.status().state() == state);
     }
 
     @Test
@@ -211,7 +211,7 @@ class PrimaryNodeTest {
 
     @Test
     void a_missing_key_is_not_reported_as_an_unreachable_secondary() throws Exception {
-        Path keys = Files.writeString(folder.resolve("keys.psk"), "alice:00112233445566778899\n");
+        Path keys = Files.writeString(directory.resolve("keys.psk"), "alice:00112233445566778899\n");
         Peer peer = secondary().address();
         PrimaryOptions options = options(
                 disk,
@@ -229,7 +229,8 @@ class PrimaryNodeTest {
     void a_monitor_greeting_may_take_longer_than_the_heartbeat_timeout() throws Exception {
         BareSecondary secondary = secondary();
         Peer near = secondary.address();
-        try (SlowToGreet slow = new SlowToGreet(near.monitor(), Duration.ofNanos(2 * Timing.HEARTBEAT_TIMEOUT_NANOS))) {
+        try (SlowAcceptProxy slow =
+                new SlowAcceptProxy(near.monitor(), Duration.ofNanos(2 * Timing.HEARTBEAT_TIMEOUT_NANOS))) {
             Peer far = new Peer(near.target(), slow.address(), near.tls());
             PrimaryNode node =
                     PrimaryNode.start(options(disk, far, SyncMode.FULL, OnPeerLoss.CONTINUE, Optional.empty(), false));
@@ -311,7 +312,7 @@ class PrimaryNodeTest {
         for (int round = 0; round < 20; round++) {
             node.goAlone();
             awaitState(node, State.DEGRADED);
-            await().atMost(SOON).until(() -> secondary.node().state() == State.STALE);
+            await().atMost(TIMEOUT).until(() -> secondary.node().state() == State.STALE);
             Queue<String> refusals = new ConcurrentLinkedQueue<>();
             List<Thread> operators = new ArrayList<>();
             for (int operator = 0; operator < 2; operator++) {
@@ -345,7 +346,7 @@ class PrimaryNodeTest {
         awaitState(node, State.DEGRADED);
         BareSecondary back = new BareSecondary(far, farRecord, secondary.address());
         opened.push(back);
-        await().atMost(SOON).until(() -> back.node().state() == State.STALE);
+        await().atMost(TIMEOUT).until(() -> back.node().state() == State.STALE);
         node.resync(back.address().target(), back.address().monitor(), false);
         awaitState(node, State.RUNNING);
         assertSame();
@@ -357,11 +358,11 @@ class PrimaryNodeTest {
         PrimaryNode node = primary(secondary, SyncMode.NONE);
         secondary.kill();
         awaitState(node, State.DEGRADED);
-        Address nobody = new Address.Unix(folder.resolve("nobody"));
+        Address nobody = new Address.Unix(directory.resolve("nobody"));
         assertThrows(QmpException.class, () -> node.resync(secondary.address().target(), nobody, false));
         BareSecondary back = new BareSecondary(far, farRecord, secondary.address());
         opened.push(back);
-        await().atMost(SOON).until(() -> back.node().state() == State.STALE);
+        await().atMost(TIMEOUT).until(() -> back.node().state() == State.STALE);
     }
 
     @Test
@@ -380,7 +381,7 @@ class PrimaryNodeTest {
                 throw new IllegalStateException(e);
             }
         });
-        await().during(Duration.ofMillis(300)).atMost(SOON).until(() -> !done.get());
+        await().during(Duration.ofMillis(300)).atMost(TIMEOUT).until(() -> !done.get());
         ByteBuffer read = ByteBuffer.allocate(512);
         guest.read(0, read);
         node.goAlone();
@@ -409,6 +410,6 @@ class PrimaryNodeTest {
         PrimaryNode node =
                 primary(secondary(), SyncMode.NONE, OnPeerLoss.CONTINUE, Optional.of(Duration.ofMillis(100)));
         long first = node.status().epoch();
-        await().atMost(SOON).until(() -> node.status().epoch() > first + 2);
+        await().atMost(TIMEOUT).until(() -> node.status().epoch() > first + 2);
     }
 }

@@ -37,7 +37,7 @@ final class BarePrimary implements AutoCloseable {
     private Optional<DurableRecord> record = Optional.empty();
     private Nonce session = new Nonce(0, 0);
     private Gate remote = new Gate(new MemoryDevice(0));
-    private volatile boolean beating;
+    private volatile boolean sendingHeartbeats;
     private Thread heart = Thread.ofVirtual().unstarted(() -> {});
 
     BarePrimary(SecondaryNode node, Address monitor, long seed) throws Exception {
@@ -82,7 +82,7 @@ final class BarePrimary implements AutoCloseable {
         ask(new Message.Join(session, incarnation, record, sync, force, identity));
         record = Optional.of(new DurableRecord(Standing.PAIRED, identity, true, false));
         remote = attach(session);
-        beat();
+        sendHeartbeats();
     }
 
     Gate attach(Nonce asked) throws BlockException {
@@ -133,12 +133,12 @@ final class BarePrimary implements AutoCloseable {
 
     /// Stops sending heartbeats. Writes are still possible.
     void stopHeartbeats() {
-        beating = false;
+        sendingHeartbeats = false;
         LockSupport.unpark(heart);
     }
 
     /// Simulates a killed process.
-    void die() {
+    void crash() {
         stopHeartbeats();
         if (remote.device() instanceof RemoteDevice device) {
             device.close();
@@ -151,21 +151,21 @@ final class BarePrimary implements AutoCloseable {
 
     @Override
     public void close() {
-        die();
+        crash();
         link.close();
     }
 
-    private void beat() {
+    private void sendHeartbeats() {
         Nonce of = session;
-        beating = true;
+        sendingHeartbeats = true;
         heart = Thread.ofPlatform().daemon().start(() -> {
             try (QmpClient client = QmpClient.connect(monitor, TIMEOUT, new QmpClient.Listener() {})) {
-                while (beating) {
+                while (sendingHeartbeats) {
                     client.execute(LinkProtocol.TICK, LinkProtocol.tick(of), TIMEOUT);
                     LockSupport.parkNanos(Timing.TICK_NANOS);
                 }
             } catch (IOException e) {
-                beating = false;
+                sendingHeartbeats = false;
             } catch (InterruptedException e) {
                 Thread.currentThread().interrupt();
             }

@@ -34,7 +34,7 @@ class DropOrderTest {
     private static final int ROUNDS = 8;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private final List<FileDevice> files = new ArrayList<>();
 
@@ -94,7 +94,8 @@ class DropOrderTest {
     }
 
     private FileDevice file(String name) throws BlockException {
-        FileDevice made = FileDevice.create(FileOptions.of(folder.resolve(name)).with(CacheMode.UNSAFE), 0);
+        FileDevice made =
+                FileDevice.create(FileOptions.of(directory.resolve(name)).with(CacheMode.UNSAFE), 0);
         files.add(made);
         return made;
     }

@@ -47,7 +47,7 @@ class DurableBuffersTest implements SecondaryStack.Listener {
     private static final Identity FIRST = CrashingHost.checkpoint(1);
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private volatile boolean targetFailed;
 
@@ -70,7 +70,7 @@ class DurableBuffersTest implements SecondaryStack.Listener {
         byte[] guestSees = filled(MIB, 1);
         Arrays.fill(guestSees, 64 * KIB, 68 * KIB, (byte) 3);
         Arrays.fill(guestSees, 512 * KIB, 516 * KIB, (byte) 3);
-        try (FileDevice disk = FileDevice.open(FileOptions.of(folder.resolve("S.raw")))) {
+        try (FileDevice disk = FileDevice.open(FileOptions.of(directory.resolve("S.raw")))) {
             try (SecondaryStack stack = restart(disk, checkpoint)) {
                 write(stack.openTarget(true), 800 * KIB, 4 * KIB, 4);
             }
@@ -83,8 +83,8 @@ class DurableBuffersTest implements SecondaryStack.Listener {
                 Gate target = stack.openTarget(true);
                 checkpoint(stack, next);
                 write(target, 0, MIB, 5);
-                await().until(() -> !Files.exists(folder.resolve("a.hidden.data"))
-                        && !Files.exists(folder.resolve("b.hidden.data")));
+                await().until(() -> !Files.exists(directory.resolve("a.hidden.data"))
+                        && !Files.exists(directory.resolve("b.hidden.data")));
             }
             try (SecondaryStack stack = restart(disk, next)) {
                 rollBack(stack);
@@ -96,7 +96,7 @@ class DurableBuffersTest implements SecondaryStack.Listener {
     @Test
     void a_failover_to_the_checkpoint_commits_released_buffers() throws Exception {
         Identity checkpoint = unpackReleasedBuffers();
-        try (FileDevice disk = FileDevice.open(FileOptions.of(folder.resolve("S.raw")));
+        try (FileDevice disk = FileDevice.open(FileOptions.of(directory.resolve("S.raw")));
                 SecondaryStack stack = restart(disk, checkpoint)) {
             byte[] guestSees = DiskModel.read(stack.guest(), 0, MIB);
             rollBack(stack);
@@ -107,12 +107,12 @@ class DurableBuffersTest implements SecondaryStack.Listener {
     @Test
     void disks_of_more_than_16_tib_work_and_a_discard_of_holes_is_rolled_back_as_holes() throws Exception {
         long half = 9L << 40;
-        try (FileDevice first = FileDevice.create(FileOptions.of(folder.resolve("first")), half);
-                FileDevice second = FileDevice.create(FileOptions.of(folder.resolve("second")), half)) {
+        try (FileDevice first = FileDevice.create(FileOptions.of(directory.resolve("first")), half);
+                FileDevice second = FileDevice.create(FileOptions.of(directory.resolve("second")), half)) {
             BlockDevice disk = new Concatenation(List.of(new Gate(first), new Gate(second)));
             long last = 2 * half - 4 * KIB;
             try (SecondaryStack stack =
-                    new SecondaryStack(new Gate(disk), BufferSource.of(BufferStore.inFolder(folder)), MIB, this)) {
+                    new SecondaryStack(new Gate(disk), BufferSource.of(BufferStore.inFolder(directory)), MIB, this)) {
                 stack.begin(FIRST);
                 write(stack.guest(), last, 4 * KIB, 6);
                 assertArrayEquals(filled(4 * KIB, 6), DiskModel.read(stack.guest(), last, 4 * KIB));
@@ -188,13 +188,13 @@ class DurableBuffersTest implements SecondaryStack.Listener {
 
     private SecondaryStack begin(BlockDevice disk) throws BlockException {
         SecondaryStack stack =
-                new SecondaryStack(new Gate(disk), DurableBuffers.open(new BufferFolder(folder)), 16 * MIB, this);
+                new SecondaryStack(new Gate(disk), DurableBuffers.open(new BufferFolder(directory)), 16 * MIB, this);
         stack.begin(FIRST);
         return stack;
     }
 
     private SecondaryStack restart(BlockDevice disk, Identity checkpoint) throws BlockException {
-        DurableBuffers buffers = DurableBuffers.open(new BufferFolder(folder));
+        DurableBuffers buffers = DurableBuffers.open(new BufferFolder(directory));
         SecondaryStack stack = new SecondaryStack(new Gate(disk), buffers, 16 * MIB, this);
         assertTrue(stack.adopt(buffers, new DurableRecord(Standing.FOLLOWING, checkpoint, true, false)));
         stack.prepare();
@@ -219,10 +219,10 @@ class DurableBuffersTest implements SecondaryStack.Listener {
         try (ZipInputStream zip =
                 new ZipInputStream(Objects.requireNonNull(getClass().getResourceAsStream("buffers-1e432fad.zip")))) {
             for (ZipEntry entry = zip.getNextEntry(); entry != null; entry = zip.getNextEntry()) {
-                Files.copy(zip, folder.resolve(entry.getName()));
+                Files.copy(zip, directory.resolve(entry.getName()));
             }
         }
-        try (FileDevice map = FileDevice.open(FileOptions.of(folder.resolve("a.hidden.map")))) {
+        try (FileDevice map = FileDevice.open(FileOptions.of(directory.resolve("a.hidden.map")))) {
             MapHeader.Name name = DurableStore.header(new Gate(map)).name();
             return Identity.first(new Nonce(name.high(), name.low())).at(name.number());
         }

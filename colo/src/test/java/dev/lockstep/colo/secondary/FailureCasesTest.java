@@ -48,7 +48,7 @@ class FailureCasesTest {
     private static final int CLUSTER = 64 << 10;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private final FaultDevice disk = new FaultDevice(new Gate(new MemoryDevice(SIZE)));
     private final List<FaultDevice> actives = new CopyOnWriteArrayList<>();
@@ -58,17 +58,17 @@ class FailureCasesTest {
 
     @BeforeEach
     void start() throws Exception {
-        Files.write(folder.resolve("S.raw"), new byte[SIZE]);
-        Address monitor = Address.parse("unix:" + folder.resolve("monitor"));
+        Files.write(directory.resolve("S.raw"), new byte[SIZE]);
+        Address monitor = Address.parse("unix:" + directory.resolve("monitor"));
         node = SecondaryNode.start(
                 new SecondaryOptions(
                         "vm1",
-                        Disks.lone(folder.resolve("S.raw"), "raw"),
-                        new Buffers.Folder(folder.resolve("buffers")),
+                        Disks.lone(directory.resolve("S.raw"), "raw"),
+                        new Buffers.Folder(directory.resolve("buffers")),
                         Address.parse("127.0.0.1:0"),
-                        Address.parse("unix:" + folder.resolve("guest")),
+                        Address.parse("unix:" + directory.resolve("guest")),
                         monitor,
-                        folder.resolve("state"),
+                        directory.resolve("state"),
                         20L * CLUSTER,
                         OnPeerLoss.CONTINUE,
                         PrimaryOptions.IO_TIMEOUT_DEFAULT,
@@ -104,7 +104,7 @@ class FailureCasesTest {
         awaitError();
         assertGuestReads(1, 0, 4 * CLUSTER);
         assertGuestReads(0, 4 * CLUSTER, 26 * CLUSTER);
-        primary.die();
+        primary.crash();
         await().until(() -> node.status().state() == State.DEGRADED);
         node.failover(FailoverTo.CHECKPOINT, false);
         guest.flush();
@@ -133,8 +133,8 @@ class FailureCasesTest {
 
     @Test
     void case_6_buffers_that_cannot_be_renewed_keep_the_old_checkpoint() throws Exception {
-        Files.move(folder.resolve("buffers"), folder.resolve("aside"));
-        Files.createFile(folder.resolve("buffers"));
+        Files.move(directory.resolve("buffers"), directory.resolve("aside"));
+        Files.createFile(directory.resolve("buffers"));
         primary.write(2, 0, 4 * CLUSTER);
         primary.checkpoint();
         long epoch = node.status().epoch();
@@ -145,8 +145,8 @@ class FailureCasesTest {
         assertGuestReads(2, 0, 4 * CLUSTER);
         primary.write(3, CLUSTER, CLUSTER);
         assertGuestReads(2, 0, 4 * CLUSTER);
-        Files.delete(folder.resolve("buffers"));
-        Files.move(folder.resolve("aside"), folder.resolve("buffers"));
+        Files.delete(directory.resolve("buffers"));
+        Files.move(directory.resolve("aside"), directory.resolve("buffers"));
         primary.checkpoint();
         assertGuestReads(3, 0, 2 * CLUSTER);
     }
@@ -155,7 +155,7 @@ class FailureCasesTest {
     void case_7_a_failed_commit_is_reported_and_retried_while_the_guest_keeps_reading() throws Exception {
         primary.write(2, 0, 2 * CLUSTER);
         guest.write(10 * CLUSTER, BarePrimary.filled(3, 4096), WriteFlag.NONE);
-        primary.die();
+        primary.crash();
         await().until(() -> node.status().state() == State.DEGRADED);
         FaultDevice.Rule rule = disk.add(Fault.error(Kind.IO).on(Operation.WRITE));
         node.failover(FailoverTo.CHECKPOINT, false);
@@ -180,7 +180,7 @@ class FailureCasesTest {
     @Test
     void a_checkpoint_is_served_even_if_the_disk_cannot_be_flushed() throws Exception {
         primary.write(2, 0, 2 * CLUSTER);
-        primary.die();
+        primary.crash();
         await().until(() -> node.status().state() == State.DEGRADED);
         FaultDevice.Rule rule = disk.add(Fault.error(Kind.IO).on(Operation.FLUSH));
         node.failover(FailoverTo.CHECKPOINT, false);
@@ -196,7 +196,7 @@ class FailureCasesTest {
     @Test
     void a_failover_completes_on_a_writable_disk_whose_flushes_fail() throws Exception {
         primary.write(2, 0, 2 * CLUSTER);
-        primary.die();
+        primary.crash();
         await().until(() -> node.status().state() == State.DEGRADED);
         FaultDevice.Rule full = disk.add(Fault.error(Kind.NO_SPACE).on(Operation.WRITE));
         node.failover(FailoverTo.CHECKPOINT, false);

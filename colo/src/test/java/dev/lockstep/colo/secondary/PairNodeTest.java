@@ -46,10 +46,10 @@ class PairNodeTest {
     private static final int SIZE = 4 << 20;
 
     /// A node reconnects to a lost peer after 5 s.
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private final Map<String, PairNode> nodes = new HashMap<>();
 
@@ -73,11 +73,11 @@ class PairNodeTest {
     }
 
     private Path disk(String host) {
-        return folder.resolve(host + ".raw");
+        return directory.resolve(host + ".raw");
     }
 
     private Address socket(String host, String name) {
-        return new Address.Unix(folder.resolve(host + "." + name));
+        return new Address.Unix(directory.resolve(host + "." + name));
     }
 
     private PairNode start(String host, String other) throws IOException {
@@ -88,14 +88,14 @@ class PairNodeTest {
                 socket(host, "target"),
                 socket(host, "guest"),
                 socket(host, "monitor"),
-                folder.resolve(host + ".state"),
+                directory.resolve(host + ".state"),
                 1 << 20,
                 OnPeerLoss.CONTINUE,
                 PrimaryOptions.IO_TIMEOUT_DEFAULT,
                 Checkpoints.WHEN_ASKED,
                 new Partner(new NbdUri(socket(other, "target"), "vm1"), socket(other, "monitor")),
                 null,
-                folder.resolve(host + ".kept"),
+                directory.resolve(host + ".kept"),
                 false,
                 false,
                 PairTls.NONE));
@@ -108,8 +108,8 @@ class PairNodeTest {
     }
 
     private static void awaitPair(PairNode primary, PairNode secondary) {
-        await().atMost(SOON).until(() -> runsAs(primary, Role.PRIMARY));
-        await().atMost(SOON).until(() -> runsAs(secondary, Role.SECONDARY));
+        await().atMost(TIMEOUT).until(() -> runsAs(primary, Role.PRIMARY));
+        await().atMost(TIMEOUT).until(() -> runsAs(secondary, Role.SECONDARY));
     }
 
     private static boolean runsAs(PairNode node, Role role) {
@@ -127,7 +127,7 @@ class PairNodeTest {
     }
 
     private List<Path> kept(String host) throws IOException {
-        try (Stream<Path> files = Files.list(folder.resolve(host + ".kept"))) {
+        try (Stream<Path> files = Files.list(directory.resolve(host + ".kept"))) {
             return files.sorted().toList();
         }
     }
@@ -177,12 +177,12 @@ class PairNodeTest {
         assertEquals(List.of(), a.verify(0, false).differing());
 
         a.switchover();
-        await().atMost(SOON).until(() -> b.status().role() == Role.PRIMARY);
+        await().atMost(TIMEOUT).until(() -> b.status().role() == Role.PRIMARY);
         b.switchover();
-        await().atMost(SOON).until(() -> a.status().role() == Role.PRIMARY);
+        await().atMost(TIMEOUT).until(() -> a.status().role() == Role.PRIMARY);
         assertEquals(2 * SIZE, a.grow("", 2 * SIZE));
 
-        await().atMost(SOON).until(() -> Files.size(disk("a")) == 2 * SIZE);
+        await().atMost(TIMEOUT).until(() -> Files.size(disk("a")) == 2 * SIZE);
         awaitPair(a, b);
         assertEqualDisks();
     }

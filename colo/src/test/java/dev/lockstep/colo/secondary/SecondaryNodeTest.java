@@ -48,10 +48,10 @@ import org.junit.jupiter.params.provider.ValueSource;
 class SecondaryNodeTest {
     private static final int SIZE = 4 << 20;
     private static final int CLUSTER = 64 << 10;
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private SecondaryNode node;
     private BarePrimary primary;
@@ -61,8 +61,8 @@ class SecondaryNodeTest {
 
     @BeforeEach
     void start() throws Exception {
-        Files.write(folder.resolve("S.raw"), new byte[SIZE]);
-        buffers = new Buffers.Folder(folder.resolve("buffers"));
+        Files.write(directory.resolve("S.raw"), new byte[SIZE]);
+        buffers = new Buffers.Folder(directory.resolve("buffers"));
         startNode(false);
         primary = newPrimary();
     }
@@ -137,7 +137,7 @@ class SecondaryNodeTest {
     void an_interrupted_full_sync_leaves_an_inconsistent_copy_that_cannot_be_promoted() throws Exception {
         primary.join(SyncMode.FULL, false);
         primary.write(5, 0, 4096);
-        primary.die();
+        primary.crash();
         awaitState(State.INCONSISTENT);
         assertThrows(IOException.class, () -> node.failover(FailoverTo.CHECKPOINT, true));
         assertThrows(IOException.class, () -> node.failover(FailoverTo.LATEST, false));
@@ -151,7 +151,7 @@ class SecondaryNodeTest {
 
     @Test
     void until_a_full_sync_is_complete_the_checkpoint_before_it_can_be_served() throws Exception {
-        buffers = new Buffers.Durable(folder.resolve("durable"));
+        buffers = new Buffers.Durable(directory.resolve("durable"));
         restart(false);
         primary.close();
         primary = newPrimary();
@@ -160,8 +160,8 @@ class SecondaryNodeTest {
         primary.checkpoint();
         primary.write(2, 0, 4096);
         for (int sync = 0; sync < 2; sync++) {
-            primary.die();
-            await().atMost(SOON).until(() -> node.status().state() != State.RUNNING);
+            primary.crash();
+            await().atMost(TIMEOUT).until(() -> node.status().state() != State.RUNNING);
             primary.join(SyncMode.FULL, false);
             assertEquals(State.SYNCING, node.status().state());
             primary.write(3 + sync, 512 << 10, 1 << 20);
@@ -169,7 +169,7 @@ class SecondaryNodeTest {
                 assertReads(guest, 1, 0, 1 << 20);
             }
         }
-        primary.die();
+        primary.crash();
         awaitState(State.INCONSISTENT);
         restart(false);
         assertEquals(State.INCONSISTENT, node.status().state());
@@ -190,13 +190,13 @@ class SecondaryNodeTest {
         primary = newPrimary();
         primary.join(SyncMode.NONE, false);
         primary.write(1, 0, buffered);
-        primary.die();
+        primary.crash();
         awaitState(State.DEGRADED);
         primary.join(SyncMode.FULL, false);
         for (int offset = 0; offset < SIZE; offset += CLUSTER) {
             primary.write(5, offset, CLUSTER);
         }
-        await().atMost(SOON).until(() -> node.status().bufferedBytes() == 0);
+        await().atMost(TIMEOUT).until(() -> node.status().bufferedBytes() == 0);
         primary.checkpoint();
         try (RemoteDevice guest = guest()) {
             assertReads(guest, 5, 0, SIZE);
@@ -213,7 +213,7 @@ class SecondaryNodeTest {
         try (RemoteDevice guest = guest()) {
             guest.write(3 << 20, BarePrimary.filled(3, 8192), WriteFlag.NONE);
             assertThrows(IOException.class, () -> node.failover(FailoverTo.CHECKPOINT, false));
-            primary.die();
+            primary.crash();
             awaitState(State.DEGRADED);
             assertFalse(node.status().inSync());
             assertEquals(512 << 10, node.failover(FailoverTo.CHECKPOINT, false).droppedBytes());
@@ -241,7 +241,7 @@ class SecondaryNodeTest {
         primary.write(9, 0, 512 << 10);
         try (RemoteDevice guest = guest()) {
             guest.write(3 << 20, BarePrimary.filled(3, 8192), WriteFlag.NONE);
-            primary.die();
+            primary.crash();
             awaitState(State.DEGRADED);
             assertThrows(IOException.class, () -> node.failover(FailoverTo.LATEST, false));
             node.failover(FailoverTo.LATEST, true);
@@ -277,7 +277,7 @@ class SecondaryNodeTest {
     @Test
     void a_stale_node_is_promoted_only_by_force() throws Exception {
         primary.join(SyncMode.NONE, false);
-        primary.die();
+        primary.crash();
         awaitState(State.DEGRADED);
         primary.notifyStale();
         assertEquals(State.STALE, node.status().state());
@@ -300,7 +300,7 @@ class SecondaryNodeTest {
         primary.join(SyncMode.NONE, false);
         primary.write(6, 0, 4096);
         primary.leave();
-        primary.die();
+        primary.crash();
         restart(false);
         assertEquals(State.WAITING, node.status().state());
         assertTrue(node.status().inSync());
@@ -316,7 +316,7 @@ class SecondaryNodeTest {
     void a_restart_after_an_unclean_session_reports_the_lost_checkpoint() throws Exception {
         primary.join(SyncMode.NONE, false);
         primary.write(6, 0, 4096);
-        primary.die();
+        primary.crash();
         restart(false);
         assertEquals(State.DEGRADED, node.status().state());
         try (RemoteDevice guest = guest()) {
@@ -335,12 +335,12 @@ class SecondaryNodeTest {
 
     @Test
     void a_clean_stop_keeps_what_the_guest_wrote_over_durable_buffers_flushed_or_not() throws Exception {
-        buffers = new Buffers.Durable(folder.resolve("durable"));
+        buffers = new Buffers.Durable(directory.resolve("durable"));
         restart(false);
         primary.close();
         primary = newPrimary();
         primary.join(SyncMode.NONE, false);
-        primary.die();
+        primary.crash();
         awaitState(State.DEGRADED);
         try (RemoteDevice guest = guest()) {
             guest.write(0, BarePrimary.filled(4, 4096), WriteFlag.NONE);
@@ -354,7 +354,7 @@ class SecondaryNodeTest {
     @Test
     void a_promoted_node_serves_after_a_restart_and_is_overwritten_only_by_force() throws Exception {
         primary.join(SyncMode.NONE, false);
-        primary.die();
+        primary.crash();
         awaitState(State.DEGRADED);
         node.failover(FailoverTo.LATEST, false);
         try (RemoteDevice guest = guest()) {
@@ -376,10 +376,10 @@ class SecondaryNodeTest {
         primary.join(SyncMode.NONE, false);
         primary.write(1, 0, 1 << 20);
         primary.checkpoint();
-        primary.die();
+        primary.crash();
         awaitState(State.DEGRADED);
         node.failover(FailoverTo.CHECKPOINT, false);
-        Path otherDisk = folder.resolve("T.raw");
+        Path otherDisk = directory.resolve("T.raw");
         Files.write(otherDisk, new byte[SIZE]);
         try (SecondaryNode other = SecondaryNode.start(options("T", false));
                 RemoteDevice guest = guest()) {
@@ -392,7 +392,7 @@ class SecondaryNodeTest {
             awaitState(State.RUNNING);
             long epoch = node.checkpoint();
             assertEquals(epoch, other.status().epoch());
-            assertEquals(-1, Files.mismatch(folder.resolve("S.raw"), otherDisk));
+            assertEquals(-1, Files.mismatch(directory.resolve("S.raw"), otherDisk));
             assertTrue(node.status().inSync());
             node.close();
             // The primary may exit when its session is fenced; the secondary still completes the operation.
@@ -406,7 +406,7 @@ class SecondaryNodeTest {
         assertThrows(IOException.class, () -> node.checkpoint());
         try (RemoteDevice guest = guest()) {
             guest.write(0, BarePrimary.filled(4, 4096), WriteFlag.NONE);
-            primary.die();
+            primary.crash();
             awaitState(State.DEGRADED);
             assertReads(guest, 4, 0, 4096);
             long before = node.status().epoch();
@@ -422,7 +422,7 @@ class SecondaryNodeTest {
     }
 
     private void awaitState(State state) {
-        await().atMost(SOON).until(() -> node.status().state() == state);
+        await().atMost(TIMEOUT).until(() -> node.status().state() == state);
     }
 
     private void startNode(boolean force) throws IOException {
@@ -445,18 +445,18 @@ class SecondaryNodeTest {
     }
 
     private Address monitor(String disk) {
-        return Address.parse("unix:" + folder.resolve(disk + ".monitor"));
+        return Address.parse("unix:" + directory.resolve(disk + ".monitor"));
     }
 
     private SecondaryOptions options(String disk, boolean force) {
         return new SecondaryOptions(
                 "vm1",
-                Disks.lone(folder.resolve(disk + ".raw"), "raw"),
+                Disks.lone(directory.resolve(disk + ".raw"), "raw"),
                 buffers,
                 Address.parse("127.0.0.1:0"),
-                Address.parse("unix:" + folder.resolve(disk + ".guest")),
+                Address.parse("unix:" + directory.resolve(disk + ".guest")),
                 monitor(disk),
-                folder.resolve(disk + ".state"),
+                directory.resolve(disk + ".state"),
                 limitBytes,
                 OnPeerLoss.CONTINUE,
                 PrimaryOptions.IO_TIMEOUT_DEFAULT,
@@ -475,7 +475,7 @@ class SecondaryNodeTest {
 
     /// Returns an in-memory copy of the disk file, without the buffers.
     private Gate disk() throws IOException {
-        ByteBuffer bytes = ByteBuffer.wrap(Files.readAllBytes(folder.resolve("S.raw")));
+        ByteBuffer bytes = ByteBuffer.wrap(Files.readAllBytes(directory.resolve("S.raw")));
         var memory = new MemoryDevice(SIZE);
         memory.write(0, bytes, WriteFlag.NONE);
         return new Gate(memory);

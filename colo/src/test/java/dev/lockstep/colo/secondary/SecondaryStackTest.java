@@ -37,7 +37,7 @@ class SecondaryStackTest {
     private static final long NO_LIMIT = Long.MAX_VALUE;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     @Test
     void the_guest_sees_the_checkpoint_and_its_own_writes_through_any_history() throws Exception {
@@ -222,12 +222,12 @@ class SecondaryStackTest {
 
     @Test
     void the_old_buffers_are_kept_if_new_ones_cannot_be_created() throws Exception {
-        Path place = folder.resolve("buffers");
+        Path location = directory.resolve("buffers");
         MemoryDevice disk = new MemoryDevice(StackHistory.SIZE);
-        StackHistory run = new StackHistory(disk, BufferStore.inFolder(place), NO_LIMIT, Seeds.next("no swap"));
+        StackHistory run = new StackHistory(disk, BufferStore.inFolder(location), NO_LIMIT, Seeds.next("no swap"));
         run.run(30, 0);
-        Files.move(place, folder.resolve("aside"));
-        Files.createFile(place);
+        Files.move(location, directory.resolve("aside"));
+        Files.createFile(location);
         run.stack.shutGuest();
         assertThrows(BlockException.class, () -> run.stack.drain(Optional.empty()));
         run.stack.openGuest();
@@ -305,9 +305,9 @@ class SecondaryStackTest {
     /// Heap buffers always answer at once, so that the fast paths are taken.
     private BufferSource stores(int history) throws BlockException {
         return switch (history % 4) {
-            case 0 -> BufferSource.of(BufferStore.inFolder(folder.resolve("buffers")));
+            case 0 -> BufferSource.of(BufferStore.inFolder(directory.resolve("buffers")));
             case 1 -> BufferSource.of(BufferStore.inMemory());
-            case 2 -> DurableBuffers.open(new BufferFolder(folder.resolve("durable" + history)));
+            case 2 -> DurableBuffers.open(new BufferFolder(directory.resolve("durable" + history)));
             default -> BufferSource.of(MemoryDevice::new);
         };
     }

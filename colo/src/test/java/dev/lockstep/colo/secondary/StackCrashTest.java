@@ -62,7 +62,7 @@ class StackCrashTest implements SecondaryStack.Listener {
         for (; more.test(count); count++) {
             long seed = seeds.nextLong();
             try {
-                prove(new Random(seed), count % 2 == 0);
+                checkCrashes(new Random(seed), count % 2 == 0);
             } catch (AssertionError | Exception e) {
                 throw new AssertionError("seed " + seed, e);
             }
@@ -73,7 +73,7 @@ class StackCrashTest implements SecondaryStack.Listener {
         assertTrue(committing > 5L * count, "hardly any in a failover");
     }
 
-    private void prove(Random random, boolean alone) throws Exception {
+    private void checkCrashes(Random random, boolean alone) throws Exception {
         CrashingHost host = CrashingHost.fresh(BlockDeviceContract.randomBytes(random, SIZE));
         SecondaryStack stack = stack(host, host.openBuffers());
         histories.clear();
@@ -91,7 +91,7 @@ class StackCrashTest implements SecondaryStack.Listener {
             }
         }
         failOver(host, stack, random);
-        host.crashes().judgeEach(random, STATES_MAX, this::judge);
+        host.crashes().verifyEach(random, STATES_MAX, this::verify);
     }
 
     private SecondaryStack stack(CrashingHost host, DurableBuffers buffers) {
@@ -170,7 +170,7 @@ class StackCrashTest implements SecondaryStack.Listener {
     }
 
     /// Restarts the host from a crash state and verifies its data.
-    private void judge(CrashStates.State crash) throws Exception {
+    private void verify(CrashStates.State crash) throws Exception {
         CrashingHost host = CrashingHost.after(crash);
         states++;
         if (host.record().isEmpty()) {

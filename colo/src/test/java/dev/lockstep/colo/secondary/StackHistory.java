@@ -151,8 +151,8 @@ final class StackHistory implements SecondaryStack.Listener {
         return new Writer(target, primarySees, index, random(index + WRITERS, round), false);
     }
 
-    private Random random(int who, int round) {
-        return new Random(seed * 31 + who * 1009L + round);
+    private Random random(int writerIndex, int round) {
+        return new Random(seed * 31 + writerIndex * 1009L + round);
     }
 
     Object write(Writer writer, int operations) throws BlockException {

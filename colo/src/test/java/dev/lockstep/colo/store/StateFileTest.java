@@ -29,7 +29,7 @@ class StateFileTest {
     private static final Disks DISK = Disks.lone(Path.of("/nowhere/disk.raw"), null);
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     private @Nullable Path mounted;
 
@@ -123,7 +123,7 @@ class StateFileTest {
 
     @Test
     void a_crash_while_writing_the_first_record_leaves_no_record() throws IOException {
-        Files.write(folder.resolve("disk.lockstep.tmp"), new byte[] {'l', 'o'});
+        Files.write(directory.resolve("disk.lockstep.tmp"), new byte[] {'l', 'o'});
         assertEquals(Optional.empty(), load());
         store(following(1));
         assertEquals(Optional.of(following(1)), load());
@@ -173,9 +173,9 @@ class StateFileTest {
                             state().toString())
                     .redirectErrorStream(true)
                     .start();
-            String said = new String(second.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
+            String output = new String(second.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
             assertTrue(second.waitFor(1, TimeUnit.MINUTES));
-            assertTrue(said.contains("in use by another process"), said);
+            assertTrue(output.contains("in use by another process"), output);
             first.store(following(1));
         }
     }
@@ -230,19 +230,19 @@ class StateFileTest {
 
     @Test
     void the_error_names_a_missing_directory() {
-        Path path = folder.resolve("nowhere").resolve("disk.lockstep");
+        Path path = directory.resolve("nowhere").resolve("disk.lockstep");
         IOException refused = assertThrows(IOException.class, () -> StateFile.open(path, DISK));
         assertTrue(refused.toString().contains(path.toString()), refused.toString());
     }
 
     @Test
     void a_replaced_disk_counts_as_unclean_but_a_renamed_disk_stays_clean() throws IOException {
-        Path disk = Files.createFile(folder.resolve("disk.raw"));
+        Path disk = Files.createFile(directory.resolve("disk.raw"));
         DurableRecord clean = following(3);
         store(disk, clean);
-        Path renamed = Files.move(disk, folder.resolve("renamed.raw"));
+        Path renamed = Files.move(disk, directory.resolve("renamed.raw"));
         assertEquals(Optional.of(clean), load(renamed));
-        Path copy = Files.createFile(folder.resolve("copy.raw"));
+        Path copy = Files.createFile(directory.resolve("copy.raw"));
         for (int start = 0; start < 2; start++) {
             assertEquals(Optional.of(clean.opened()), load(copy));
         }
@@ -270,7 +270,7 @@ class StateFileTest {
     }
 
     private Path state() {
-        return folder.resolve("disk.lockstep");
+        return directory.resolve("disk.lockstep");
     }
 
     private void store(DurableRecord record) throws IOException {
@@ -291,7 +291,7 @@ class StateFileTest {
     }
 
     private Path mountSmall() throws IOException, InterruptedException {
-        Path small = Files.createDirectory(folder.resolve("small"));
+        Path small = Files.createDirectory(directory.resolve("small"));
         run("mount", "-t", "tmpfs", "-o", "size=32k", "tmpfs", small.toString());
         mounted = small;
         return small;
@@ -303,8 +303,8 @@ class StateFileTest {
 
     private static void run(String... command) throws IOException, InterruptedException {
         Process process = new ProcessBuilder(command).redirectErrorStream(true).start();
-        String said = new String(process.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
-        assertEquals(0, process.waitFor(), String.join(" ", command) + ": " + said);
+        String output = new String(process.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
+        assertEquals(0, process.waitFor(), String.join(" ", command) + ": " + output);
     }
 
     /// Another process that opens the same state.

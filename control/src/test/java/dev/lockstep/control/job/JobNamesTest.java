@@ -49,9 +49,9 @@ class JobNamesTest {
         AtomicReference<Thread> client = new AtomicReference<>();
         JobCommands jobs = new JobCommands((event, _) -> {
             if (event.equals("BLOCK_JOB_COMPLETED")) {
-                Thread hearing = requireNonNull(client.get());
-                hearing.start();
-                await().until(() -> hearing.getState() == Thread.State.WAITING || !hearing.isAlive());
+                Thread clientThread = requireNonNull(client.get());
+                clientThread.start();
+                await().until(() -> clientThread.getState() == Thread.State.WAITING || !clientThread.isAlive());
             }
         });
         FutureTask<Boolean> reuse = new FutureTask<>(() -> {

@@ -57,7 +57,7 @@ class ExamplesTest {
         """;
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @TestFactory
     List<DynamicTest> every_example_compiles_and_runs() throws IOException {
@@ -99,7 +99,7 @@ class ExamplesTest {
                         + "public class Example { public static void run(Path folder) throws Exception {\n"
                         + code
                         + "}}";
-        Path classes = Files.createTempDirectory(folder, "classes");
+        Path classes = Files.createTempDirectory(directory, "classes");
         compile(name, unit, classes);
         try (URLClassLoader loader =
                 new URLClassLoader(new URL[] {classes.toUri().toURL()})) {
@@ -107,7 +107,7 @@ class ExamplesTest {
             if (isTest) {
                 assertEquals(new InnerRun(1, List.of()), InnerRun.of(example));
             } else {
-                example.getMethod("run", Path.class).invoke(null, folder);
+                example.getMethod("run", Path.class).invoke(null, directory);
             }
         }
     }

@@ -121,7 +121,7 @@ class NbdServerExtensionTest {
         }
     }
 
-    static class ForgivenCase {
+    static class ToleratedCase {
         @RegisterExtension
         static final NbdServerExtension SERVER = NbdServerExtension.memory(4096).forgiving();
 
@@ -137,7 +137,7 @@ class NbdServerExtensionTest {
         assertEquals(1, failed.failures().size());
         String message = String.valueOf(failed.failures().getFirst().getMessage());
         assertTrue(message.contains("an option begins with 0x47455420"), message);
-        assertEquals(new InnerRun(1, List.of()), InnerRun.of(ForgivenCase.class));
+        assertEquals(new InnerRun(1, List.of()), InnerRun.of(ToleratedCase.class));
     }
 
     private static void sendGarbage(TestServer server) throws IOException {

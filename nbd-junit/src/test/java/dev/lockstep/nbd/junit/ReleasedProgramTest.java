@@ -46,7 +46,7 @@ class ReleasedProgramTest {
             .without(Degradation.NO_ZEROES);
 
     @TempDir
-    Path folder;
+    Path directory;
 
     /// A disk of the author's own: every byte is the number of its MiB.
     private record Counting(long size) implements BlockDevice {
@@ -105,12 +105,12 @@ class ReleasedProgramTest {
 
     @Test
     void a_file_is_served_on_two_addresses_with_a_fault() throws IOException {
-        Path file = Files.write(folder.resolve("disk.raw"), new byte[SIZE]);
+        Path file = Files.write(directory.resolve("disk.raw"), new byte[SIZE]);
         ServerOptions options = ServerOptions.DEFAULT.without(Set.of(Degradation.NO_STRUCTURED));
         try (FileDevice raw = FileDevice.open(FileOptions.of(file).with(CacheMode.WRITEBACK));
                 NbdServer server = NbdServer.start(Exports.of(new Export("", "words", Gate.readOnly(raw))), options)) {
             server.listen(Address.loopback());
-            server.listen(new Address.Unix(folder.resolve("nbd.sock")));
+            server.listen(new Address.Unix(directory.resolve("nbd.sock")));
             InjectedFault fault = server.inject(ServerFault.parse("read@4k+4k,nth=2,error=EIO"));
             assertEquals(2, server.addresses().size());
             assertEquals(0, fault.hits());

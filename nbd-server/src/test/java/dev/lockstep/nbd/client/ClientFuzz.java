@@ -25,8 +25,8 @@ final class ClientFuzz {
     /// Jazzer's entry point.
     public static void fuzzerTestOneInput(FuzzedDataProvider data) {
         HeaderStyle style = data.pickValue(HeaderStyle.values());
-        boolean well = data.consumeBoolean();
-        try (FakeServer server = new FakeServer(wire -> speak(wire, style, well, data))) {
+        boolean validHandshake = data.consumeBoolean();
+        try (FakeServer server = new FakeServer(wire -> serveFuzzed(wire, style, validHandshake, data))) {
             RemoteOptions options =
                     server.options().withHeaders(style).withDeadlines(Duration.ofSeconds(1), Duration.ofSeconds(1));
             try (RemoteDevice device = RemoteDevice.open(options)) {
@@ -57,8 +57,9 @@ final class ClientFuzz {
         }
     }
 
-    private static void speak(Wire wire, HeaderStyle style, boolean well, FuzzedDataProvider data) throws IOException {
-        if (well) {
+    private static void serveFuzzed(Wire wire, HeaderStyle style, boolean validHandshake, FuzzedDataProvider data)
+            throws IOException {
+        if (validHandshake) {
             wire.handshake(style != HeaderStyle.SIMPLE);
         } else {
             wire.greet();
@@ -83,12 +84,12 @@ final class ClientFuzz {
     }
 
     private static long cookie(Wire wire) throws IOException {
-        awaitAsked(wire);
+        awaitRequest(wire);
         return wire.request().cookie();
     }
 
     /// Waits briefly for the client to send something. The wait is bounded because the client may have finished.
-    private static void awaitAsked(Wire wire) throws IOException {
+    private static void awaitRequest(Wire wire) throws IOException {
         long end = System.nanoTime() + TIMEOUT_NANOS;
         while (wire.in.available() == 0) {
             if (System.nanoTime() > end) {
@@ -100,7 +101,7 @@ final class ClientFuzz {
 
     /// Replies to the client's current option.
     private static void reply(Wire wire, int type, byte[] bytes) throws IOException {
-        awaitAsked(wire);
+        awaitRequest(wire);
         int option = wire.option();
         wire.out.writeLong(NbdProtocol.OPTION_REPLY_MAGIC);
         wire.out.writeInt(option);

@@ -17,7 +17,7 @@ import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.OptionReply;
 import dev.lockstep.nbd.client.FakeServer.Received;
 import dev.lockstep.nbd.client.FakeServer.Wire;
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.time.Duration;
@@ -39,7 +39,7 @@ class ClientRulesTest {
     private final Queue<Received> received = new ConcurrentLinkedQueue<>();
 
     @Test
-    @Shows({"fixed.answer", "client-flags.no-zeroes", "client-flags.others", "handshake-flags.unknown"})
+    @Covers({"fixed.answer", "client-flags.no-zeroes", "client-flags.others", "handshake-flags.unknown"})
     void the_client_sets_only_flags_that_the_server_advertised() throws Exception {
         for (int[] offeredAndAnswered : new int[][] {{1, 1}, {3, 3}, {0xfff3, 3}, {0xfff1, 1}, {0, 0}, {2, 2}}) {
             Queue<Integer> answers = new ConcurrentLinkedQueue<>();
@@ -58,7 +58,7 @@ class ClientRulesTest {
     }
 
     @Test
-    @Shows("fixed.one-at-a-time")
+    @Covers("fixed.one-at-a-time")
     void no_option_is_sent_before_the_final_reply_to_the_previous_one() throws Exception {
         Queue<Integer> answered = new ConcurrentLinkedQueue<>();
         try (FakeServer server = new FakeServer(wire -> {
@@ -89,7 +89,7 @@ class ClientRulesTest {
     }
 
     @Test
-    @Shows({"info.repeated", "size.client-asks"})
+    @Covers({"info.repeated", "size.client-asks"})
     void each_information_type_is_requested_once_including_block_sizes() throws Exception {
         List<Integer> items = new ArrayList<>();
         try (FakeServer server = new FakeServer(wire -> {
@@ -124,7 +124,7 @@ class ClientRulesTest {
     }
 
     @Test
-    @Shows({"info.unknown-replies", "rep.order", "flags.unknown"})
+    @Covers({"info.unknown-replies", "rep.order", "flags.unknown"})
     void information_is_accepted_in_any_order_and_unknown_types_are_ignored() throws Exception {
         try (FakeServer server = new FakeServer(wire -> {
                     wire.greet();
@@ -149,7 +149,7 @@ class ClientRulesTest {
     }
 
     @Test
-    @Shows({
+    @Covers({
         "flags.client",
         "trim.client",
         "flush.client",
@@ -178,7 +178,7 @@ class ClientRulesTest {
     }
 
     @Test
-    @Shows("disc.client")
+    @Covers("disc.client")
     void the_last_request_is_a_disconnect_with_zero_offset_and_length() throws Exception {
         Queue<Integer> afterwards = new ConcurrentLinkedQueue<>();
         try (FakeServer server = FakeServer.afterHandshake(false, wire -> {
@@ -196,7 +196,7 @@ class ClientRulesTest {
     }
 
     @Test
-    @Shows("cookie.distinct")
+    @Covers("cookie.distinct")
     void requests_in_flight_have_different_cookies() throws Exception {
         int count = 50;
         try (FakeServer server = FakeServer.afterHandshake(false, wire -> {
@@ -221,7 +221,7 @@ class ClientRulesTest {
     }
 
     @Test
-    @Shows({"size.client-range", "size.client-payload", "size.client-abides"})
+    @Covers({"size.client-range", "size.client-payload", "size.client-abides"})
     void requests_that_violate_the_size_constraints_are_not_sent() throws Exception {
         try (FakeServer server = new FakeServer(wire -> {
                     wire.greet();
@@ -248,7 +248,7 @@ class ClientRulesTest {
     }
 
     @Test
-    @Shows({"error.unexpected"})
+    @Covers({"error.unexpected"})
     void an_unknown_error_code_fails_only_its_request_as_invalid() throws Exception {
         try (FakeServer server = FakeServer.afterHandshake(false, wire -> {
                     wire.simple(wire.request().cookie(), 4711);
@@ -262,7 +262,7 @@ class ClientRulesTest {
     }
 
     @Test
-    @Shows({"chunk.unknown-error", "reply.unknown-flags"})
+    @Covers({"chunk.unknown-error", "reply.unknown-flags"})
     void an_error_chunk_of_an_unknown_type_fails_only_its_request() throws Exception {
         try (FakeServer server = FakeServer.afterHandshake(true, wire -> {
                     byte[] words = {0, 0, 0, 28, 0, 1, 'x', 9, 9, 9};
@@ -284,7 +284,7 @@ class ClientRulesTest {
     }
 
     @Test
-    @Shows("allocation.unknown-flags")
+    @Covers("allocation.unknown-flags")
     void unknown_extent_flags_are_ignored() throws Exception {
         try (FakeServer server = FakeServer.afterHandshake(true, wire -> {
                     Received asked = wire.request();
@@ -300,7 +300,7 @@ class ClientRulesTest {
     }
 
     @Test
-    @Shows("export-name.extended")
+    @Covers("export-name.extended")
     void export_name_is_not_used_with_extended_headers() throws Exception {
         Queue<Integer> options = new ConcurrentLinkedQueue<>();
         try (FakeServer server = new FakeServer(wire -> {
@@ -319,7 +319,7 @@ class ClientRulesTest {
     }
 
     @Test
-    @Shows({"extended.write-flag", "extended.headers", "extended.offset-check"})
+    @Covers({"extended.write-flag", "extended.headers", "extended.offset-check"})
     void with_extended_headers_a_write_sets_the_payload_flag_and_offsets_are_checked() throws Exception {
         try (FakeServer server = FakeServer.afterHandshake(true, wire -> {
                     Received write = wire.request();
@@ -355,7 +355,7 @@ class ClientRulesTest {
     }
 
     @Test
-    @Shows("soft.abort")
+    @Covers("soft.abort")
     void an_unsuccessful_handshake_ends_with_abort() throws Exception {
         OptionReply unknown = new OptionReply.Refusal(NbdProtocol.REP_ERR_UNKNOWN, "");
         assertEquals(NbdProtocol.OPT_ABORT, optionAfter(wire -> {
@@ -365,7 +365,7 @@ class ClientRulesTest {
     }
 
     @Test
-    @Shows("shutdown.client")
+    @Covers("shutdown.client")
     void only_abort_is_sent_after_a_shutdown_error_in_the_handshake() throws Exception {
         OptionReply leaving = new OptionReply.Refusal(NbdProtocol.REP_ERR_SHUTDOWN, "");
         assertEquals(NbdProtocol.OPT_ABORT, optionAfter(wire -> wire.answer(wire.option(), leaving)));
@@ -386,7 +386,7 @@ class ClientRulesTest {
     }
 
     @Test
-    @Shows("flush.waits")
+    @Covers("flush.waits")
     void a_flush_is_sent_after_the_reply_to_a_write_on_another_connection() throws Exception {
         int flags = FLAGS | NbdProtocol.FLAG_CAN_MULTI_CONN;
         Queue<String> events = new ConcurrentLinkedQueue<>();

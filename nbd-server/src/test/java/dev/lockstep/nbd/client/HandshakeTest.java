@@ -11,7 +11,7 @@ import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.OptionReply;
 import dev.lockstep.nbd.client.FakeServer.Script;
 import dev.lockstep.nbd.client.FakeServer.Wire;
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import java.net.StandardSocketOptions;
 import java.nio.channels.SocketChannel;
 import java.time.Duration;
@@ -21,12 +21,12 @@ import org.junit.jupiter.api.Test;
 /// Tests the client's handling of valid and invalid server behaviour during the handshake.
 class HandshakeTest {
     private static void handshakeFails(Kind kind, String words, Script script) throws Exception {
-        Duration patience = kind == Kind.TIMEOUT ? Duration.ofMillis(500) : Duration.ofMinutes(1);
+        Duration timeout = kind == Kind.TIMEOUT ? Duration.ofMillis(500) : Duration.ofMinutes(1);
         try (FakeServer server = new FakeServer(script)) {
-            RemoteOptions options = server.options().withDeadlines(patience, Duration.ofMinutes(1));
+            RemoteOptions options = server.options().withDeadlines(timeout, Duration.ofMinutes(1));
             BlockException failure = assertThrows(BlockException.class, () -> RemoteDevice.open(options));
             assertEquals(kind, failure.kind(), failure::getMessage);
-            assertSays(words, failure);
+            assertMessageContains(words, failure);
         }
     }
 
@@ -46,7 +46,7 @@ class HandshakeTest {
     }
 
     @Test
-    @Shows("rep.lengths")
+    @Covers("rep.lengths")
     void an_oversized_option_reply() throws Exception {
         handshakeFails(Kind.GONE, "a reply of 4294967295 bytes", wire -> {
             wire.greet();
@@ -70,7 +70,7 @@ class HandshakeTest {
     }
 
     @Test
-    @Shows("size.nonsense")
+    @Covers("size.nonsense")
     void invalid_block_sizes() throws Exception {
         for (int[] sizes : new int[][] {{0, 4096}, {3, 4096}, {1 << 20, 1 << 20}, {512, 100}}) {
             handshakeFails(Kind.GONE, "invalid block sizes", wire -> {
@@ -111,7 +111,7 @@ class HandshakeTest {
     }
 
     @Test
-    @Shows({"export-name.prefer-go", "structured.unsupported", "extended.unsupported"})
+    @Covers({"export-name.prefer-go", "structured.unsupported", "extended.unsupported"})
     void the_client_falls_back_to_export_name_without_go() throws Exception {
         try (FakeServer server = new FakeServer(wire -> {
                     wire.greet();
@@ -129,13 +129,13 @@ class HandshakeTest {
         }
     }
 
-    private static void assertSays(String words, BlockException failure) {
+    private static void assertMessageContains(String words, BlockException failure) {
         String message = String.valueOf(failure.getMessage());
         assertTrue(message.contains(words), message);
     }
 
     @Test
-    @Shows("nodelay")
+    @Covers("nodelay")
     void a_tcp_connection_uses_nodelay_and_keepalive() throws Exception {
         try (FakeServer server = new FakeServer(FakeServer.Wire::greet);
                 SocketChannel socket = Connecting.within(

@@ -14,7 +14,7 @@ import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.OptionReply;
 import dev.lockstep.nbd.client.FakeServer.Received;
 import dev.lockstep.nbd.client.FakeServer.Wire;
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.util.List;
@@ -34,12 +34,12 @@ class HostileExtendedTest {
             | NbdProtocol.FLAG_SEND_WRITE_ZEROES;
 
     /// Answers one request.
-    private interface Answer {
+    private interface Responder {
         void to(Wire wire, Received request) throws IOException;
     }
 
     /// Makes one request.
-    private interface Ask {
+    private interface ClientAction {
         void of(RemoteDevice device) throws BlockException;
     }
 
@@ -47,31 +47,31 @@ class HostileExtendedTest {
         return server.options().withHeaders(HeaderStyle.EXTENDED);
     }
 
-    private static void isCutOff(String breach, Ask ask, Answer answer) throws Exception {
-        try (FakeServer server = FakeServer.afterHandshake(true, wire -> answer.to(wire, wire.request()));
+    private static void assertDisconnects(String violation, ClientAction action, Responder responder) throws Exception {
+        try (FakeServer server = FakeServer.afterHandshake(true, wire -> responder.to(wire, wire.request()));
                 RemoteDevice device = RemoteDevice.open(options(server))) {
-            BlockException failure = assertThrows(BlockException.class, () -> ask.of(device));
+            BlockException failure = assertThrows(BlockException.class, () -> action.of(device));
             assertEquals(Kind.GONE, failure.kind());
-            assertTrue(failure.getMessage().contains(breach), failure::getMessage);
+            assertTrue(failure.getMessage().contains(violation), failure::getMessage);
         }
     }
 
-    private static void readIsCutOff(String breach, Answer answer) throws Exception {
-        isCutOff(breach, device -> device.read(OFFSET, ByteBuffer.allocateDirect(BYTES)), answer);
+    private static void assertReadDisconnects(String violation, Responder responder) throws Exception {
+        assertDisconnects(violation, device -> device.read(OFFSET, ByteBuffer.allocateDirect(BYTES)), responder);
     }
 
-    private static void statusIsCutOff(String breach, Answer answer) throws Exception {
-        isCutOff(breach, device -> device.extents(OFFSET, BYTES), answer);
+    private static void assertStatusDisconnects(String violation, Responder responder) throws Exception {
+        assertDisconnects(violation, device -> device.extents(OFFSET, BYTES), responder);
     }
 
     @Test
     void a_simple_or_a_structured_reply() throws Exception {
-        isCutOff("a simple reply, which was not negotiated", RemoteDevice::flush, (wire, request) -> {
+        assertDisconnects("a simple reply, which was not negotiated", RemoteDevice::flush, (wire, request) -> {
             wire.simple(request.cookie(), 0);
             wire.out.write(new byte[16]);
             wire.out.flush();
         });
-        readIsCutOff("a structured reply, which was not negotiated", (wire, request) -> {
+        assertReadDisconnects("a structured reply, which was not negotiated", (wire, request) -> {
             wire.out.writeInt(NbdProtocol.STRUCTURED_REPLY_MAGIC);
             wire.out.write(new byte[28]);
             wire.out.flush();
@@ -79,9 +79,9 @@ class HostileExtendedTest {
     }
 
     @Test
-    @Shows("extended.offset-check")
+    @Covers("extended.offset-check")
     void a_reply_with_the_wrong_offset() throws Exception {
-        readIsCutOff("names another offset", (wire, request) -> {
+        assertReadDisconnects("names another offset", (wire, request) -> {
             wire.offsets.put(request.cookie(), OFFSET + 1);
             wire.data(true, request.cookie(), OFFSET, new byte[BYTES]);
         });
@@ -96,7 +96,7 @@ class HostileExtendedTest {
             NbdProtocol.REPLY_TYPE_ERROR
         }) {
             for (long length : new long[] {TIB, -1, Long.MIN_VALUE}) {
-                readIsCutOff("broke the NBD protocol", (wire, request) -> header(wire, type, request, length));
+                assertReadDisconnects("broke the NBD protocol", (wire, request) -> header(wire, type, request, length));
             }
         }
     }
@@ -114,7 +114,7 @@ class HostileExtendedTest {
 
     @Test
     void extents_of_32_bits() throws Exception {
-        statusIsCutOff(
+        assertStatusDisconnects(
                 "a narrow status reply, which was not negotiated",
                 (wire, request) -> wire.status(request.cookie(), FakeServer.CONTEXT, BYTES, 0));
     }
@@ -132,7 +132,7 @@ class HostileExtendedTest {
     @Test
     void a_wrong_extent_count() throws Exception {
         for (int count : new int[] {0, 2, -1}) {
-            statusIsCutOff(
+            assertStatusDisconnects(
                     "a wrong count",
                     (wire, request) -> wire.wideStatus(true, request.cookie(), FakeServer.CONTEXT, count, BYTES, 0));
         }
@@ -141,7 +141,7 @@ class HostileExtendedTest {
     @Test
     void empty_or_oversized_extents() throws Exception {
         for (long length : new long[] {0, -1}) {
-            statusIsCutOff(
+            assertStatusDisconnects(
                     "an extent without length",
                     (wire, request) -> wire.wideStatus(true, request.cookie(), FakeServer.CONTEXT, 1, length, 0));
         }
@@ -150,17 +150,17 @@ class HostileExtendedTest {
     @Test
     void too_many_extents() throws Exception {
         long length = 4 + 4 + 16 * (NbdProtocol.EXTENTS_MAX + 1L);
-        statusIsCutOff(
+        assertStatusDisconnects(
                 "a chunk of extents of " + length,
                 (wire, request) -> header(wire, NbdProtocol.REPLY_TYPE_BLOCK_STATUS_EXT, request, length));
     }
 
     @Test
     void an_unrequested_or_repeated_context() throws Exception {
-        statusIsCutOff(
+        assertStatusDisconnects(
                 "a context that was not asked for",
                 (wire, request) -> wire.wideStatus(true, request.cookie(), 99, 1, BYTES, 0));
-        statusIsCutOff("or twice", (wire, request) -> {
+        assertStatusDisconnects("or twice", (wire, request) -> {
             long cookie = request.cookie();
             wire.wideStatus(false, cookie, FakeServer.CONTEXT, 1, BYTES, 0);
             wire.wideStatus(true, cookie, FakeServer.CONTEXT, 1, BYTES, 0);
@@ -206,7 +206,7 @@ class HostileExtendedTest {
     }
 
     @Test
-    @Shows("extended.write-flag")
+    @Covers("extended.write-flag")
     void a_write_sets_the_payload_flag() throws Exception {
         AtomicReference<Received> received = new AtomicReference<>();
         AtomicReference<byte[]> payload = new AtomicReference<>();

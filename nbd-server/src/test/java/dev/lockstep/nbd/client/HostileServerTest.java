@@ -12,7 +12,7 @@ import dev.lockstep.block.Pending;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.client.FakeServer.Received;
 import dev.lockstep.nbd.client.FakeServer.Wire;
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.time.Duration;
@@ -30,53 +30,54 @@ class HostileServerTest {
     private static final int DONE = NbdProtocol.REPLY_FLAG_DONE;
 
     /// Answers one request.
-    private interface Answer {
+    private interface Responder {
         void to(Wire wire, Received request) throws IOException;
     }
 
     /// Makes one request.
-    private interface Ask {
+    private interface ClientAction {
         void of(RemoteDevice device) throws BlockException;
     }
 
-    private static void readIsCutOff(String breach, Answer answer) throws Exception {
-        isCutOff(breach, true, device -> device.read(OFFSET, ByteBuffer.allocateDirect(BYTES)), answer);
+    private static void assertReadDisconnects(String violation, Responder responder) throws Exception {
+        assertDisconnects(violation, true, device -> device.read(OFFSET, ByteBuffer.allocateDirect(BYTES)), responder);
     }
 
-    private static void isCutOff(String breach, boolean structured, Ask ask, Answer answer) throws Exception {
-        AtomicReference<BlockException> heard = new AtomicReference<>();
-        try (FakeServer server = FakeServer.afterHandshake(structured, wire -> answer.to(wire, wire.request()));
-                RemoteDevice device = RemoteDevice.open(server.options(), heard::set)) {
-            BlockException failure = assertThrows(BlockException.class, () -> ask.of(device));
+    private static void assertDisconnects(
+            String violation, boolean structured, ClientAction action, Responder responder) throws Exception {
+        AtomicReference<BlockException> reported = new AtomicReference<>();
+        try (FakeServer server = FakeServer.afterHandshake(structured, wire -> responder.to(wire, wire.request()));
+                RemoteDevice device = RemoteDevice.open(server.options(), reported::set)) {
+            BlockException failure = assertThrows(BlockException.class, () -> action.of(device));
             assertEquals(Kind.GONE, failure.kind());
-            assertSays(breach, failure);
-            Awaitility.await().until(() -> heard.get() != null);
-            assertSays(breach, heard.get());
+            assertMessageContains(violation, failure);
+            Awaitility.await().until(() -> reported.get() != null);
+            assertMessageContains(violation, reported.get());
             assertEquals(
                     Kind.GONE, assertThrows(BlockException.class, device::flush).kind());
         }
     }
 
-    private static void assertSays(String words, BlockException failure) {
+    private static void assertMessageContains(String words, BlockException failure) {
         String message = String.valueOf(failure.getMessage());
         assertTrue(message.contains(words), message);
     }
 
     @Test
     void a_reply_with_a_wrong_magic() throws Exception {
-        readIsCutOff("begins with 0x47455420", (wire, _) -> wire.out.writeBytes("GET / HTTP/1.1\n\n"));
+        assertReadDisconnects("begins with 0x47455420", (wire, _) -> wire.out.writeBytes("GET / HTTP/1.1\n\n"));
     }
 
     @Test
     void a_reply_to_a_cookie_that_was_never_sent() throws Exception {
-        readIsCutOff("not in flight", (wire, request) -> wire.simple(request.cookie() + 1, 5));
-        readIsCutOff("not in flight", (wire, request) -> wire.simple(request.cookie() ^ 1L << 63, 5));
-        readIsCutOff("not in flight", (wire, _) -> wire.simple(-1, 5));
+        assertReadDisconnects("not in flight", (wire, request) -> wire.simple(request.cookie() + 1, 5));
+        assertReadDisconnects("not in flight", (wire, request) -> wire.simple(request.cookie() ^ 1L << 63, 5));
+        assertReadDisconnects("not in flight", (wire, _) -> wire.simple(-1, 5));
     }
 
     @Test
     void a_duplicate_reply() throws Exception {
-        isCutOff(
+        assertDisconnects(
                 "not in flight",
                 false,
                 device -> {
@@ -91,24 +92,24 @@ class HostileServerTest {
     }
 
     @Test
-    @Shows("chunk.outside")
+    @Covers("chunk.outside")
     void a_chunk_beyond_the_end_of_the_read() throws Exception {
-        readIsCutOff(
+        assertReadDisconnects(
                 "a chunk of 4097 bytes at +0",
                 (wire, request) -> wire.data(true, request.cookie(), OFFSET, new byte[BYTES + 1]));
     }
 
     @Test
-    @Shows("chunk.outside")
+    @Covers("chunk.outside")
     void a_chunk_before_the_start_of_the_read() throws Exception {
-        readIsCutOff(
+        assertReadDisconnects(
                 "a chunk of 512 bytes at -512",
                 (wire, request) -> wire.data(true, request.cookie(), OFFSET - 512, new byte[512]));
     }
 
     @Test
     void a_chunk_of_four_gigabytes_is_refused_before_it_is_received() throws Exception {
-        readIsCutOff("a chunk of 4294967286 bytes", (wire, request) -> {
+        assertReadDisconnects("a chunk of 4294967286 bytes", (wire, request) -> {
             wire.chunkHeader(DONE, NbdProtocol.REPLY_TYPE_OFFSET_DATA, request.cookie(), -2);
             wire.out.writeLong(OFFSET);
             wire.out.flush();
@@ -117,11 +118,11 @@ class HostileServerTest {
 
     @Test
     void a_byte_that_is_sent_twice() throws Exception {
-        readIsCutOff("sent twice", (wire, request) -> {
+        assertReadDisconnects("sent twice", (wire, request) -> {
             wire.data(false, request.cookie(), OFFSET + 1024, new byte[1024]);
             wire.data(false, request.cookie(), OFFSET, new byte[1025]);
         });
-        readIsCutOff("sent twice", (wire, request) -> {
+        assertReadDisconnects("sent twice", (wire, request) -> {
             wire.data(false, request.cookie(), OFFSET, new byte[BYTES]);
             wire.hole(true, request.cookie(), OFFSET + 17, 1);
         });
@@ -129,18 +130,18 @@ class HostileServerTest {
 
     @Test
     void a_read_that_is_answered_in_part() throws Exception {
-        readIsCutOff("answered in part", (wire, request) -> {
+        assertReadDisconnects("answered in part", (wire, request) -> {
             wire.data(false, request.cookie(), OFFSET, new byte[2048]);
             wire.data(true, request.cookie(), OFFSET + 2049, new byte[2047]);
         });
-        readIsCutOff(
+        assertReadDisconnects(
                 "answered in part",
                 (wire, request) -> wire.chunk(DONE, NbdProtocol.REPLY_TYPE_NONE, request.cookie(), new byte[0]));
     }
 
     @Test
     void a_read_that_is_split_into_too_many_chunks() throws Exception {
-        readIsCutOff("scattered", (wire, request) -> {
+        assertReadDisconnects("scattered", (wire, request) -> {
             for (int at = 0; at < BYTES; at += 2) {
                 wire.data(false, request.cookie(), OFFSET + at, new byte[1]);
             }
@@ -148,17 +149,17 @@ class HostileServerTest {
     }
 
     @Test
-    @Shows("chunk.inconsistent")
+    @Covers("chunk.inconsistent")
     void an_empty_data_chunk_and_an_empty_hole() throws Exception {
-        readIsCutOff(
+        assertReadDisconnects(
                 "a data chunk of 8 bytes", (wire, request) -> wire.data(false, request.cookie(), OFFSET, new byte[0]));
-        readIsCutOff("a chunk of 0 bytes", (wire, request) -> wire.hole(false, request.cookie(), OFFSET, 0));
+        assertReadDisconnects("a chunk of 0 bytes", (wire, request) -> wire.hole(false, request.cookie(), OFFSET, 0));
     }
 
     @Test
-    @Shows("chunk.inconsistent")
+    @Covers("chunk.inconsistent")
     void a_hole_chunk_of_the_wrong_length() throws Exception {
-        readIsCutOff(
+        assertReadDisconnects(
                 "a hole chunk of 13 bytes",
                 (wire, request) ->
                         wire.chunk(DONE, NbdProtocol.REPLY_TYPE_OFFSET_HOLE, request.cookie(), new byte[13]));
@@ -166,12 +167,12 @@ class HostileServerTest {
 
     @Test
     void a_simple_reply_to_a_read_where_structured_ones_were_agreed() throws Exception {
-        readIsCutOff("answered by a simple reply", (wire, request) -> wire.simple(request.cookie(), 0));
+        assertReadDisconnects("answered by a simple reply", (wire, request) -> wire.simple(request.cookie(), 0));
     }
 
     @Test
     void a_structured_reply_where_none_was_agreed() throws Exception {
-        isCutOff(
+        assertDisconnects(
                 "not negotiated",
                 false,
                 RemoteDevice::flush,
@@ -180,7 +181,7 @@ class HostileServerTest {
 
     @Test
     void data_in_the_reply_to_a_flush() throws Exception {
-        isCutOff(
+        assertDisconnects(
                 "data in the reply to a flush",
                 true,
                 RemoteDevice::flush,
@@ -188,33 +189,33 @@ class HostileServerTest {
     }
 
     @Test
-    @Shows("chunk.unknown")
+    @Covers("chunk.unknown")
     void a_chunk_of_an_unknown_type() throws Exception {
-        readIsCutOff(
+        assertReadDisconnects(
                 "a chunk of unknown type 99", (wire, request) -> wire.chunk(DONE, 99, request.cookie(), new byte[4]));
     }
 
     @Test
     void a_chunk_of_type_none_that_is_not_empty_or_not_the_last() throws Exception {
-        readIsCutOff(
+        assertReadDisconnects(
                 "type NONE",
                 (wire, request) -> wire.chunk(DONE, NbdProtocol.REPLY_TYPE_NONE, request.cookie(), new byte[1]));
-        readIsCutOff(
+        assertReadDisconnects(
                 "type NONE",
                 (wire, request) -> wire.chunk(0, NbdProtocol.REPLY_TYPE_NONE, request.cookie(), new byte[0]));
     }
 
     @Test
-    @Shows("chunk.inconsistent")
+    @Covers("chunk.inconsistent")
     void an_error_chunk_that_is_malformed_or_endless() throws Exception {
-        readIsCutOff(
+        assertReadDisconnects(
                 "a malformed error chunk",
                 (wire, request) -> wire.chunk(
                         DONE, NbdProtocol.REPLY_TYPE_ERROR, request.cookie(), new byte[] {0, 0, 0, 5, 0, 9, 'x'}));
-        readIsCutOff(
+        assertReadDisconnects(
                 "a malformed error chunk",
                 (wire, request) -> wire.chunk(DONE, NbdProtocol.REPLY_TYPE_ERROR, request.cookie(), new byte[6]));
-        readIsCutOff(
+        assertReadDisconnects(
                 "an error chunk of 2147483647 bytes",
                 (wire, request) ->
                         wire.chunkHeader(DONE, NbdProtocol.REPLY_TYPE_ERROR, request.cookie(), Integer.MAX_VALUE));
@@ -222,23 +223,23 @@ class HostileServerTest {
 
     @Test
     void extents_that_are_empty_missing_or_of_another_context() throws Exception {
-        Ask extents = device -> device.extents(OFFSET, BYTES);
-        isCutOff(
+        ClientAction extents = device -> device.extents(OFFSET, BYTES);
+        assertDisconnects(
                 "an extent without length",
                 true,
                 extents,
                 (wire, request) -> wire.status(request.cookie(), FakeServer.CONTEXT, 0, 0));
-        isCutOff(
+        assertDisconnects(
                 "answered without extents",
                 true,
                 extents,
                 (wire, request) -> wire.chunk(DONE, NbdProtocol.REPLY_TYPE_NONE, request.cookie(), new byte[0]));
-        isCutOff(
+        assertDisconnects(
                 "a context that was not asked for",
                 true,
                 extents,
                 (wire, request) -> wire.status(request.cookie(), 99, BYTES, 0));
-        isCutOff(
+        assertDisconnects(
                 "a chunk of extents of 8 bytes",
                 true,
                 extents,
@@ -247,7 +248,7 @@ class HostileServerTest {
 
     @Test
     void a_disconnect_in_the_middle_of_a_payload() throws Exception {
-        readIsCutOff("the server closed the connection", (wire, request) -> {
+        assertReadDisconnects("the server closed the connection", (wire, request) -> {
             wire.chunkHeader(DONE, NbdProtocol.REPLY_TYPE_OFFSET_DATA, request.cookie(), 8 + BYTES);
             wire.out.writeLong(OFFSET);
             wire.out.write(new byte[100]);
@@ -257,7 +258,7 @@ class HostileServerTest {
 
     @Test
     void endless_errors_or_data_time_out_at_the_deadline() throws Exception {
-        List<Answer> endless = List.of(
+        List<Responder> endless = List.of(
                 (wire, request) -> {
                     byte[] error = ByteBuffer.allocate(6).putInt(5).array();
                     while (true) {
@@ -269,9 +270,9 @@ class HostileServerTest {
                     wire.chunkHeader(DONE, NbdProtocol.REPLY_TYPE_OFFSET_DATA, request.cookie(), 9);
                     wire.out.flush();
                 });
-        for (Answer answer : endless) {
-            try (FakeServer server = FakeServer.afterHandshake(true, wire -> answer.to(wire, wire.request()));
-                    RemoteDevice device = RemoteDevice.open(impatient(server))) {
+        for (Responder responder : endless) {
+            try (FakeServer server = FakeServer.afterHandshake(true, wire -> responder.to(wire, wire.request()));
+                    RemoteDevice device = RemoteDevice.open(shortTimeouts(server))) {
                 BlockException failure =
                         assertThrows(BlockException.class, () -> device.read(OFFSET, ByteBuffer.allocateDirect(BYTES)));
                 assertEquals(Kind.TIMEOUT, failure.kind());
@@ -279,7 +280,7 @@ class HostileServerTest {
         }
     }
 
-    private static RemoteOptions impatient(FakeServer server) {
+    private static RemoteOptions shortTimeouts(FakeServer server) {
         return server.options().withDeadlines(Duration.ofMinutes(1), Duration.ofMillis(300));
     }
 
@@ -305,7 +306,7 @@ class HostileServerTest {
     }
 
     @Test
-    @Shows("structured.reassemble")
+    @Covers("structured.reassemble")
     void chunks_in_any_order_and_holes_are_accepted() throws Exception {
         byte[] bytes = new byte[BYTES];
         new Random(1).nextBytes(bytes);
@@ -338,13 +339,13 @@ class HostileServerTest {
             BlockException failure =
                     assertThrows(BlockException.class, () -> device.read(OFFSET, ByteBuffer.allocate(BYTES)));
             assertEquals(Kind.IO, failure.kind());
-            assertSays("EIO (b a d)", failure);
+            assertMessageContains("EIO (b a d)", failure);
             device.flush();
         }
     }
 
     @Test
-    @Shows("status.same-flags")
+    @Covers("status.same-flags")
     void extents_beyond_the_range_are_clipped_and_equal_neighbours_joined() throws Exception {
         try (FakeServer server = FakeServer.afterHandshake(
                         true,

@@ -11,7 +11,7 @@ import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.nbd.NbdProtocol;
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -29,34 +29,34 @@ class LostServerTest {
     private static final int IN_FLIGHT = 100;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     @Test
     @NeedsPeers
     void a_killed_server_fails_pending_and_later_requests_and_the_owner_is_notified() throws Exception {
-        ConcurrentLinkedQueue<BlockException> heard = new ConcurrentLinkedQueue<>();
+        ConcurrentLinkedQueue<BlockException> reported = new ConcurrentLinkedQueue<>();
         try (PeerServer server = slowServer();
-                RemoteDevice device = RemoteDevice.open(server.options().withConnections(3), heard::add)) {
+                RemoteDevice device = RemoteDevice.open(server.options().withConnections(3), reported::add)) {
             List<Pending> pending = startWrites(device, 512);
             server.kill();
             for (Pending write : pending) {
                 assertEquals(Kind.GONE, failure(write).kind());
             }
             assertEquals(Kind.GONE, failure(device.startFlush()).kind());
-            Awaitility.await().until(() -> !heard.isEmpty());
-            assertEquals(1, heard.size());
-            assertSame(device.failure(), heard.peek());
+            Awaitility.await().until(() -> !reported.isEmpty());
+            assertEquals(1, reported.size());
+            assertSame(device.failure(), reported.peek());
         }
     }
 
     @Test
     @NeedsPeers
     void a_stalled_server_times_out_at_the_deadline() throws Exception {
-        ConcurrentLinkedQueue<BlockException> heard = new ConcurrentLinkedQueue<>();
-        try (PeerServer server = PeerServer.nbdkit(folder, "memory", "64M")) {
+        ConcurrentLinkedQueue<BlockException> reported = new ConcurrentLinkedQueue<>();
+        try (PeerServer server = PeerServer.nbdkit(directory, "memory", "64M")) {
             Duration deadline = Duration.ofMillis(400);
             try (RemoteDevice device =
-                    RemoteDevice.open(server.options().withDeadlines(CONNECT, deadline), heard::add)) {
+                    RemoteDevice.open(server.options().withDeadlines(CONNECT, deadline), reported::add)) {
                 server.stop();
                 long start = System.nanoTime();
                 BlockException late = failure(device.startRead(0, ByteBuffer.allocate(512)));
@@ -64,8 +64,8 @@ class LostServerTest {
                 assertEquals(Kind.TIMEOUT, late.kind(), late::getMessage);
                 assertTrue(tookMillis >= 350, "after " + tookMillis + " ms");
                 assertEquals(Kind.GONE, failure(device.startFlush()).kind());
-                Awaitility.await().until(() -> !heard.isEmpty());
-                assertEquals(1, heard.size());
+                Awaitility.await().until(() -> !reported.isEmpty());
+                assertEquals(1, reported.size());
             }
         }
     }
@@ -90,7 +90,7 @@ class LostServerTest {
     @Test
     @NeedsPeers
     void a_device_can_be_closed_while_its_server_is_stalled() throws Exception {
-        try (PeerServer server = PeerServer.nbdkit(folder, "memory", "64M")) {
+        try (PeerServer server = PeerServer.nbdkit(directory, "memory", "64M")) {
             RemoteDevice device = RemoteDevice.open(server.options());
             server.stop();
             List<Thread> writers = new ArrayList<>();
@@ -113,7 +113,7 @@ class LostServerTest {
     @Test
     @NeedsPeers
     void writes_that_fill_the_socket_of_a_stopped_server_fail_too() throws Exception {
-        try (PeerServer server = PeerServer.nbdkit(folder, "memory", "64M");
+        try (PeerServer server = PeerServer.nbdkit(directory, "memory", "64M");
                 RemoteDevice device =
                         RemoteDevice.open(server.options().withDeadlines(CONNECT, Duration.ofMillis(400)))) {
             server.stop();
@@ -135,9 +135,9 @@ class LostServerTest {
     @Test
     @NeedsPeers
     void an_abort_fails_all_requests_immediately_with_its_cause_and_no_notification() throws Exception {
-        ConcurrentLinkedQueue<BlockException> heard = new ConcurrentLinkedQueue<>();
+        ConcurrentLinkedQueue<BlockException> reported = new ConcurrentLinkedQueue<>();
         try (PeerServer server = slowServer();
-                RemoteDevice device = RemoteDevice.open(server.options(), heard::add)) {
+                RemoteDevice device = RemoteDevice.open(server.options(), reported::add)) {
             List<Pending> pending = startWrites(device, 512);
             BlockException cause = new BlockException(Kind.GONE, "the pair has let go of it");
             device.abort(cause);
@@ -146,14 +146,14 @@ class LostServerTest {
                 assertSame(cause, failure(write).getCause());
             }
             assertSame(cause, failure(device.startFlush()).getCause());
-            assertTrue(heard.isEmpty());
+            assertTrue(reported.isEmpty());
         }
     }
 
     @Test
     @NeedsPeers
     void a_closed_device_reports_that_it_is_closed() throws Exception {
-        try (PeerServer server = PeerServer.nbdkit(folder, "memory", "1M")) {
+        try (PeerServer server = PeerServer.nbdkit(directory, "memory", "1M")) {
             RemoteDevice device = RemoteDevice.open(server.options());
             device.close();
             device.close();
@@ -164,7 +164,7 @@ class LostServerTest {
     }
 
     @Test
-    @Shows("flush.client")
+    @Covers("flush.client")
     void a_flush_after_the_loss_fails_even_where_the_server_has_no_flush() throws Exception {
         try (FakeServer server = new FakeServer(wire -> wire.handshake(true, NbdProtocol.FLAG_HAS_FLAGS));
                 RemoteDevice device = RemoteDevice.open(server.options())) {
@@ -175,7 +175,7 @@ class LostServerTest {
     }
 
     private PeerServer slowServer() throws Exception {
-        return PeerServer.nbdkit(folder, "--filter=delay", "memory", "64M", "wdelay=3600");
+        return PeerServer.nbdkit(directory, "--filter=delay", "memory", "64M", "wdelay=3600");
     }
 
     /// Starts writes small enough to fit in the socket buffer; more would block the sender if the server does not

@@ -16,8 +16,8 @@ class NbdServerContractTest extends RemoteContract {
 
     @Override
     Served serve(int size) throws Exception {
-        Path disk = Files.createTempFile(folder, "disk", ".raw");
+        Path disk = Files.createTempFile(directory, "disk", ".raw");
         Files.write(disk, new byte[size]);
-        return Served.by(PeerServer.nbdServer(folder, disk, "flush = true", "trim = true"));
+        return Served.by(PeerServer.nbdServer(directory, disk, "flush = true", "trim = true"));
     }
 }

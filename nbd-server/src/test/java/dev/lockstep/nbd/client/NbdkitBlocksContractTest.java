@@ -8,7 +8,7 @@ class NbdkitBlocksContractTest extends RemoteContract {
     @Override
     Served serve(int size) throws Exception {
         return Served.by(PeerServer.nbdkit(
-                folder,
+                directory,
                 "--filter=blocksize-policy",
                 "memory",
                 Integer.toString(size),

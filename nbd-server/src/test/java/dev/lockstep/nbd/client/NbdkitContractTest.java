@@ -7,6 +7,6 @@ import dev.lockstep.block.NeedsPeers;
 class NbdkitContractTest extends RemoteContract {
     @Override
     Served serve(int size) throws Exception {
-        return Served.by(PeerServer.nbdkit(folder, "memory", Integer.toString(size)));
+        return Served.by(PeerServer.nbdkit(directory, "memory", Integer.toString(size)));
     }
 }

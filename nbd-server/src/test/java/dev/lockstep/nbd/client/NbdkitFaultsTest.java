@@ -23,10 +23,10 @@ class NbdkitFaultsTest {
     private static final int BLOCK = 4096;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private PeerServer nbdkit(String... arguments) throws Exception {
-        return PeerServer.nbdkit(folder, arguments);
+        return PeerServer.nbdkit(directory, arguments);
     }
 
     private static ByteBuffer block() {
@@ -55,7 +55,7 @@ class NbdkitFaultsTest {
 
     @Test
     void requests_succeed_again_after_a_transient_error() throws Exception {
-        Path trigger = folder.resolve("trigger");
+        Path trigger = directory.resolve("trigger");
         try (PeerServer server = nbdkit("--filter=error", "memory", "1M", "error-rate=100%", "error-file=" + trigger);
                 RemoteDevice device = RemoteDevice.open(server.options())) {
             device.write(0, block(), Set.of());
@@ -101,7 +101,7 @@ class NbdkitFaultsTest {
 
     @Test
     void a_pending_read_completes_after_a_slow_server_is_killed_and_restarted() throws Exception {
-        Path disk = Files.write(folder.resolve("d.raw"), new byte[1 << 20]);
+        Path disk = Files.write(directory.resolve("d.raw"), new byte[1 << 20]);
         try (PeerServer server = nbdkit("--filter=delay", "file", disk.toString(), "rdelay=2");
                 RemoteDevice device = RemoteDevice.open(server.options().withReconnectDelay(Duration.ofSeconds(60)))) {
             ByteBuffer ones = block();

@@ -72,24 +72,24 @@ final class PeerServer implements AutoCloseable {
         awaitListening();
     }
 
-    /// `nbdkit` on a Unix socket in `folder`; the arguments name the plugin.
-    static PeerServer nbdkit(Path folder, String... arguments) throws IOException {
-        Path socket = Files.createTempDirectory(folder, "peer").resolve("s");
+    /// `nbdkit` on a Unix socket in `directory`; the arguments name the plugin.
+    static PeerServer nbdkit(Path directory, String... arguments) throws IOException {
+        Path socket = Files.createTempDirectory(directory, "peer").resolve("s");
         List<String> command =
                 new ArrayList<>(List.of("nbdkit", "--foreground", "--exit-with-parent", "--unix", "" + socket));
         command.addAll(Arrays.asList(arguments));
         return new PeerServer(command, new NbdUri(new Address.Unix(socket), ""), socket.resolveSibling("log"));
     }
 
-    /// `qemu-nbd` on a Unix socket in `folder`; the arguments name the image.
-    static PeerServer qemuNbd(Path folder, String... arguments) throws IOException {
-        Path socket = Files.createTempDirectory(folder, "peer").resolve("s");
+    /// `qemu-nbd` on a Unix socket in `directory`; the arguments name the image.
+    static PeerServer qemuNbd(Path directory, String... arguments) throws IOException {
+        Path socket = Files.createTempDirectory(directory, "peer").resolve("s");
         return qemuNbd(new Address.Unix(socket), socket.resolveSibling("log"), arguments);
     }
 
     /// `qemu-nbd` on a free port of the loopback.
-    static PeerServer qemuNbdOverTcp(Path folder, String... arguments) throws IOException {
-        Path log = Files.createTempFile(folder, "peer", ".log");
+    static PeerServer qemuNbdOverTcp(Path directory, String... arguments) throws IOException {
+        Path log = Files.createTempFile(directory, "peer", ".log");
         return qemuNbd(freePort(), log, arguments);
     }
 
@@ -105,9 +105,9 @@ final class PeerServer implements AutoCloseable {
     }
 
     /// `nbd-server` on a free port of the loopback, which serves a file.
-    static PeerServer nbdServer(Path folder, Path disk, String... settings) throws IOException {
+    static PeerServer nbdServer(Path directory, Path disk, String... settings) throws IOException {
         Address.Tcp address = freePort();
-        Path config = Files.createTempFile(folder, "nbd-server", ".conf");
+        Path config = Files.createTempFile(directory, "nbd-server", ".conf");
         Files.write(
                 config,
                 List.of(
@@ -121,7 +121,7 @@ final class PeerServer implements AutoCloseable {
         return new PeerServer(
                 List.of("nbd-server", "-C", config.toString(), PID_FILE_OPTION, config + ".pid"),
                 new NbdUri(address, "disk"),
-                Files.createTempFile(folder, "peer", ".log"));
+                Files.createTempFile(directory, "peer", ".log"));
     }
 
     private static Address.Tcp freePort() throws IOException {
@@ -142,10 +142,10 @@ final class PeerServer implements AutoCloseable {
     /// returns only once all threads have stopped.
     void stop() throws IOException, InterruptedException {
         new ProcessBuilder("kill", "-STOP", "" + process.pid()).start().waitFor();
-        Awaitility.await().until(this::standsStill);
+        Awaitility.await().until(this::isStopped);
     }
 
-    private boolean standsStill() throws IOException {
+    private boolean isStopped() throws IOException {
         try (Stream<Path> threads = Files.list(Path.of("/proc", "" + process.pid(), "task"))) {
             for (Path thread : threads.toList()) {
                 if (!Files.readString(thread.resolve("stat")).contains(") T ")) {

@@ -9,8 +9,8 @@ import java.nio.file.Path;
 class QemuNbdContractTest extends RemoteContract {
     @Override
     Served serve(int size) throws Exception {
-        Path disk = Files.createTempFile(folder, "disk", ".raw");
+        Path disk = Files.createTempFile(directory, "disk", ".raw");
         Files.write(disk, new byte[size]);
-        return Served.by(PeerServer.qemuNbd(folder, "--shared=4", disk.toString()));
+        return Served.by(PeerServer.qemuNbd(directory, "--shared=4", disk.toString()));
     }
 }

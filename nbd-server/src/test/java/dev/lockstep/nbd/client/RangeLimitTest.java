@@ -21,7 +21,7 @@ class RangeLimitTest {
     /// The request lengths in MiB, in order of arrival.
     private final ConcurrentLinkedQueue<Long> asked = new ConcurrentLinkedQueue<>();
 
-    private FakeServer serverThatTakes(int mebibytes, int errno) throws IOException {
+    private FakeServer serverWithLimit(int mebibytes, int errno) throws IOException {
         int flags = NbdProtocol.FLAG_HAS_FLAGS | NbdProtocol.FLAG_SEND_WRITE_ZEROES | NbdProtocol.FLAG_SEND_TRIM;
         return new FakeServer(wire -> {
             wire.handshake(false, flags, 64L * MIB);
@@ -42,7 +42,7 @@ class RangeLimitTest {
 
     @Test
     void the_accepted_length_is_discovered_only_once() throws Exception {
-        try (FakeServer server = serverThatTakes(20, NbdProtocol.EOVERFLOW);
+        try (FakeServer server = serverWithLimit(20, NbdProtocol.EOVERFLOW);
                 RemoteDevice device = RemoteDevice.open(server.options())) {
             device.discard(0, 50L * MIB);
             assertEquals(List.of(50L, 32L, 16L, 16L, 16L, 2L), asked());
@@ -54,7 +54,7 @@ class RangeLimitTest {
 
     @Test
     void an_asynchronous_zero_request_is_also_split() throws Exception {
-        try (FakeServer server = serverThatTakes(32, NbdProtocol.EINVAL);
+        try (FakeServer server = serverWithLimit(32, NbdProtocol.EINVAL);
                 RemoteDevice device = RemoteDevice.open(server.options())) {
             device.startZero(0, 64L * MIB, WriteFlag.NONE).await();
             assertEquals(32L, asked().getLast());
@@ -63,7 +63,7 @@ class RangeLimitTest {
 
     @Test
     void retries_end_if_the_server_accepts_no_length() throws Exception {
-        try (FakeServer server = serverThatTakes(0, NbdProtocol.EINVAL);
+        try (FakeServer server = serverWithLimit(0, NbdProtocol.EINVAL);
                 RemoteDevice device = RemoteDevice.open(server.options())) {
             BlockException refused = assertThrows(
                     BlockException.class,

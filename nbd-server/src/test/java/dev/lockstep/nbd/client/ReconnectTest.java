@@ -24,7 +24,7 @@ import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.FakeServer.Received;
 import dev.lockstep.nbd.client.FakeServer.Script;
 import dev.lockstep.nbd.client.FakeServer.Wire;
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import dev.lockstep.nbd.server.NbdServer;
 import java.io.UncheckedIOException;
 import java.nio.ByteBuffer;
@@ -47,13 +47,13 @@ class ReconnectTest {
     private static final int FLAGS = NbdProtocol.FLAG_HAS_FLAGS | NbdProtocol.FLAG_SEND_FLUSH;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     @Test
     @NeedsPeers
     void opening_waits_for_a_server_that_starts_later() throws Exception {
-        Path disk = Files.write(folder.resolve("disk"), new byte[1 << 20]);
-        try (PeerServer server = PeerServer.qemuNbd(folder, disk.toString())) {
+        Path disk = Files.write(directory.resolve("disk"), new byte[1 << 20]);
+        try (PeerServer server = PeerServer.qemuNbd(directory, disk.toString())) {
             server.kill();
             RemoteOptions once = server.options();
             BlockException refused = assertThrows(BlockException.class, () -> RemoteDevice.open(once));
@@ -72,8 +72,8 @@ class ReconnectTest {
     @Test
     @NeedsPeers
     void opening_gives_up_after_its_timeout() throws Exception {
-        Path disk = Files.write(folder.resolve("disk"), new byte[1 << 20]);
-        try (PeerServer server = PeerServer.qemuNbd(folder, disk.toString())) {
+        Path disk = Files.write(directory.resolve("disk"), new byte[1 << 20]);
+        try (PeerServer server = PeerServer.qemuNbd(directory, disk.toString())) {
             server.kill();
             RemoteOptions options = server.options().withOpenTimeout(Duration.ofMillis(300));
             long start = System.nanoTime();
@@ -86,8 +86,8 @@ class ReconnectTest {
     @Test
     @NeedsPeers
     void requests_wait_while_the_server_is_down_and_complete_after_reconnect() throws Exception {
-        Path disk = Files.write(folder.resolve("disk"), new byte[1 << 20]);
-        try (PeerServer server = PeerServer.qemuNbd(folder, disk.toString());
+        Path disk = Files.write(directory.resolve("disk"), new byte[1 << 20]);
+        try (PeerServer server = PeerServer.qemuNbd(directory, disk.toString());
                 RemoteDevice device = RemoteDevice.open(server.options().withReconnectDelay(LONG))) {
             server.kill();
             byte[] bytes = new byte[4096];
@@ -109,8 +109,8 @@ class ReconnectTest {
     @Test
     @NeedsPeers
     void requests_fail_immediately_after_the_delay_and_succeed_after_reconnect() throws Exception {
-        Path disk = Files.write(folder.resolve("disk"), new byte[1 << 20]);
-        try (PeerServer server = PeerServer.qemuNbd(folder, disk.toString());
+        Path disk = Files.write(directory.resolve("disk"), new byte[1 << 20]);
+        try (PeerServer server = PeerServer.qemuNbd(directory, disk.toString());
                 RemoteDevice device = RemoteDevice.open(server.options().withReconnectDelay(Duration.ofMillis(300)))) {
             long start = System.nanoTime();
             server.kill();
@@ -185,8 +185,8 @@ class ReconnectTest {
     @Test
     @NeedsPeers
     void a_grown_export_is_used_up_to_its_original_size() throws Exception {
-        Path disk = Files.write(folder.resolve("disk"), new byte[1 << 20]);
-        try (PeerServer server = PeerServer.qemuNbd(folder, disk.toString());
+        Path disk = Files.write(directory.resolve("disk"), new byte[1 << 20]);
+        try (PeerServer server = PeerServer.qemuNbd(directory, disk.toString());
                 RemoteDevice device = RemoteDevice.open(server.options().withReconnectDelay(LONG))) {
             server.kill();
             Files.write(disk, new byte[2 << 20]);
@@ -201,29 +201,30 @@ class ReconnectTest {
 
     @Test
     void a_shrunk_export_fails_the_device_permanently() throws Exception {
-        failsForGood("the export has 4096 bytes instead of 1048576", wire -> wire.handshake(true, FLAGS, 4096));
+        assertFailsPermanently(
+                "the export has 4096 bytes instead of 1048576", wire -> wire.handshake(true, FLAGS, 4096));
     }
 
     @Test
     void an_export_with_fewer_capabilities_fails_the_device_permanently() throws Exception {
-        failsForGood("fewer capabilities", wire -> wire.handshake(true, FLAGS | NbdProtocol.FLAG_READ_ONLY));
-        failsForGood("fewer capabilities", wire -> wire.handshake(true, NbdProtocol.FLAG_HAS_FLAGS));
-        failsForGood("only SIMPLE headers", wire -> wire.handshake(false, FLAGS));
+        assertFailsPermanently("fewer capabilities", wire -> wire.handshake(true, FLAGS | NbdProtocol.FLAG_READ_ONLY));
+        assertFailsPermanently("fewer capabilities", wire -> wire.handshake(true, NbdProtocol.FLAG_HAS_FLAGS));
+        assertFailsPermanently("only SIMPLE headers", wire -> wire.handshake(false, FLAGS));
     }
 
-    private static void failsForGood(String words, Script second) throws Exception {
-        AtomicReference<BlockException> heard = new AtomicReference<>();
+    private static void assertFailsPermanently(String words, Script second) throws Exception {
+        AtomicReference<BlockException> reported = new AtomicReference<>();
         try (FakeServer server = new FakeServer(
                         wire -> {
                             wire.handshake(true, FLAGS);
                             wire.hangUp();
                         },
                         second);
-                RemoteDevice device = RemoteDevice.open(server.options().withReconnectDelay(LONG), heard::set)) {
+                RemoteDevice device = RemoteDevice.open(server.options().withReconnectDelay(LONG), reported::set)) {
             BlockException failure = assertThrows(BlockException.class, device::flush);
             assertTrue(failure.getMessage().contains(words), failure::getMessage);
-            Awaitility.await().until(() -> heard.get() != null);
-            assertEquals(heard.get(), device.failure());
+            Awaitility.await().until(() -> reported.get() != null);
+            assertEquals(reported.get(), device.failure());
         }
     }
 
@@ -247,12 +248,13 @@ class ReconnectTest {
     @Test
     @Slow
     void retries_end_if_every_request_crashes_the_server() throws Exception {
-        Script dies = wire -> {
+        Script disconnects = wire -> {
             wire.handshake(true, FLAGS);
             wire.request();
             wire.hangUp();
         };
-        try (FakeServer server = new FakeServer(Collections.nCopies(50, dies).toArray(Script[]::new));
+        try (FakeServer server =
+                        new FakeServer(Collections.nCopies(50, disconnects).toArray(Script[]::new));
                 RemoteDevice device = RemoteDevice.open(server.options().withReconnectDelay(LONG))) {
             assertEquals(
                     Kind.GONE, assertThrows(BlockException.class, device::flush).kind());
@@ -260,7 +262,7 @@ class ReconnectTest {
     }
 
     @Test
-    @Shows("shutdown.eshutdown")
+    @Covers("shutdown.eshutdown")
     void the_client_disconnects_cleanly_from_a_closing_server_and_reconnects() throws Exception {
         AtomicReference<Received> last = new AtomicReference<>();
         try (FakeServer server = new FakeServer(
@@ -330,8 +332,8 @@ class ReconnectTest {
     @Test
     @NeedsPeers
     void qemu_nbd_killed_under_load_loses_nothing() throws Exception {
-        Path disk = Files.write(folder.resolve("disk"), new byte[8 << 20]);
-        try (PeerServer server = PeerServer.qemuNbd(folder, disk.toString())) {
+        Path disk = Files.write(directory.resolve("disk"), new byte[8 << 20]);
+        try (PeerServer server = PeerServer.qemuNbd(directory, disk.toString())) {
             killedUnderLoad(server, 1);
         }
     }
@@ -339,8 +341,8 @@ class ReconnectTest {
     @Test
     @NeedsPeers
     void nbdkit_killed_under_load_loses_nothing() throws Exception {
-        Path disk = Files.write(folder.resolve("disk"), new byte[8 << 20]);
-        try (PeerServer server = PeerServer.nbdkit(folder, "file", disk.toString())) {
+        Path disk = Files.write(directory.resolve("disk"), new byte[8 << 20]);
+        try (PeerServer server = PeerServer.nbdkit(directory, "file", disk.toString())) {
             killedUnderLoad(server, 4);
         }
     }
@@ -348,8 +350,8 @@ class ReconnectTest {
     @Test
     @NeedsPeers
     void nbd_server_killed_under_load_loses_nothing() throws Exception {
-        Path disk = Files.write(folder.resolve("disk"), new byte[8 << 20]);
-        try (PeerServer server = PeerServer.nbdServer(folder, disk, "flush = true", "fua = true")) {
+        Path disk = Files.write(directory.resolve("disk"), new byte[8 << 20]);
+        try (PeerServer server = PeerServer.nbdServer(directory, disk, "flush = true", "fua = true")) {
             killedUnderLoad(server, 1);
         }
     }
@@ -357,7 +359,7 @@ class ReconnectTest {
     @Test
     void our_own_server_restarted_under_load_loses_nothing() throws Exception {
         Exports exports = Exports.of(new Export("disk", new Gate(new MemoryDevice(8 << 20))));
-        Address address = new Address.Unix(folder.resolve("s"));
+        Address address = new Address.Unix(directory.resolve("s"));
         AtomicReference<NbdServer> server = new AtomicReference<>(NbdServer.start(exports));
         try {
             server.get().listen(address);

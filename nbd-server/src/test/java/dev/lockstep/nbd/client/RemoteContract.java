@@ -10,7 +10,7 @@ import org.junit.jupiter.api.io.TempDir;
 /// Base class that runs the device contract tests on a remote device. Subclasses provide the server.
 abstract class RemoteContract extends BlockDeviceContract {
     @TempDir
-    Path folder;
+    Path directory;
 
     private @Nullable Served served;
 

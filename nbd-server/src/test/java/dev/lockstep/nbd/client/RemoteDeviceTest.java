@@ -16,7 +16,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.NbdUri;
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.ByteBuffer;
@@ -40,12 +40,12 @@ class RemoteDeviceTest {
     private static final int MIB = 1 << 20;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     @Test
     void data_written_to_qemu_nbd_reads_back_and_is_in_its_file() throws Exception {
         Path disk = rawDisk(64 * MIB);
-        try (PeerServer server = PeerServer.qemuNbd(folder, disk.toString());
+        try (PeerServer server = PeerServer.qemuNbd(directory, disk.toString());
                 RemoteDevice device = RemoteDevice.open(server.options())) {
             assertEquals(64 * MIB, device.size());
             byte[] bytes = random(1, 3 * MIB + 512);
@@ -60,7 +60,7 @@ class RemoteDeviceTest {
     @Test
     void a_tcp_server_is_reached_like_one_on_a_unix_socket() throws Exception {
         Path disk = rawDisk(MIB);
-        try (PeerServer server = PeerServer.qemuNbdOverTcp(folder, disk.toString());
+        try (PeerServer server = PeerServer.qemuNbdOverTcp(directory, disk.toString());
                 RemoteDevice device = RemoteDevice.open(server.options())) {
             byte[] bytes = random(2, 8192);
             device.write(0, direct(bytes), WriteFlag.DURABLE);
@@ -71,7 +71,7 @@ class RemoteDeviceTest {
     @Test
     void zeroes_holes_and_data_are_distinguished() throws Exception {
         Path disk = rawDisk(16 * MIB);
-        try (PeerServer server = PeerServer.qemuNbd(folder, "--discard=unmap", disk.toString());
+        try (PeerServer server = PeerServer.qemuNbd(directory, "--discard=unmap", disk.toString());
                 RemoteDevice device = RemoteDevice.open(server.options())) {
             device.write(0, ByteBuffer.wrap(random(3, MIB)), WriteFlag.NONE);
             device.write(4 * MIB, ByteBuffer.wrap(random(4, MIB)), WriteFlag.NONE);
@@ -90,9 +90,9 @@ class RemoteDeviceTest {
     }
 
     @Test
-    @Shows("status.client-selects")
+    @Covers("status.client-selects")
     void a_server_without_contexts_is_reported_as_all_data() throws Exception {
-        try (PeerServer server = PeerServer.nbdkit(folder, "--no-sr", "memory", "1M");
+        try (PeerServer server = PeerServer.nbdkit(directory, "--no-sr", "memory", "1M");
                 RemoteDevice device = RemoteDevice.open(server.options())) {
             assertEquals(List.of(Extent.of(0, MIB, Extent.Kind.DATA)), device.extents(0, MIB));
             byte[] bytes = random(5, 100_000);
@@ -102,9 +102,9 @@ class RemoteDeviceTest {
     }
 
     @Test
-    @Shows("flags.client")
+    @Covers("flags.client")
     void a_read_only_export_is_reported_as_such_and_not_written() throws Exception {
-        try (PeerServer server = PeerServer.nbdkit(folder, "-r", "memory", "1M");
+        try (PeerServer server = PeerServer.nbdkit(directory, "-r", "memory", "1M");
                 RemoteDevice device = RemoteDevice.open(server.options())) {
             assertTrue(device.capabilities().readOnly());
             assertEquals(
@@ -119,9 +119,9 @@ class RemoteDeviceTest {
     }
 
     @Test
-    @Shows("zeroes.client")
+    @Covers("zeroes.client")
     void capabilities_follow_the_servers_flags() throws Exception {
-        try (PeerServer server = PeerServer.nbdkit(folder, "--filter=nozero", "--filter=fua", "memory", "1M");
+        try (PeerServer server = PeerServer.nbdkit(directory, "--filter=nozero", "--filter=fua", "memory", "1M");
                 RemoteDevice device = RemoteDevice.open(server.options())) {
             assertEquals(Support.NONE, device.capabilities().zero());
             assertEquals(Support.NONE, device.capabilities().fua());
@@ -134,10 +134,10 @@ class RemoteDeviceTest {
     }
 
     @Test
-    @Shows({"size.client-asks", "size.client-payload"})
+    @Covers({"size.client-asks", "size.client-payload"})
     void a_minimum_block_size_becomes_the_alignment_and_a_maximum_splits_requests() throws Exception {
         try (PeerServer server = PeerServer.nbdkit(
-                        folder,
+                        directory,
                         "--filter=blocksize-policy",
                         "memory",
                         "1M",
@@ -156,7 +156,7 @@ class RemoteDeviceTest {
     @Test
     void a_fast_zero_that_would_be_slow_is_refused() throws Exception {
         try (PeerServer server = PeerServer.nbdkit(
-                        folder, "--filter=nozero", "memory", "1M", "zeromode=emulate", "fastzeromode=slow");
+                        directory, "--filter=nozero", "memory", "1M", "zeromode=emulate", "fastzeromode=slow");
                 RemoteDevice device = RemoteDevice.open(server.options())) {
             assertEquals(
                     Kind.UNSUPPORTED,
@@ -167,9 +167,9 @@ class RemoteDeviceTest {
 
     @Test
     void an_error_reply_fails_only_its_request() throws Exception {
-        Path trigger = folder.resolve("trigger");
+        Path trigger = directory.resolve("trigger");
         try (PeerServer server = PeerServer.nbdkit(
-                        folder,
+                        directory,
                         "--filter=error",
                         "memory",
                         "1M",
@@ -180,8 +180,8 @@ class RemoteDeviceTest {
             Files.createFile(trigger);
             BlockException refused = failure(() -> device.write(512, ByteBuffer.allocate(512), WriteFlag.NONE));
             assertEquals(Kind.NO_SPACE, refused.kind());
-            assertSays("write of 512 bytes at 0x200", refused);
-            assertSays("ENOSPC", refused);
+            assertMessageContains("write of 512 bytes at 0x200", refused);
+            assertMessageContains("ENOSPC", refused);
             Files.delete(trigger);
             device.write(512, ByteBuffer.allocate(512), WriteFlag.NONE);
         }
@@ -190,11 +190,11 @@ class RemoteDeviceTest {
     @Test
     void errors_name_an_unknown_export_or_an_absent_server() throws Exception {
         Path disk = rawDisk(MIB);
-        try (PeerServer server = PeerServer.qemuNbd(folder, disk.toString())) {
+        try (PeerServer server = PeerServer.qemuNbd(directory, disk.toString())) {
             var uri = new NbdUri(server.uri().address(), "nope");
             BlockException unknown = failure(() -> RemoteDevice.open(RemoteOptions.of(uri)));
             assertEquals(Kind.INVALID, unknown.kind());
-            assertSays("no export 'nope'", unknown);
+            assertMessageContains("no export 'nope'", unknown);
             server.kill();
             assertEquals(
                     Kind.GONE,
@@ -203,16 +203,16 @@ class RemoteDeviceTest {
     }
 
     @Test
-    @Shows("flags.multi-conn-client")
+    @Covers("flags.multi-conn-client")
     void several_connections_are_opened_where_a_flush_covers_them_all() throws Exception {
         Path disk = rawDisk(8 * MIB);
-        try (PeerServer server = PeerServer.qemuNbd(folder, "--shared=8", disk.toString());
+        try (PeerServer server = PeerServer.qemuNbd(directory, "--shared=8", disk.toString());
                 RemoteDevice device = RemoteDevice.open(server.options().withConnections(4))) {
             boolean offered =
                     NbdConnection.connect(server.options(), _ -> {}).export().has(NbdProtocol.FLAG_CAN_MULTI_CONN);
             assertEquals(offered ? 4 : 1, device.connections());
         }
-        try (PeerServer server = PeerServer.nbdkit(folder, "memory", "8M");
+        try (PeerServer server = PeerServer.nbdkit(directory, "memory", "8M");
                 RemoteDevice device = RemoteDevice.open(server.options().withConnections(4))) {
             assertEquals(4, device.connections());
             manyThreadsWriteAndReadTheirOwnRanges(device);
@@ -222,7 +222,7 @@ class RemoteDeviceTest {
     @Test
     void a_server_that_limits_clients_is_used_with_fewer_connections() throws Exception {
         Path disk = rawDisk(8 * MIB);
-        try (PeerServer server = PeerServer.qemuNbd(folder, "--shared=2", disk.toString());
+        try (PeerServer server = PeerServer.qemuNbd(directory, "--shared=2", disk.toString());
                 RemoteDevice device = RemoteDevice.open(server.options().withConnections(4))) {
             assertEquals(2, device.connections());
             manyThreadsWriteAndReadTheirOwnRanges(device);
@@ -232,7 +232,7 @@ class RemoteDeviceTest {
     @Test
     void many_threads_share_a_connection_with_fewer_slots() throws Exception {
         Path disk = rawDisk(8 * MIB);
-        try (PeerServer server = PeerServer.qemuNbd(folder, disk.toString());
+        try (PeerServer server = PeerServer.qemuNbd(directory, disk.toString());
                 RemoteDevice device = RemoteDevice.open(server.options().withMaxInFlight(7))) {
             manyThreadsWriteAndReadTheirOwnRanges(device);
         }
@@ -240,7 +240,7 @@ class RemoteDeviceTest {
 
     @Test
     void a_write_can_be_started_and_awaited_later() throws Exception {
-        try (PeerServer server = PeerServer.nbdkit(folder, "--filter=delay", "memory", "1M", "wdelay=300ms");
+        try (PeerServer server = PeerServer.nbdkit(directory, "--filter=delay", "memory", "1M", "wdelay=300ms");
                 RemoteDevice device = RemoteDevice.open(server.options())) {
             ByteBuffer source = ByteBuffer.wrap(random(8, 4096));
             Pending pending = device.startWrite(0, source, WriteFlag.NONE);
@@ -253,7 +253,7 @@ class RemoteDeviceTest {
 
     @Test
     void an_interrupt_neither_ends_a_request_nor_is_lost() throws Exception {
-        try (PeerServer server = PeerServer.nbdkit(folder, "--filter=delay", "memory", "1M", "wdelay=100ms");
+        try (PeerServer server = PeerServer.nbdkit(directory, "--filter=delay", "memory", "1M", "wdelay=100ms");
                 RemoteDevice device = RemoteDevice.open(server.options())) {
             Thread.currentThread().interrupt();
             device.write(0, ByteBuffer.wrap(random(9, 4096)), WriteFlag.NONE);
@@ -265,7 +265,7 @@ class RemoteDeviceTest {
     @Test
     void the_error_names_an_unknown_host() throws Exception {
         NbdUri uri = NbdUri.parse("nbd://no-such-host.invalid/x");
-        assertSays("the host cannot be resolved", failure(() -> RemoteDevice.open(RemoteOptions.of(uri))));
+        assertMessageContains("the host cannot be resolved", failure(() -> RemoteDevice.open(RemoteOptions.of(uri))));
     }
 
     private static void manyThreadsWriteAndReadTheirOwnRanges(RemoteDevice device) throws Exception {
@@ -323,7 +323,7 @@ class RemoteDeviceTest {
     }
 
     private Path rawDisk(long bytes) throws IOException {
-        Path disk = Files.createTempFile(folder, "disk", ".raw");
+        Path disk = Files.createTempFile(directory, "disk", ".raw");
         try (RandomAccessFile file = new RandomAccessFile(disk.toFile(), "rw")) {
             file.setLength(bytes);
         }
@@ -334,7 +334,7 @@ class RemoteDeviceTest {
         return assertThrows(BlockException.class, action);
     }
 
-    private static void assertSays(String part, BlockException failure) {
+    private static void assertMessageContains(String part, BlockException failure) {
         String message = String.valueOf(failure.getMessage());
         assertTrue(message.contains(part), message);
     }

@@ -27,13 +27,13 @@ import org.junit.jupiter.api.io.TempDir;
 /// Tests listing and querying a server's exports.
 class RemoteServerTest {
     @TempDir
-    Path folder;
+    Path directory;
 
     @Test
     @NeedsPeers
     void qemu_nbd_lists_and_describes_its_export() throws Exception {
-        Path disk = Files.write(folder.resolve("disk"), new byte[1 << 20]);
-        try (PeerServer server = PeerServer.qemuNbd(folder, "-D", "the words", "-A", disk.toString());
+        Path disk = Files.write(directory.resolve("disk"), new byte[1 << 20]);
+        try (PeerServer server = PeerServer.qemuNbd(directory, "-D", "the words", "-A", disk.toString());
                 RemoteServer asked = RemoteServer.connect(server.options())) {
             assertEquals(HeaderStyle.STRUCTURED, asked.headers());
             assertFalse(asked.isEncrypted());
@@ -55,10 +55,10 @@ class RemoteServerTest {
     @Test
     @NeedsPeers
     void nbdkit_lists_many_exports_and_rejects_an_unknown_one() throws Exception {
-        Path exports = Files.createDirectory(folder.resolve("exports"));
+        Path exports = Files.createDirectory(directory.resolve("exports"));
         Files.write(exports.resolve("a"), new byte[512]);
         Files.write(exports.resolve("b"), new byte[1024]);
-        try (PeerServer server = PeerServer.nbdkit(folder, "file", "dir=" + exports);
+        try (PeerServer server = PeerServer.nbdkit(directory, "file", "dir=" + exports);
                 RemoteServer asked = RemoteServer.connect(server.options())) {
             List<String> names = asked.exports().stream()
                     .map(OptionReply.Server::name)
@@ -75,11 +75,11 @@ class RemoteServerTest {
     @Test
     @NeedsPeers
     void a_server_too_old_for_queries_is_still_described_and_read() throws Exception {
-        Path disk = Files.write(folder.resolve("disk"), "data".repeat(1024).getBytes(US_ASCII));
+        Path disk = Files.write(directory.resolve("disk"), "data".repeat(1024).getBytes(US_ASCII));
         Map<String, String> ways = Map.of("oldstyle", "--oldstyle", "newstyle", "--mask-handshake=0");
         for (Map.Entry<String, String> way : ways.entrySet()) {
             ByteBuffer word = ByteBuffer.allocate(4);
-            try (PeerServer server = PeerServer.nbdkit(folder, way.getValue(), "file", disk.toString())) {
+            try (PeerServer server = PeerServer.nbdkit(directory, way.getValue(), "file", disk.toString())) {
                 try (RemoteServer asked = RemoteServer.connect(server.options())) {
                     assertEquals(way.getKey(), asked.protocol());
                     assertEquals(4096, asked.describe("").size());
@@ -98,8 +98,8 @@ class RemoteServerTest {
     @Test
     @NeedsPeers
     void the_size_of_an_nbd_server_export_is_measured_by_opening_it() throws Exception {
-        Path disk = Files.write(folder.resolve("disk"), new byte[1 << 20]);
-        try (PeerServer server = PeerServer.nbdServer(folder, disk);
+        Path disk = Files.write(directory.resolve("disk"), new byte[1 << 20]);
+        try (PeerServer server = PeerServer.nbdServer(directory, disk);
                 RemoteServer asked = RemoteServer.connect(server.options())) {
             assertEquals(1 << 20, asked.measure("disk"));
         }
@@ -108,7 +108,7 @@ class RemoteServerTest {
     @Test
     @NeedsPeers
     void an_oldstyle_server_has_one_export_without_a_name() throws Exception {
-        try (PeerServer server = PeerServer.nbdkit(folder, "--oldstyle", "memory", "1M")) {
+        try (PeerServer server = PeerServer.nbdkit(directory, "--oldstyle", "memory", "1M")) {
             try (RemoteServer asked = RemoteServer.connect(server.options())) {
                 assertEquals(List.of(new OptionReply.Server("", "")), asked.exports());
             }
@@ -121,8 +121,8 @@ class RemoteServerTest {
     @Test
     @NeedsPeers
     void a_named_context_is_read_with_its_raw_flags() throws Exception {
-        Path base = Files.write(folder.resolve("base"), new byte[1 << 20]);
-        Path overlay = folder.resolve("overlay.qcow2");
+        Path base = Files.write(directory.resolve("base"), new byte[1 << 20]);
+        Path overlay = directory.resolve("overlay.qcow2");
         int made = new ProcessBuilder(
                         "qemu-img",
                         "create",
@@ -138,7 +138,7 @@ class RemoteServerTest {
                 .start()
                 .waitFor();
         assertEquals(0, made);
-        try (PeerServer server = PeerServer.qemuNbd(folder, "-f", "qcow2", "-A", overlay.toString());
+        try (PeerServer server = PeerServer.qemuNbd(directory, "-f", "qcow2", "-A", overlay.toString());
                 RemoteDevice device =
                         RemoteDevice.open(server.options().withContexts(List.of("qemu:allocation-depth", "x:y")))) {
             device.write(65536, ByteBuffer.allocate(65536), WriteFlag.NONE);

@@ -18,7 +18,7 @@ import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.OptionReply;
 import dev.lockstep.nbd.OptionReplyCodec;
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import dev.lockstep.nbd.server.NbdServer;
 import dev.lockstep.nbd.server.ServerOptions;
 import dev.lockstep.nbd.tls.Authority;
@@ -62,7 +62,7 @@ class TlsClientTest {
     private static Path keys = Path.of("");
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @BeforeAll
     static void makeCredentials() throws Exception {
@@ -93,7 +93,7 @@ class TlsClientTest {
         System.arraycopy(tls, 0, all, 0, tls.length);
         all[tls.length] = "memory";
         all[tls.length + 1] = "size=" + SIZE;
-        return PeerServer.nbdkit(folder, all);
+        return PeerServer.nbdkit(directory, all);
     }
 
     private PeerServer nbdkitWithCertificates() throws Exception {
@@ -101,7 +101,7 @@ class TlsClientTest {
     }
 
     private PeerServer qemuNbd(String credentials, String... more) throws Exception {
-        Path image = Files.createTempFile(folder, "disk", ".raw");
+        Path image = Files.createTempFile(directory, "disk", ".raw");
         Files.write(image, new byte[SIZE]);
         String[] all = new String[more.length + 5];
         System.arraycopy(more, 0, all, 0, more.length);
@@ -110,7 +110,7 @@ class TlsClientTest {
         all[more.length + 2] = "--tls-creds";
         all[more.length + 3] = "tls";
         all[more.length + 4] = image.toString();
-        return PeerServer.qemuNbdOverTcp(folder, all);
+        return PeerServer.qemuNbdOverTcp(directory, all);
     }
 
     private static void assertWorks(PeerServer server, ClientTls tls) throws Exception {
@@ -136,7 +136,7 @@ class TlsClientTest {
     }
 
     @Test
-    @Shows("tls.client-upgrades")
+    @Covers("tls.client-upgrades")
     void certificates_work_with_nbdkit_and_with_qemu_nbd() throws Exception {
         try (PeerServer nbdkit = nbdkitWithCertificates();
                 PeerServer qemu = qemuNbd("tls-creds-x509,verify-peer=yes,dir=" + certificates)) {
@@ -155,7 +155,7 @@ class TlsClientTest {
     }
 
     @Test
-    @Shows("tls.version")
+    @Covers("tls.version")
     void pre_shared_keys_work_in_tls_1_2_with_and_without_diffie_hellman() throws Exception {
         for (String exchange : new String[] {"PSK", "DHE-PSK"}) {
             String priority =
@@ -197,7 +197,7 @@ class TlsClientTest {
     }
 
     @Test
-    @Shows("tls.client-failed")
+    @Covers("tls.client-failed")
     void a_name_that_is_not_in_the_certificate_is_rejected() throws Exception {
         try (PeerServer server = nbdkitWithCertificates()) {
             RemoteOptions options = server.options();
@@ -208,7 +208,7 @@ class TlsClientTest {
     }
 
     @Test
-    @Shows("tls.client-refused")
+    @Covers("tls.client-refused")
     void a_server_without_tls_is_refused_unless_tls_is_optional() throws Exception {
         try (PeerServer server = nbdkit()) {
             assertTrue(failure(server.options().withTls(x509())).contains("does not offer TLS"));
@@ -222,7 +222,7 @@ class TlsClientTest {
 
     @Test
     void mismatched_credentials_are_reported_as_a_tls_error() throws Exception {
-        Path bare = Files.createDirectory(folder.resolve("bare"));
+        Path bare = Files.createDirectory(directory.resolve("bare"));
         Files.copy(certificates.resolve("ca-cert.pem"), bare.resolve("ca-cert.pem"));
         TlsCredentials nameless = TlsCredentials.x509(bare, Endpoint.CLIENT, true);
         try (PeerServer server = nbdkitWithCertificates();
@@ -246,7 +246,7 @@ class TlsClientTest {
     }
 
     @Test
-    @Shows("tls.client-first")
+    @Covers("tls.client-first")
     void plaintext_after_the_starttls_reply_is_not_treated_as_encrypted() throws Exception {
         try (FakeServer server = new FakeServer(wire -> {
             wire.greet();
@@ -261,7 +261,7 @@ class TlsClientTest {
     }
 
     @Test
-    @Shows("tls.client-fixed")
+    @Covers("tls.client-fixed")
     void a_server_without_fixed_newstyle_is_not_asked_for_tls() throws Exception {
         Queue<Integer> afterwards = new ConcurrentLinkedQueue<>();
         try (FakeServer server = new FakeServer(wire -> {
@@ -280,7 +280,7 @@ class TlsClientTest {
     }
 
     @Test
-    @Shows("tls.shutdown")
+    @Covers("tls.shutdown")
     void a_disconnecting_client_shuts_down_tls_before_closing_the_connection() throws Exception {
         TlsCredentials own = TlsCredentials.x509(certificates, Endpoint.SERVER, true);
         try (ServerSocketChannel listener = ServerSocketChannel.open();
@@ -333,7 +333,7 @@ class TlsClientTest {
 
     /// GO is the only option that both ends the handshake and reports block sizes.
     @Test
-    @Shows("tls.client-go")
+    @Covers("tls.client-go")
     void an_export_behind_tls_is_entered_with_go() throws Exception {
         TlsCredentials own = TlsCredentials.x509(certificates, Endpoint.SERVER, true);
         try (NbdServer server = NbdServer.start(

@@ -33,7 +33,7 @@ class WaitersReadTest {
     private static final int ROUNDS = 300;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     /// Platform threads take turns reading; virtual threads are woken by the current reader.
     @Test
@@ -41,13 +41,13 @@ class WaitersReadTest {
         long seed = Seeds.get();
         System.out.println("WaitersReadTest: seed " + seed);
         ConcurrentLinkedQueue<Throwable> failures = new ConcurrentLinkedQueue<>();
-        try (PeerServer server = PeerServer.nbdkit(folder, "memory", THREADS + "M");
+        try (PeerServer server = PeerServer.nbdkit(directory, "memory", THREADS + "M");
                 RemoteDevice device = RemoteDevice.open(server.options().withWaitersRead())) {
             List<Thread> threads = new ArrayList<>();
             for (int i = 0; i < THREADS; i++) {
                 int number = i;
                 Thread.Builder builder = i % 3 == 2 ? Thread.ofVirtual() : Thread.ofPlatform();
-                Runnable work = () -> scribble(device, number, new Random(seed + number), failures);
+                Runnable work = () -> writeRandomData(device, number, new Random(seed + number), failures);
                 threads.add(builder.start(work));
             }
             for (Thread thread : threads) {
@@ -58,7 +58,7 @@ class WaitersReadTest {
     }
 
     /// Writes and reads back a private range of the disk; half of the requests are large.
-    private static void scribble(
+    private static void writeRandomData(
             RemoteDevice device, int number, Random random, ConcurrentLinkedQueue<Throwable> failures) {
         try {
             for (int round = 0; round < ROUNDS; round++) {
@@ -112,7 +112,7 @@ class WaitersReadTest {
     /// As in the other modes, an earlier interrupt does not end the request and the interrupt status is kept.
     @Test
     void a_previously_interrupted_thread_still_reads() throws Exception {
-        try (PeerServer server = PeerServer.nbdkit(folder, "memory", "1M");
+        try (PeerServer server = PeerServer.nbdkit(directory, "memory", "1M");
                 RemoteDevice device = RemoteDevice.open(server.options().withWaitersRead())) {
             for (int i = 0; i < 50; i++) {
                 Thread.currentThread().interrupt();
@@ -125,13 +125,13 @@ class WaitersReadTest {
 
     @Test
     void the_loss_of_an_idle_connection_is_detected() throws Exception {
-        ConcurrentLinkedQueue<BlockException> heard = new ConcurrentLinkedQueue<>();
-        try (PeerServer server = PeerServer.nbdkit(folder, "memory", "1M");
-                RemoteDevice device = RemoteDevice.open(server.options().withWaitersRead(), heard::add)) {
+        ConcurrentLinkedQueue<BlockException> reported = new ConcurrentLinkedQueue<>();
+        try (PeerServer server = PeerServer.nbdkit(directory, "memory", "1M");
+                RemoteDevice device = RemoteDevice.open(server.options().withWaitersRead(), reported::add)) {
             device.read(0, ByteBuffer.allocateDirect(4096));
             device.read(0, ByteBuffer.allocateDirect(4096));
             server.kill();
-            Awaitility.await().until(() -> !heard.isEmpty());
+            Awaitility.await().until(() -> !reported.isEmpty());
             assertThrows(BlockException.class, device::flush);
         }
     }
@@ -139,7 +139,7 @@ class WaitersReadTest {
     /// The replies exceed any socket buffer, so the server accepts no write until they are read.
     @Test
     void replies_that_are_not_yet_awaited_do_not_block_a_write() throws Exception {
-        try (PeerServer server = PeerServer.nbdkit(folder, "memory", "64M");
+        try (PeerServer server = PeerServer.nbdkit(directory, "memory", "64M");
                 RemoteDevice device = RemoteDevice.open(server.options().withWaitersRead())) {
             device.flush();
             List<Pending> reads = new ArrayList<>();

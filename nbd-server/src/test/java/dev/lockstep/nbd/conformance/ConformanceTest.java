@@ -28,8 +28,8 @@ class ConformanceTest {
     private static final Path DOCUMENT =
             Path.of("..", "docs", "nbd-conformance.md").toAbsolutePath().normalize();
 
-    /// @param whyNot why no test covers it, or empty
-    private record Requirement(String section, String who, String level, String what, String whyNot) {
+    /// @param exemption why no test covers it, or empty
+    private record Requirement(String section, String party, String level, String what, String exemption) {
         static Requirement parse(String section, List<String> fields) {
             return new Requirement(
                     section, fields.get(1), fields.get(2), fields.get(3), fields.size() > 4 ? fields.get(4) : "");
@@ -41,13 +41,13 @@ class ConformanceTest {
 
     @Test
     void every_requirement_has_a_test_or_a_reason_for_having_none() {
-        List<String> unshown = new ArrayList<>();
+        List<String> uncovered = new ArrayList<>();
         requirements.forEach((key, requirement) -> {
-            if (requirement.whyNot.isEmpty() != tests.containsKey(key)) {
-                unshown.add(key);
+            if (requirement.exemption.isEmpty() != tests.containsKey(key)) {
+                uncovered.add(key);
             }
         });
-        assertEquals(List.of(), unshown, "either a test or a reason, not both");
+        assertEquals(List.of(), uncovered, "either a test or a reason, not both");
     }
 
     @Test
@@ -67,14 +67,15 @@ class ConformanceTest {
     }
 
     private String document() {
-        long shown =
-                requirements.values().stream().filter(r -> r.whyNot.isEmpty()).count();
+        long shown = requirements.values().stream()
+                .filter(r -> r.exemption.isEmpty())
+                .count();
         StringBuilder text = new StringBuilder("""
             # NBD protocol conformance
 
             Each row paraphrases a requirement of the NBD protocol document or its "extended headers" extension,
             under that document's headings, and names the tests that check it. `ConformanceTest` generates this
-            page from the `@Shows` annotations in the module `nbd-server`.
+            page from the `@Covers` annotations in the module `nbd-server`.
 
             """);
         text.append("There are %d requirements, of which tests cover %d.\n".formatted(requirements.size(), shown));
@@ -88,15 +89,18 @@ class ConformanceTest {
             }
             text.append("| %s | %s | %s | %s |\n"
                     .formatted(
-                            requirement.who, requirement.level, requirement.what, shownBy(each.getKey(), requirement)));
+                            requirement.party,
+                            requirement.level,
+                            requirement.what,
+                            coveredBy(each.getKey(), requirement)));
         }
         return text.toString();
     }
 
-    private String shownBy(String key, Requirement requirement) {
-        return requirement.whyNot.isEmpty()
+    private String coveredBy(String key, Requirement requirement) {
+        return requirement.exemption.isEmpty()
                 ? String.join("; ", tests.getOrDefault(key, List.of()))
-                : "*none: " + requirement.whyNot + "*";
+                : "*none: " + requirement.exemption + "*";
     }
 
     private static Map<String, Requirement> read() {
@@ -130,10 +134,10 @@ class ConformanceTest {
         Map<String, List<String>> found = new TreeMap<>();
         for (Class<?> each : ReflectionSupport.findAllClassesInPackage("dev.lockstep.nbd", _ -> true, _ -> true)) {
             for (Method method :
-                    AnnotationSupport.findAnnotatedMethods(each, Shows.class, HierarchyTraversalMode.TOP_DOWN)) {
+                    AnnotationSupport.findAnnotatedMethods(each, Covers.class, HierarchyTraversalMode.TOP_DOWN)) {
                 if (method.getDeclaringClass() == each) {
                     String name = "%s.%s".formatted(each.getSimpleName(), method.getName());
-                    for (String key : method.getAnnotation(Shows.class).value()) {
+                    for (String key : method.getAnnotation(Covers.class).value()) {
                         found.computeIfAbsent(key, _ -> new ArrayList<>()).add(name);
                     }
                 }

@@ -18,7 +18,7 @@ import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Option;
 import dev.lockstep.nbd.OptionCodec;
 import dev.lockstep.nbd.OptionReply;
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.util.List;
@@ -51,7 +51,7 @@ class BlockSizeTest {
     }
 
     @Test
-    @Shows({"size.misaligned", "size.enforced"})
+    @Covers({"size.misaligned", "size.enforced"})
     void unaligned_requests_are_rejected_and_change_nothing() throws Exception {
         memory.write(0, ByteBuffer.allocate(BLOCK).put(10, (byte) 1), WriteFlag.NONE);
         try (RawClient client = RawClient.extended(address, "disk", "base:allocation")) {
@@ -76,7 +76,7 @@ class BlockSizeTest {
     }
 
     @Test
-    @Shows("size.extents")
+    @Covers("size.extents")
     void extents_are_block_aligned_and_a_partly_marked_block_counts_as_marked() throws IOException {
         dirty.set(5);
         try (RawClient client = RawClient.extended(address, "disk", "qemu:dirty-bitmap:b")) {
@@ -93,16 +93,16 @@ class BlockSizeTest {
     }
 
     @Test
-    @Shows({"size.multiple", "go.block-size-reqd"})
+    @Covers({"size.multiple", "go.block-size-reqd"})
     void block_sizes_are_sent_on_request() throws IOException {
         try (RawClient client = RawClient.connect(address).flags(3)) {
-            List<OptionReply> told = client.ask(new Option.Go("disk", List.of(NbdProtocol.INFO_BLOCK_SIZE)));
-            assertTrue(told.contains(new OptionReply.InfoBlockSize(BLOCK, BLOCK, NbdProtocol.PAYLOAD_BYTES_MAX)));
+            List<OptionReply> replies = client.ask(new Option.Go("disk", List.of(NbdProtocol.INFO_BLOCK_SIZE)));
+            assertTrue(replies.contains(new OptionReply.InfoBlockSize(BLOCK, BLOCK, NbdProtocol.PAYLOAD_BYTES_MAX)));
             assertEquals(
                     SIZE,
-                    assertInstanceOf(OptionReply.InfoExport.class, told.getFirst())
+                    assertInstanceOf(OptionReply.InfoExport.class, replies.getFirst())
                             .size(),
-                    "the last 100 bytes are no block");
+                    "the last 100 bytes are not a full block");
         }
     }
 

@@ -18,7 +18,7 @@ import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Option;
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import dev.lockstep.nbd.server.transmission.Allowance;
 import dev.lockstep.nbd.tls.ServerTls;
 import dev.lockstep.nbd.tls.TlsCredentials.Endpoint;
@@ -48,7 +48,7 @@ class ClosingTest extends TlsServing {
     private final BusyDevice device = new BusyDevice();
 
     /// How clients reach the server.
-    enum Way {
+    enum Transport {
         TCP,
         UNIX,
         CERTIFICATES,
@@ -58,7 +58,7 @@ class ClosingTest extends TlsServing {
     /// Starts every request but completes none until it is released.
     private static final class BusyDevice extends FilterDevice {
         final Set<Long> begun = new ConcurrentSkipListSet<>();
-        final CountDownLatch letGo = new CountDownLatch(1);
+        final CountDownLatch released = new CountDownLatch(1);
 
         BusyDevice() {
             super(new MemoryDevice("busy", (long) REQUESTS * BLOCK));
@@ -94,7 +94,7 @@ class ClosingTest extends TlsServing {
         private void work(long offset) throws BlockException {
             begun.add(offset / BLOCK);
             try {
-                letGo.await();
+                released.await();
             } catch (InterruptedException e) {
                 throw new BlockException(BlockException.Kind.GONE, "interrupted", e);
             }
@@ -107,29 +107,32 @@ class ClosingTest extends TlsServing {
         address = server.listen(where);
     }
 
-    private RawClient connect(Way way) throws IOException {
-        boolean tls = way == Way.CERTIFICATES || way == Way.KEYS;
+    private RawClient connect(Transport transport) throws IOException {
+        boolean tls = transport == Transport.CERTIFICATES || transport == Transport.KEYS;
         ServerOptions options = ServerOptions.DEFAULT
                 .withHandshakeDeadline(LONG)
-                .withTls(tls ? ServerTls.required(credentials(way == Way.KEYS, Endpoint.SERVER)) : null);
-        serve(way == Way.UNIX ? new Address.Unix(pki.resolve("closing.sock")) : Address.loopback(), options);
-        RawClient client =
-                tls ? encrypted(way == Way.KEYS) : RawClient.connect(address).flags(3);
+                .withTls(tls ? ServerTls.required(credentials(transport == Transport.KEYS, Endpoint.SERVER)) : null);
+        serve(
+                transport == Transport.UNIX ? new Address.Unix(pki.resolve("closing.sock")) : Address.loopback(),
+                options);
+        RawClient client = tls
+                ? encrypted(transport == Transport.KEYS)
+                : RawClient.connect(address).flags(3);
         client.ask(new Option.Go("disk", List.of()));
         return client;
     }
 
     @ParameterizedTest
     @EnumSource
-    @Shows({"shutdown.in-flight", "shutdown.refused"})
-    void exactly_the_started_requests_are_answered_and_then_the_stream_ends(Way way) throws Exception {
+    @Covers({"shutdown.in-flight", "shutdown.refused"})
+    void exactly_the_started_requests_are_answered_and_then_the_stream_ends(Transport transport) throws Exception {
         Future<?> closing;
-        try (RawClient client = connect(way)) {
+        try (RawClient client = connect(transport)) {
             Future<?> _ = threads.submit(() -> ask(client));
             await().until(() -> device.begun.size() > 100);
             closing = threads.submit(server::close);
             await().until(() -> server.addresses().isEmpty());
-            device.letGo.countDown();
+            device.released.countDown();
             Set<Long> answered = new TreeSet<>();
             while (client.simpleReplyOrEnd() instanceof RawClient.Simple(int error, long cookie)) {
                 assertEquals(0, error);
@@ -146,12 +149,12 @@ class ClosingTest extends TlsServing {
     /// The client's next request is sent while the last reply is in transit.
     @Test
     void a_client_that_sends_one_more_request_gets_eof_and_no_reset() throws Exception {
-        try (RawClient client = connect(Way.UNIX)) {
+        try (RawClient client = connect(Transport.UNIX)) {
             client.write(1, 0, new byte[BLOCK]);
             await().until(() -> device.begun.size() == 1);
             Thread closing = Thread.ofPlatform().start(server::close);
             await().until(() -> Arrays.toString(closing.getStackTrace()).contains("awaitEnd"));
-            device.letGo.countDown();
+            device.released.countDown();
             assertEquals(new RawClient.Simple(0, 1), client.simpleReplyOrEnd());
             assertNull(client.simpleReplyOrEnd());
             client.request(NbdProtocol.CMD_FLUSH, 2, 0, 0);
@@ -176,7 +179,7 @@ class ClosingTest extends TlsServing {
         await().until(() -> device.begun.size() == 16);
         Future<?> closing = threads.submit(server::close);
         await().until(() -> server.addresses().isEmpty());
-        device.letGo.countDown();
+        device.released.countDown();
         closing.get();
         serve(socket, ServerOptions.DEFAULT);
         String output = new String(qemu.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
@@ -193,8 +196,8 @@ class ClosingTest extends TlsServing {
     @Test
     @Slow
     void a_client_that_reads_nothing_is_dropped_after_a_timeout() throws Exception {
-        device.letGo.countDown();
-        try (RawClient client = connect(Way.TCP)) {
+        device.released.countDown();
+        try (RawClient client = connect(Transport.TCP)) {
             for (int index = 0; index < 40; index++) {
                 client.request(NbdProtocol.CMD_READ, index, 0, 1 << 20);
             }

@@ -15,7 +15,7 @@ import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.MarkedBytes;
 import dev.lockstep.nbd.MetaContext;
 import dev.lockstep.nbd.NbdProtocol;
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
@@ -41,11 +41,11 @@ class ExtendedHeadersTest {
     private Address address = new Address.Tcp("localhost", 0);
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @BeforeEach
     void listen() throws IOException {
-        address = server.listen(new Address.Unix(folder.resolve("nbd.sock")));
+        address = server.listen(new Address.Unix(directory.resolve("nbd.sock")));
     }
 
     @AfterEach
@@ -62,7 +62,7 @@ class ExtendedHeadersTest {
     }
 
     @Test
-    @Shows({
+    @Covers({
         "extended.reply",
         "extended.offset",
         "extended.headers",
@@ -129,7 +129,7 @@ class ExtendedHeadersTest {
     }
 
     @Test
-    @Shows("extended.payload-consumed")
+    @Covers("extended.payload-consumed")
     void an_unexpected_payload_is_discarded_and_the_request_rejected() throws IOException {
         try (RawClient client = RawClient.extended(address, "disk", "base:allocation")) {
             for (int type : List.of(
@@ -149,7 +149,7 @@ class ExtendedHeadersTest {
     }
 
     @Test
-    @Shows("extended.payload-too-long")
+    @Covers("extended.payload-too-long")
     void a_payload_beyond_the_limit_ends_the_connection() throws IOException {
         for (long length : List.of((32L << 20) + 1, 1L << 32, Long.MIN_VALUE, -1L)) {
             try (RawClient client = RawClient.extended(address, "disk")) {
@@ -160,7 +160,7 @@ class ExtendedHeadersTest {
     }
 
     @Test
-    @Shows("extended.headers")
+    @Covers("extended.headers")
     void a_header_of_the_other_style_ends_the_connection() throws IOException {
         try (RawClient client = RawClient.extended(address, "disk")) {
             client.send(RawClient.header(0, NbdProtocol.CMD_FLUSH, 1, 0, 0));
@@ -187,7 +187,7 @@ class ExtendedHeadersTest {
     }
 
     @Test
-    @Shows("size.range")
+    @Covers("size.range")
     void an_out_of_bounds_range_of_any_length_is_rejected() throws IOException {
         try (RawClient client = RawClient.extended(address, "disk", "base:allocation")) {
             for (long length : List.of(SIZE + 1, Long.MAX_VALUE, Long.MIN_VALUE, -1L)) {
@@ -206,7 +206,7 @@ class ExtendedHeadersTest {
     }
 
     @Test
-    @Shows({"chunk.status-ext", "chunk.status-count", "chunk.status-high"})
+    @Covers({"chunk.status-ext", "chunk.status-count", "chunk.status-high"})
     void block_status_covers_the_whole_export_in_one_request() throws Exception {
         memory.write(SIZE / 2, ByteBuffer.allocate(CLUSTER), WriteFlag.NONE);
         try (RawClient client = RawClient.extended(address, "disk", "base:allocation")) {
@@ -269,7 +269,7 @@ class ExtendedHeadersTest {
     }
 
     @Test
-    @Shows("status.payload")
+    @Covers("status.payload")
     void a_filter_with_repeated_unknown_or_no_contexts_is_invalid() throws IOException {
         String[] names = {"base:allocation", "qemu:allocation-depth"};
         try (RawClient client = RawClient.extended(address, "disk", names)) {
@@ -305,7 +305,7 @@ class ExtendedHeadersTest {
     }
 
     @Test
-    @Shows("cmd.req-one")
+    @Covers("cmd.req-one")
     void one_extent_is_never_longer_than_the_request() throws IOException {
         int one = NbdProtocol.CMD_FLAG_REQ_ONE;
         try (RawClient client = RawClient.extended(address, "disk", "base:allocation")) {
@@ -374,7 +374,7 @@ class ExtendedHeadersTest {
     void block_status_of_a_whole_large_disk_does_not_block_other_clients() throws IOException {
         Address striped;
         try (NbdServer own = NbdServer.start(Exports.of(new Export("s", new Gate(new Striped()))))) {
-            striped = own.listen(new Address.Unix(folder.resolve("striped.sock")));
+            striped = own.listen(new Address.Unix(directory.resolve("striped.sock")));
             try (RawClient greedy = RawClient.extended(striped, "s", NbdProtocol.META_BASE_ALLOCATION);
                     RawClient other = RawClient.simple(striped, "s")) {
                 int questions = 50;

@@ -65,7 +65,7 @@ class FloodTest {
     private final NbdServer server = NbdServer.start(Exports.of(exports()));
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     private Address address = Address.loopback();
 
@@ -84,7 +84,7 @@ class FloodTest {
 
     @BeforeEach
     void listen() throws IOException {
-        address = server.listen(new Address.Unix(folder.resolve("s")));
+        address = server.listen(new Address.Unix(directory.resolve("s")));
     }
 
     @AfterEach
@@ -149,9 +149,9 @@ class FloodTest {
 
     @Test
     void an_option_sent_byte_by_byte_has_the_usual_deadline() throws IOException {
-        try (NbdServer hasty = MisuseTest.hasty();
-                RawClient client =
-                        RawClient.connect(hasty.listen(Address.loopback())).flags(3)) {
+        try (NbdServer strictServer = MisuseTest.shortTimeoutServer();
+                RawClient client = RawClient.connect(strictServer.listen(Address.loopback()))
+                        .flags(3)) {
             ByteBuffer header = ByteBuffer.allocate(NbdProtocol.OPTION_HEADER_BYTES)
                     .putLong(NbdProtocol.OPTION_MAGIC)
                     .putInt(NbdProtocol.OPT_GO)
@@ -161,7 +161,7 @@ class FloodTest {
             await().atMost(Duration.ofMinutes(1)).until(() -> {
                 try {
                     client.send(ByteBuffer.allocate(1));
-                    return hasty.connections().isEmpty();
+                    return strictServer.connections().isEmpty();
                 } catch (IOException _) {
                     return true;
                 }

@@ -14,7 +14,7 @@ import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Option;
 import dev.lockstep.nbd.OptionCodec;
 import dev.lockstep.nbd.OptionReply;
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import dev.lockstep.nbd.server.RawClient.Simple;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -49,7 +49,7 @@ class HandshakeRulesTest {
     }
 
     @Test
-    @Shows({"handshake-flags.fixed", "handshake-flags.others"})
+    @Covers({"handshake-flags.fixed", "handshake-flags.others"})
     void the_greeting_offers_fixed_newstyle_and_no_zeroes_and_nothing_else() throws IOException {
         try (RawClient client = RawClient.connect(address)) {
             assertEquals(NbdProtocol.FLAG_FIXED_NEWSTYLE | NbdProtocol.FLAG_NO_ZEROES, client.handshakeFlags);
@@ -57,7 +57,7 @@ class HandshakeRulesTest {
     }
 
     @Test
-    @Shows({"handshake-flags.no-zeroes", "export-name.size"})
+    @Covers({"handshake-flags.no-zeroes", "export-name.size"})
     void with_no_zeroes_the_reply_to_export_name_has_no_padding() throws IOException {
         try (RawClient client = RawClient.connect(address).flags(3)) {
             client.send(OptionCodec.encode(new Option.ExportName("disk")));
@@ -68,7 +68,7 @@ class HandshakeRulesTest {
     }
 
     @Test
-    @Shows("go.no-padding")
+    @Covers("go.no-padding")
     void no_padding_follows_go_even_if_the_client_did_not_set_no_zeroes() throws IOException {
         try (RawClient client = RawClient.connect(address).flags(1)) {
             client.ask(new Option.Go("disk", List.of()));
@@ -77,7 +77,7 @@ class HandshakeRulesTest {
     }
 
     @Test
-    @Shows("abort.data")
+    @Covers("abort.data")
     void data_sent_with_abort_is_ignored() throws IOException {
         try (RawClient client = RawClient.connect(address).flags(3)) {
             option(client, NbdProtocol.OPT_ABORT, new byte[] {1, 2, 3});
@@ -87,7 +87,7 @@ class HandshakeRulesTest {
     }
 
     @Test
-    @Shows("abort.no-reply")
+    @Covers("abort.no-reply")
     void a_client_that_aborts_and_disconnects_immediately_is_harmless() throws IOException {
         for (int i = 0; i < 20; i++) {
             RawClient client = RawClient.connect(address).flags(3);
@@ -100,7 +100,7 @@ class HandshakeRulesTest {
     }
 
     @Test
-    @Shows({"list.data", "starttls.data", "structured.data", "extended.data", "baseline.next"})
+    @Covers({"list.data", "starttls.data", "structured.data", "extended.data", "baseline.next"})
     void unexpected_option_data_is_rejected_as_invalid_and_the_next_option_is_processed() throws IOException {
         try (RawClient client = RawClient.connect(address).flags(3)) {
             for (int code : List.of(
@@ -117,7 +117,7 @@ class HandshakeRulesTest {
     }
 
     @Test
-    @Shows({"option.unknown", "baseline.next"})
+    @Covers({"option.unknown", "baseline.next"})
     void unknown_options_are_rejected_as_unsupported_with_data_of_any_length() throws IOException {
         Random random = new Random(1);
         try (RawClient client = RawClient.connect(address).flags(3)) {
@@ -131,7 +131,7 @@ class HandshakeRulesTest {
     }
 
     @Test
-    @Shows("option.name-length")
+    @Covers("option.name-length")
     void a_name_that_is_longer_than_its_option_is_invalid() throws IOException {
         try (RawClient client = RawClient.connect(address).flags(3)) {
             byte[] data = ByteBuffer.allocate(10)
@@ -144,7 +144,7 @@ class HandshakeRulesTest {
     }
 
     @Test
-    @Shows({"info.same", "info.export", "rep.once"})
+    @Covers({"info.same", "info.export", "rep.once"})
     void go_and_info_return_the_same_information() throws IOException {
         Option contexts = new Option.SetMetaContext("disk", List.of("base:allocation"));
         for (List<Option> before : List.<List<Option>>of(
@@ -156,15 +156,15 @@ class HandshakeRulesTest {
                 for (Option option : before) {
                     client.ask(option);
                 }
-                List<OptionReply> told = client.ask(new Option.ExportInfo("disk", INFO_ALL));
-                assertEquals(told.size(), Set.copyOf(told).size());
-                assertEquals(told, client.ask(new Option.Go("disk", INFO_ALL)));
+                List<OptionReply> infos = client.ask(new Option.ExportInfo("disk", INFO_ALL));
+                assertEquals(infos.size(), Set.copyOf(infos).size());
+                assertEquals(infos, client.ask(new Option.Go("disk", INFO_ALL)));
             }
         }
     }
 
     @Test
-    @Shows({"size.minimum", "size.preferred", "size.maximum"})
+    @Covers({"size.minimum", "size.preferred", "size.maximum"})
     void block_sizes_are_sane() throws IOException {
         for (String export : List.of("disk", "frozen")) {
             try (RawClient client = RawClient.connect(address).flags(3)) {
@@ -183,7 +183,7 @@ class HandshakeRulesTest {
     }
 
     @Test
-    @Shows({"flags.has-flags", "flags.df", "flags.fast-zero", "flags.payload"})
+    @Covers({"flags.has-flags", "flags.df", "flags.fast-zero", "flags.payload"})
     void transmission_flags_are_consistent_for_any_negotiated_options() throws IOException {
         for (String export : List.of("disk", "frozen")) {
             for (boolean structured : new boolean[] {false, true}) {
@@ -203,7 +203,7 @@ class HandshakeRulesTest {
     }
 
     @Test
-    @Shows({"notls.starttls", "notls.no-tls-reqd"})
+    @Covers({"notls.starttls", "notls.no-tls-reqd"})
     void a_server_without_tls_rejects_starttls_and_never_requires_it() throws IOException {
         try (RawClient client = RawClient.connect(address).flags(3)) {
             OptionReply.Refusal refusal = assertInstanceOf(
@@ -218,7 +218,7 @@ class HandshakeRulesTest {
     }
 
     @Test
-    @Shows({"base.wildcard-set", "context.wildcard-set", "set-context.none", "base.unknown"})
+    @Covers({"base.wildcard-set", "context.wildcard-set", "set-context.none", "base.unknown"})
     void a_selection_accepts_only_full_context_names() throws IOException {
         for (List<String> queries : List.of(
                 List.<String>of(),
@@ -237,7 +237,7 @@ class HandshakeRulesTest {
     }
 
     @Test
-    @Shows({"context.names", "set-context.ids", "list-context.all", "list-context.id"})
+    @Covers({"context.names", "set-context.ids", "list-context.all", "list-context.id"})
     void every_listed_context_can_be_selected_and_has_a_unique_id() throws IOException {
         try (RawClient client = RawClient.connect(address).flags(3)) {
             client.ask(new Option.StructuredReply());

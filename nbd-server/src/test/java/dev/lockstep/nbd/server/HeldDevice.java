@@ -13,7 +13,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 final class HeldDevice extends FilterDevice {
     static final long HELD_FROM = 1 << 20;
 
-    final CountDownLatch letGo = new CountDownLatch(1);
+    final CountDownLatch released = new CountDownLatch(1);
     final AtomicInteger held = new AtomicInteger();
 
     HeldDevice(long size) {
@@ -59,7 +59,7 @@ final class HeldDevice extends FilterDevice {
         }
         held.incrementAndGet();
         try {
-            letGo.await();
+            released.await();
         } catch (InterruptedException e) {
             throw new BlockException(BlockException.Kind.GONE, "interrupted", e);
         } finally {

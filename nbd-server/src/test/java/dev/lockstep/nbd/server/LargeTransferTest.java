@@ -38,7 +38,7 @@ class LargeTransferTest {
     private static final int READS_AT_ONCE = 100;
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     /// Counts the transfers that go through pipes.
     private static final class Counting extends FilterDevice {
@@ -92,7 +92,7 @@ class LargeTransferTest {
         Counting disk = new Counting(file);
         byte[] model = new byte[SIZE];
         try (NbdServer server = NbdServer.start(Exports.of(new Export("disk", new Gate(disk))))) {
-            Address address = server.listen(new Address.Unix(folder.resolve("nbd.sock")));
+            Address address = server.listen(new Address.Unix(directory.resolve("nbd.sock")));
             try (RawClient client = RawClient.structured(address, "disk")) {
                 for (int round = 0; round < 60; round++) {
                     write(client, random, model);
@@ -159,7 +159,7 @@ class LargeTransferTest {
             byte[] bytes = new byte[SIZE];
             new Random(1).nextBytes(bytes);
             file.write(0, ByteBuffer.wrap(bytes), WriteFlag.NONE);
-            Address address = server.listen(new Address.Unix(folder.resolve("nbd.sock")));
+            Address address = server.listen(new Address.Unix(directory.resolve("nbd.sock")));
             for (int i = 0; i < 30; i++) {
                 try (RawClient client = RawClient.structured(address, "disk")) {
                     client.request(NbdProtocol.CMD_READ, 1, 0, SIZE);

@@ -15,7 +15,7 @@ import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Option;
 import dev.lockstep.nbd.OptionReply;
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import dev.lockstep.nbd.server.transmission.Allowance;
 import dev.lockstep.nbd.server.transmission.LoopBuffers;
 import java.io.EOFException;
@@ -50,7 +50,7 @@ class MisuseTest {
 
     @AfterEach
     void close() {
-        held.letGo.countDown();
+        held.released.countDown();
         server.closeNow();
         assertEquals(0, server.heldBytes().get(), "every byte that was held is released");
     }
@@ -98,7 +98,7 @@ class MisuseTest {
     }
 
     @Test
-    @Shows("soft.server-goes-on")
+    @Covers("soft.server-goes-on")
     void an_option_that_is_too_long_is_skipped_and_refused() throws IOException {
         try (RawClient client = RawClient.connect(address).flags(3)) {
             int length = 1 << 20;
@@ -117,9 +117,9 @@ class MisuseTest {
 
     @Test
     void a_handshake_that_trickles_is_dropped_at_its_deadline() throws IOException {
-        try (NbdServer hasty = hasty();
-                RawClient client =
-                        RawClient.connect(hasty.listen(Address.loopback())).flags(3)) {
+        try (NbdServer strictServer = shortTimeoutServer();
+                RawClient client = RawClient.connect(strictServer.listen(Address.loopback()))
+                        .flags(3)) {
             client.send(ByteBuffer.wrap(new byte[] {'I', 'H', 'A', 'V'}));
             assertTrue(client.isHungUp());
         }
@@ -127,12 +127,12 @@ class MisuseTest {
 
     /// Returns a server with a one-second handshake timeout. On a busy machine that is too short for clients that
     /// must succeed.
-    static NbdServer hasty() {
+    static NbdServer shortTimeoutServer() {
         return NbdServer.start(Exports.of(), ServerOptions.DEFAULT.withHandshakeDeadline(Duration.ofSeconds(1)));
     }
 
     @Test
-    @Shows("size.default-maximum")
+    @Covers("size.default-maximum")
     void the_payload_of_a_rejected_request_is_consumed() throws IOException {
         try (RawClient client = RawClient.simple(address, "disk")) {
             client.write(7, SIZE - 10, new byte[11]);
@@ -154,7 +154,7 @@ class MisuseTest {
     }
 
     @Test
-    @Shows({"error.enospc", "error.einval", "size.range", "simple.data"})
+    @Covers({"error.enospc", "error.einval", "size.range", "simple.data"})
     void beyond_the_end_writes_get_enospc_and_reads_get_einval() throws IOException {
         try (RawClient client = RawClient.simple(address, "disk")) {
             assertError(client, NbdProtocol.CMD_READ, SIZE - 1, 2, NbdProtocol.EINVAL);
@@ -168,7 +168,7 @@ class MisuseTest {
     }
 
     @Test
-    @Shows({"flags.read-only", "error.eperm"})
+    @Covers({"flags.read-only", "error.eperm"})
     void a_read_only_export_permits_no_writing() throws IOException {
         try (RawClient client = RawClient.simple(address, "frozen")) {
             client.write(1, 0, new byte[4096]);
@@ -181,7 +181,7 @@ class MisuseTest {
     }
 
     @Test
-    @Shows({"error.command", "error.flag", "status.unselected", "read.simple-error", "baseline.next"})
+    @Covers({"error.command", "error.flag", "status.unselected", "read.simple-error", "baseline.next"})
     void unknown_flags_and_commands_are_invalid() throws IOException {
         try (RawClient client = RawClient.simple(address, "disk")) {
             client.send(RawClient.header(1 << 9, NbdProtocol.CMD_READ, 1, 0, 512));
@@ -195,7 +195,7 @@ class MisuseTest {
     }
 
     @Test
-    @Shows({"structured.errors", "chunk.error", "structured.read"})
+    @Covers({"structured.errors", "chunk.error", "structured.read"})
     void a_client_with_structured_replies_gets_error_messages() throws IOException {
         try (RawClient client = RawClient.structured(address, "disk")) {
             client.request(NbdProtocol.CMD_READ, 5, SIZE, 1);
@@ -272,13 +272,13 @@ class MisuseTest {
             client.request(NbdProtocol.CMD_READ, 2, 0, 512);
             assertEquals(new RawClient.Simple(0, 2), client.simpleReply());
             client.receive(512);
-            held.letGo.countDown();
+            held.released.countDown();
             assertEquals(new RawClient.Simple(0, 1), client.simpleReply());
         }
     }
 
     @Test
-    @Shows("export-name.unwilling")
+    @Covers("export-name.unwilling")
     void an_unknown_export_name_closes_the_connection() throws IOException {
         try (RawClient client = RawClient.connect(address).flags(3)) {
             assertThrows(EOFException.class, () -> client.ask(new Option.ExportName("nope")));

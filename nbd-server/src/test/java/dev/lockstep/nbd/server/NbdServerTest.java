@@ -14,7 +14,7 @@ import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Option;
 import dev.lockstep.nbd.OptionReply;
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import io.netty.channel.ChannelOption;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -32,13 +32,13 @@ class NbdServerTest {
     private final Export disk = new Export("disk", new Gate(device));
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @Test
     void one_server_listens_on_every_kind_of_address() throws IOException {
         try (NbdServer server = NbdServer.start(Exports.of(disk))) {
             for (Address address :
-                    List.of(LOOPBACK, new Address.Tcp("::1", 0), new Address.Unix(folder.resolve("nbd.sock")))) {
+                    List.of(LOOPBACK, new Address.Tcp("::1", 0), new Address.Unix(directory.resolve("nbd.sock")))) {
                 Address bound = server.listen(address);
                 try (RawClient client = RawClient.simple(bound, "disk")) {
                     client.request(NbdProtocol.CMD_FLUSH, 1, 0, 0);
@@ -49,7 +49,7 @@ class NbdServerTest {
             }
             assertEquals(3, server.addresses().size());
         }
-        assertFalse(Files.exists(folder.resolve("nbd.sock")));
+        assertFalse(Files.exists(directory.resolve("nbd.sock")));
     }
 
     @Test
@@ -58,9 +58,9 @@ class NbdServerTest {
             Address bound = server.listen(LOOPBACK);
             IOException e = assertThrows(IOException.class, () -> server.listen(bound));
             assertTrue(String.valueOf(e.getMessage()).startsWith("cannot listen on " + bound));
-            Address socket = server.listen(new Address.Unix(folder.resolve("nbd.sock")));
+            Address socket = server.listen(new Address.Unix(directory.resolve("nbd.sock")));
             assertThrows(IOException.class, () -> server.listen(socket));
-            Path file = Files.writeString(folder.resolve("precious"), "data");
+            Path file = Files.writeString(directory.resolve("precious"), "data");
             assertThrows(IOException.class, () -> server.listen(new Address.Unix(file)));
             assertEquals("data", Files.readString(file));
         }
@@ -68,7 +68,7 @@ class NbdServerTest {
 
     @Test
     void a_socket_file_left_by_a_dead_server_is_replaced() throws IOException {
-        Path path = folder.resolve("nbd.sock");
+        Path path = directory.resolve("nbd.sock");
         Address address = new Address.Unix(path);
         address.openServerSocket().bind(address.socketAddress()).close();
         assertTrue(Files.exists(path));
@@ -79,14 +79,14 @@ class NbdServerTest {
     }
 
     @Test
-    @Shows("shutdown.in-flight")
+    @Covers("shutdown.in-flight")
     void closing_first_answers_the_requests_in_flight() throws Exception {
         NbdServer server = NbdServer.start(Exports.of(disk));
         try (RawClient client = RawClient.simple(server.listen(LOOPBACK), "disk")) {
             client.write(1, HeldDevice.HELD_FROM, new byte[512]);
             await().until(() -> device.held.get() == 1);
             Thread closing = Thread.ofVirtual().start(server::close);
-            device.letGo.countDown();
+            device.released.countDown();
             assertEquals(new RawClient.Simple(0, 1), client.simpleReply());
             assertTrue(client.isHungUp());
             closing.join();
@@ -94,7 +94,7 @@ class NbdServerTest {
     }
 
     @Test
-    @Shows("shutdown.options")
+    @Covers("shutdown.options")
     void options_received_during_shutdown_get_a_shutdown_error() throws Exception {
         NbdServer server = NbdServer.start(Exports.of(disk));
         try (RawClient client = RawClient.connect(server.listen(LOOPBACK)).flags(3)) {
@@ -129,7 +129,7 @@ class NbdServerTest {
                 });
                 assertTrue(client.isHungUp());
                 assertFalse(fenced.get(), "a request is still in flight");
-                device.letGo.countDown();
+                device.released.countDown();
                 fencing.join();
                 assertTrue(fenced.get());
                 bystander.request(NbdProtocol.CMD_READ, 2, 0, 512);
@@ -193,7 +193,7 @@ class NbdServerTest {
     }
 
     @Test
-    @Shows("nodelay")
+    @Covers("nodelay")
     void accepted_tcp_connections_use_nodelay() {
         Transport transport = new Transport(ServerOptions.DEFAULT);
         try {

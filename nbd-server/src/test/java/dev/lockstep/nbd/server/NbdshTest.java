@@ -9,7 +9,7 @@ import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Degradation;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
@@ -56,7 +56,7 @@ class NbdshTest {
     private Export disk = new Export("disk", new MemoryDevice(1 << 20));
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @BeforeEach
     void serve() throws IOException {
@@ -91,7 +91,7 @@ class NbdshTest {
     }
 
     @Test
-    @Shows({"error.einval", "error.enospc", "size.range", "cmd.fua-everywhere"})
+    @Covers({"error.einval", "error.enospc", "size.range", "cmd.fua-everywhere"})
     void requests_beyond_the_end_are_rejected_and_the_session_continues() throws Exception {
         nbdsh("""
             for structured in (True, False):
@@ -109,7 +109,7 @@ class NbdshTest {
     }
 
     @Test
-    @Shows({"error.flag", "cmd.fua-everywhere", "read.df"})
+    @Covers({"error.flag", "cmd.fua-everywhere", "read.df"})
     void misplaced_flags_are_rejected_and_fua_is_tolerated() throws Exception {
         nbdsh("""
             h = connect()
@@ -128,7 +128,7 @@ class NbdshTest {
     }
 
     @Test
-    @Shows({"read.zero", "write.zero", "trim.zero", "zeroes.zero", "status.zero"})
+    @Covers({"read.zero", "write.zero", "trim.zero", "zeroes.zero", "status.zero"})
     void zero_length_requests_do_not_end_the_session() throws Exception {
         nbdsh("""
             for structured in (True, False):
@@ -142,7 +142,7 @@ class NbdshTest {
     }
 
     @Test
-    @Shows({"size.default-maximum", "size.no-payload"})
+    @Covers({"size.default-maximum", "size.no-payload"})
     void payloads_of_32_mib_work_and_larger_ones_end_the_session() throws Exception {
         server.close();
         disk = new Export("disk", new MemoryDevice(128 << 20));
@@ -159,7 +159,7 @@ class NbdshTest {
     }
 
     @Test
-    @Shows({"read.cover", "chunk.bounds", "structured.done-last"})
+    @Covers({"read.cover", "chunk.bounds", "structured.done-last"})
     void a_read_in_chunks_covers_every_byte_once() throws Exception {
         nbdsh("""
             h = connect()
@@ -179,7 +179,7 @@ class NbdshTest {
     }
 
     @Test
-    @Shows({"status.consecutive", "cmd.req-one", "status.per-context", "allocation.flags"})
+    @Covers({"status.consecutive", "cmd.req-one", "status.per-context", "allocation.flags"})
     void block_status_reports_the_extents() throws Exception {
         nbdsh("""
             h = connect()
@@ -212,7 +212,7 @@ class NbdshTest {
     }
 
     @Test
-    @Shows({"list-context.all", "soft.server-goes-on", "abort.ack"})
+    @Covers({"list-context.all", "soft.server-goes-on", "abort.ack"})
     void options_are_negotiated_one_by_one() throws Exception {
         nbdsh("""
             h = nbd.NBD()
@@ -278,7 +278,7 @@ class NbdshTest {
     }
 
     @Test
-    @Shows("flags.multi-conn")
+    @Covers("flags.multi-conn")
     void flushed_writes_are_visible_on_another_connection() throws Exception {
         nbdsh("""
             a = connect(); b = connect()
@@ -290,7 +290,7 @@ class NbdshTest {
 
     /// Runs the `nbdsh` module with Debian's Python, because another Python earlier in the path lacks the module.
     private void nbdsh(String script) throws IOException, InterruptedException {
-        Path file = Files.writeString(folder.resolve("script.py"), PRELUDE + script);
+        Path file = Files.writeString(directory.resolve("script.py"), PRELUDE + script);
         ProcessBuilder builder =
                 new ProcessBuilder("/usr/bin/python3", "-m", "nbd", "-n", "-c", "exec(open('" + file + "').read())");
         builder.environment().put("URI", server.uri(disk).toString());

@@ -31,7 +31,7 @@ class PeerTest {
     private static final int SIZE = 32 << 20;
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     private Path image = Path.of("");
     private FileDevice device = unopened();
@@ -40,7 +40,7 @@ class PeerTest {
 
     @BeforeEach
     void serve() throws IOException {
-        image = folder.resolve("disk.raw");
+        image = directory.resolve("disk.raw");
         byte[] bytes = new byte[SIZE];
         new Random(1).nextBytes(bytes);
         Arrays.fill(bytes, SIZE / 2, SIZE, (byte) 0);
@@ -48,7 +48,7 @@ class PeerTest {
         device = FileDevice.open(FileOptions.of(image));
         server.close();
         server = NbdServer.start(Exports.of(new Export("disk", "a test", new Gate(device))));
-        Path socket = folder.resolve("nbd.sock");
+        Path socket = directory.resolve("nbd.sock");
         server.listen(new Address.Unix(socket));
         uris.add("nbd+unix:///disk?socket=" + socket);
         uris.add("nbd://" + server.listen(new Address.Tcp("127.0.0.1", 0)) + "/disk");
@@ -107,7 +107,7 @@ class PeerTest {
     @Test
     void qemu_img_copies_in_both_directions_and_finds_no_difference() throws Exception {
         for (String uri : uris) {
-            Path copy = folder.resolve("copy.raw");
+            Path copy = directory.resolve("copy.raw");
             run("qemu-img", "convert", "-f", "raw", "-O", "raw", uri, copy.toString());
             assertEquals(-1, Files.mismatch(image, copy));
             run("qemu-img", "compare", "-f", "raw", "-F", "raw", uri, copy.toString());
@@ -153,7 +153,7 @@ class PeerTest {
     @Test
     void nbdcopy_copies_both_ways_over_several_connections() throws Exception {
         for (String uri : uris) {
-            Path copy = folder.resolve("copy.raw");
+            Path copy = directory.resolve("copy.raw");
             run("nbdcopy", uri, copy.toString());
             assertEquals(-1, Files.mismatch(image, copy));
             Path other = random("other.raw", 3);
@@ -197,7 +197,7 @@ class PeerTest {
     private Path random(String name, int seed) throws IOException {
         byte[] bytes = new byte[SIZE];
         new Random(seed).nextBytes(bytes);
-        return Files.write(folder.resolve(name), bytes);
+        return Files.write(directory.resolve(name), bytes);
     }
 
     private static String run(String... command) throws IOException, InterruptedException {

@@ -18,14 +18,14 @@ class PlainJvmTest {
     private static final int MIB = 1 << 20;
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @Test
     void a_server_runs_in_a_jvm_without_special_flags() throws IOException {
         byte[] bytes = new byte[MIB];
         new Random(1).nextBytes(bytes);
-        Path file = Files.write(folder.resolve("disk.raw"), bytes);
-        Path socket = folder.resolve("nbd.sock");
+        Path file = Files.write(directory.resolve("disk.raw"), bytes);
+        Path socket = directory.resolve("nbd.sock");
         Process server = new ProcessBuilder(
                         Path.of(System.getProperty("java.home"), "bin", "java").toString(),
                         "-cp",
@@ -35,8 +35,8 @@ class PlainJvmTest {
                         "unix:" + socket)
                 .redirectError(ProcessBuilder.Redirect.INHERIT)
                 .start();
-        try (BufferedReader said = server.inputReader()) {
-            assertEquals("ready: unix:" + socket, said.readLine());
+        try (BufferedReader output = server.inputReader()) {
+            assertEquals("ready: unix:" + socket, output.readLine());
             try (RawClient client = RawClient.simple(new Address.Unix(socket), "disk")) {
                 client.request(NbdProtocol.CMD_READ, 1, 0, MIB);
                 assertEquals(new RawClient.Simple(0, 1), client.simpleReply());

@@ -39,7 +39,7 @@ final class RawClient implements AutoCloseable {
         RawClient client = new RawClient(socket);
         ByteBuffer greeting = client.receive(NbdProtocol.GREETING_BYTES);
         if (greeting.getLong() != NbdProtocol.INIT_MAGIC || greeting.getLong() != NbdProtocol.OPTION_MAGIC) {
-            throw new IOException("that is no greeting");
+            throw new IOException("not a greeting");
         }
         client.handshakeFlags = greeting.getShort();
         return client;
@@ -159,7 +159,7 @@ final class RawClient implements AutoCloseable {
 
     private static Simple simple(ByteBuffer header) throws IOException {
         if (header.getInt() != NbdProtocol.SIMPLE_REPLY_MAGIC) {
-            throw new IOException("that is no simple reply");
+            throw new IOException("not a simple reply");
         }
         return new Simple(header.getInt(), header.getLong());
     }
@@ -174,7 +174,7 @@ final class RawClient implements AutoCloseable {
     Chunk chunk() throws IOException {
         ByteBuffer header = receive(NbdProtocol.STRUCTURED_REPLY_BYTES);
         if (header.getInt() != NbdProtocol.STRUCTURED_REPLY_MAGIC) {
-            throw new IOException("that is no chunk");
+            throw new IOException("not a chunk");
         }
         int flags = Short.toUnsignedInt(header.getShort());
         int type = Short.toUnsignedInt(header.getShort());
@@ -199,7 +199,7 @@ final class RawClient implements AutoCloseable {
     ExtendedChunk extendedChunk() throws IOException {
         ByteBuffer header = receive(NbdProtocol.EXTENDED_REPLY_BYTES);
         if (header.getInt() != NbdProtocol.EXTENDED_REPLY_MAGIC) {
-            throw new IOException("that is no extended chunk");
+            throw new IOException("not an extended chunk");
         }
         int flags = Short.toUnsignedInt(header.getShort());
         int type = Short.toUnsignedInt(header.getShort());

@@ -14,7 +14,7 @@ import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Option;
 import dev.lockstep.nbd.OptionReply;
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.ByteBuffer;
@@ -31,7 +31,7 @@ class ResizeTest {
     private static final long SIZE = 1 << 20;
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     private FileDevice file = FileDevice.inMemory("none", SIZE);
     private NbdServer server = NbdServer.start(Exports.of());
@@ -43,7 +43,7 @@ class ResizeTest {
     void listen() throws IOException {
         server.close();
         file.close();
-        file = FileDevice.create(FileOptions.of(folder.resolve("disk")), SIZE);
+        file = FileDevice.create(FileOptions.of(directory.resolve("disk")), SIZE);
         Gate edge = new Gate(file);
         Export disk = new Export("disk", new Gate(RawDevice.whole(edge)));
         server = NbdServer.start(Exports.of(
@@ -61,7 +61,7 @@ class ResizeTest {
     }
 
     @Test
-    @Shows("resize.larger")
+    @Covers("resize.larger")
     void a_client_grows_the_export_and_uses_the_new_space() throws IOException {
         try (RawClient client = RawClient.simple(address, "disk")) {
             assertEquals(NbdProtocol.ENOSPC, write(client, SIZE));
@@ -69,12 +69,12 @@ class ResizeTest {
             assertEquals(0, write(client, SIZE));
             assertEquals(NbdProtocol.ENOSPC, write(client, 2 * SIZE));
         }
-        assertEquals(2 * SIZE, Files.size(folder.resolve("disk")));
-        assertEquals(2 * SIZE, told("disk"));
+        assertEquals(2 * SIZE, Files.size(directory.resolve("disk")));
+        assertEquals(2 * SIZE, advertisedSize("disk"));
     }
 
     @Test
-    @Shows("resize.smaller")
+    @Covers("resize.smaller")
     void a_client_shrinks_the_export_and_gets_enospc_beyond_the_new_end() throws IOException {
         try (RawClient client = RawClient.simple(address, "disk")) {
             assertEquals(0, resize(client, SIZE / 2));
@@ -84,8 +84,8 @@ class ResizeTest {
             client.request(NbdProtocol.CMD_READ, 9, SIZE, 512);
             assertEquals(NbdProtocol.EINVAL, client.simpleReply().error(), "it never was there");
         }
-        assertEquals(SIZE / 2, Files.size(folder.resolve("disk")));
-        assertEquals(SIZE / 2, told("disk"));
+        assertEquals(SIZE / 2, Files.size(directory.resolve("disk")));
+        assertEquals(SIZE / 2, advertisedSize("disk"));
     }
 
     @Test
@@ -112,7 +112,7 @@ class ResizeTest {
     }
 
     @Test
-    @Shows("resize.offered")
+    @Covers("resize.offered")
     void resizing_is_advertised_and_allowed_only_if_the_export_enables_it() throws IOException {
         for (String name : List.of("fixed", "frozen")) {
             assertEquals(0, flags(name) & NbdProtocol.FLAG_SEND_RESIZE, name);
@@ -124,7 +124,7 @@ class ResizeTest {
     }
 
     @Test
-    @Shows("resize.errors")
+    @Covers("resize.errors")
     void an_invalid_size_is_rejected_and_the_size_is_unchanged() throws IOException {
         try (RawClient client = RawClient.simple(address, "disk")) {
             assertEquals(NbdProtocol.EINVAL, resize(client, SIZE + 1));
@@ -135,17 +135,17 @@ class ResizeTest {
         try (RawClient client = RawClient.simple(address, "memory")) {
             assertEquals(NbdProtocol.EPERM, resize(client, 2 * SIZE));
         }
-        assertEquals(SIZE, told("disk"));
+        assertEquals(SIZE, advertisedSize("disk"));
     }
 
     @Test
     void growth_of_the_file_is_seen_by_info_and_by_new_connections() throws IOException {
         try (RawClient old = RawClient.simple(address, "disk")) {
             try (RandomAccessFile grown =
-                    new RandomAccessFile(folder.resolve("disk").toFile(), "rw")) {
+                    new RandomAccessFile(directory.resolve("disk").toFile(), "rw")) {
                 grown.setLength(3 * SIZE);
             }
-            assertEquals(3 * SIZE, told("disk"));
+            assertEquals(3 * SIZE, advertisedSize("disk"));
             try (RawClient client = RawClient.simple(address, "disk")) {
                 assertEquals(0, write(client, 3 * SIZE - 512));
             }
@@ -162,7 +162,7 @@ class ResizeTest {
         return client.send(ByteBuffer.allocate(512)).simpleReply().error();
     }
 
-    private long told(String name) throws IOException {
+    private long advertisedSize(String name) throws IOException {
         return info(name).size();
     }
 

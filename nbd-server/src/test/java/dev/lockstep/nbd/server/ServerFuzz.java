@@ -43,7 +43,7 @@ final class ServerFuzz {
     public static void fuzzerTestOneInput(FuzzedDataProvider data) {
         try (RawClient client = connect(data.consumeInt(0, 4))) {
             while (data.remainingBytes() > 0) {
-                say(client, data);
+                send(client, data);
             }
             client.socket.shutdownOutput();
             ByteBuffer replies = ByteBuffer.allocate(64 << 10);
@@ -75,7 +75,7 @@ final class ServerFuzz {
         };
     }
 
-    private static void say(RawClient client, FuzzedDataProvider data) throws IOException {
+    private static void send(RawClient client, FuzzedDataProvider data) throws IOException {
         int flags = data.consumeInt(0, 0x7f);
         int type = data.consumeInt(0, 9);
         switch (data.consumeInt(0, 3)) {

@@ -23,7 +23,7 @@ import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Option;
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import dev.lockstep.nbd.server.RawClient.Chunk;
 import dev.lockstep.nbd.server.RawClient.Simple;
 import java.io.IOException;
@@ -64,7 +64,7 @@ class ServerRulesTest {
     }
 
     @Test
-    @Shows("cookie.echo")
+    @Covers("cookie.echo")
     void any_cookie_value_is_echoed() throws IOException {
         Random random = new Random(2);
         try (RawClient client = RawClient.structured(address, "disk")) {
@@ -78,7 +78,7 @@ class ServerRulesTest {
     }
 
     @Test
-    @Shows("flush.covers")
+    @Covers("flush.covers")
     void writes_acknowledged_before_a_flush_survive_a_crash() throws Exception {
         try (RawClient client = RawClient.simple(address, "volatile")) {
             client.write(1, 0, new byte[] {1}).simpleReply();
@@ -92,7 +92,7 @@ class ServerRulesTest {
     }
 
     @Test
-    @Shows("fua.durable")
+    @Covers("fua.durable")
     void writes_acknowledged_with_fua_survive_a_crash() throws Exception {
         int fua = NbdProtocol.CMD_FLAG_FUA;
         try (RawClient client = RawClient.simple(address, "volatile")) {
@@ -108,7 +108,7 @@ class ServerRulesTest {
     }
 
     @Test
-    @Shows({"structured.read", "structured.errors", "simple.default", "structured.unasked"})
+    @Covers({"structured.read", "structured.errors", "simple.default", "structured.unasked"})
     void reads_and_their_errors_use_chunks_if_and_only_if_negotiated() throws IOException {
         try (RawClient plain = RawClient.simple(address, "disk");
                 RawClient structured = RawClient.structured(address, "disk")) {
@@ -125,7 +125,7 @@ class ServerRulesTest {
     }
 
     @Test
-    @Shows({"write.error", "read.simple-error"})
+    @Covers({"write.error", "read.simple-error"})
     void a_device_failure_returns_an_error_without_data_and_the_session_continues() throws IOException {
         broken.add(Fault.error(Kind.IO).times(2));
         try (RawClient client = RawClient.simple(address, "broken")) {
@@ -139,10 +139,10 @@ class ServerRulesTest {
 
     /// The host limits the file size, which behaves like an exhausted quota.
     @Test
-    @Shows("error.growth")
-    void a_file_that_cannot_grow_returns_enospc(@TempDir Path folder) throws Exception {
+    @Covers("error.growth")
+    void a_file_that_cannot_grow_returns_enospc(@TempDir Path directory) throws Exception {
         long limit = 1L << 30;
-        Path disk = folder.resolve("disk");
+        Path disk = directory.resolve("disk");
         try (RandomAccessFile sparse = new RandomAccessFile(disk.toFile(), "rw")) {
             sparse.setLength(2 * limit);
         }
@@ -166,7 +166,7 @@ class ServerRulesTest {
     }
 
     @Test
-    @Shows({"read.cover", "chunk.bounds", "structured.done-last"})
+    @Covers({"read.cover", "chunk.bounds", "structured.done-last"})
     void chunks_cover_each_byte_of_a_read_once_and_the_last_is_flagged() throws Exception {
         long seed = Seeds.get();
         System.out.println("seed " + seed);
@@ -213,7 +213,7 @@ class ServerRulesTest {
     }
 
     @Test
-    @Shows("read.df-64k")
+    @Covers("read.df-64k")
     void reads_of_64_kib_and_less_come_in_one_chunk_with_df() throws Exception {
         memory.write(30_000, ByteBuffer.wrap(new byte[] {1}), WriteFlag.NONE);
         try (RawClient client = RawClient.structured(address, "disk")) {
@@ -228,7 +228,7 @@ class ServerRulesTest {
     }
 
     @Test
-    @Shows({"trim.zero", "zeroes.zero", "status.zero", "read.zero", "write.zero"})
+    @Covers({"trim.zero", "zeroes.zero", "status.zero", "read.zero", "write.zero"})
     void zero_length_requests_do_not_end_the_session() throws IOException {
         try (RawClient client = RawClient.structured(address, "disk")) {
             for (int type : List.of(
@@ -244,7 +244,7 @@ class ServerRulesTest {
     }
 
     @Test
-    @Shows({"size.no-payload", "cmd.no-hole", "zeroes.slow"})
+    @Covers({"size.no-payload", "cmd.no-hole", "zeroes.slow"})
     void requests_without_payload_may_be_as_long_as_the_export() throws Exception {
         memory.write(0, ByteBuffer.wrap(new byte[] {1}), WriteFlag.NONE);
         try (NbdServer large = NbdServer.start(Exports.of(new Export("large", new Gate(new MemoryDevice(1L << 40)))));
@@ -265,7 +265,7 @@ class ServerRulesTest {
     }
 
     @Test
-    @Shows({"cmd.fast-zero", "error.enotsup", "zeroes.slow"})
+    @Covers({"cmd.fast-zero", "error.enotsup", "zeroes.slow"})
     void a_fast_zero_that_would_be_a_write_is_refused_and_a_plain_one_is_not() throws Exception {
         memory.write(0, ByteBuffer.wrap(new byte[] {1}), WriteFlag.NONE);
         BlockDevice slow = new FilterDevice(memory) {
@@ -289,7 +289,7 @@ class ServerRulesTest {
     }
 
     @Test
-    @Shows({"zeroes.unoffered", "flags.honest", "error.flag", "error.command", "cache.flags"})
+    @Covers({"zeroes.unoffered", "flags.honest", "error.flag", "error.command", "cache.flags"})
     void features_that_were_not_advertised_are_invalid() throws IOException {
         Set<Degradation> all = new HashSet<>(List.of(Degradation.values()));
         all.removeAll(List.of(Degradation.NO_FIXED_NEWSTYLE, Degradation.NO_NO_ZEROES, Degradation.NO_GO));
@@ -316,7 +316,7 @@ class ServerRulesTest {
     }
 
     @Test
-    @Shows({"chunk.status-sum", "chunk.status-many", "status.consecutive", "status.merged"})
+    @Covers({"chunk.status-sum", "chunk.status-many", "status.consecutive", "status.merged"})
     void extents_are_contiguous_distinct_and_start_within_the_request() throws Exception {
         try (NbdServer large = NbdServer.start(Exports.of(new Export("large", new Gate(checkered(1 << 28)))));
                 RawClient client = RawClient.structured(large.listen(new Address.Tcp("127.0.0.1", 0)), "large")) {
@@ -340,7 +340,7 @@ class ServerRulesTest {
     }
 
     @Test
-    @Shows({"status.beyond", "status.unselected"})
+    @Covers({"status.beyond", "status.unselected"})
     void block_status_beyond_the_end_or_without_a_context_is_invalid() throws IOException {
         try (RawClient client = RawClient.structured(address, "disk")) {
             client.request(NbdProtocol.CMD_BLOCK_STATUS, 1, SIZE - 512, 1024);

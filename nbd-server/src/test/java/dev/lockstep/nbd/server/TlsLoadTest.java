@@ -33,7 +33,7 @@ class TlsLoadTest extends TlsServing {
         try (RawClient before = encrypted(withKeys)) {
             before.ask(new Option.Go("disk", List.of()));
             for (int index = 0; index < 300; index++) {
-                halfOpen.add(consented());
+                halfOpen.add(afterStartTls());
             }
             assertServes(withKeys);
             assertWorks(before);
@@ -122,7 +122,7 @@ class TlsLoadTest extends TlsServing {
     void a_flood_of_key_updates_with_unread_replies_ends_the_connection() throws Exception {
         serve(false, LONG);
         address = server.listen(new Address.Unix(pki.resolve("flood.sock")));
-        try (RawClient flood = consented()) {
+        try (RawClient flood = afterStartTls()) {
             SSLEngine engine = credentials(false, Endpoint.CLIENT).newEngine("localhost");
             TlsChannel channel = TlsChannel.handshake(flood.socket, engine);
             assertThrows(IOException.class, () -> {

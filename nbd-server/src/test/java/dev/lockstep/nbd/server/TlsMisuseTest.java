@@ -11,7 +11,7 @@ import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Option;
 import dev.lockstep.nbd.OptionCodec;
 import dev.lockstep.nbd.OptionReply;
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import dev.lockstep.nbd.tls.TlsChannel;
 import dev.lockstep.nbd.tls.TlsCredentials.Endpoint;
 import java.io.DataInputStream;
@@ -85,11 +85,11 @@ class TlsMisuseTest extends TlsServing {
 
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
-    @Shows("disc.tls")
+    @Covers("disc.tls")
     void a_disconnecting_client_gets_close_notify_before_the_connection_ends(boolean withKeys) throws IOException {
         serve(withKeys, LONG);
         ByteBuffer disconnect = RawClient.header(0, NbdProtocol.CMD_DISC, 1, 0, 0);
-        try (RawClient client = consented()) {
+        try (RawClient client = afterStartTls()) {
             SSLEngine engine = credentials(withKeys, Endpoint.CLIENT).newEngine("localhost");
             TlsChannel channel = TlsChannel.handshake(client.socket, engine);
             channel.write(join(OptionCodec.encode(new Option.Go("disk", List.of())), disconnect));
@@ -123,8 +123,8 @@ class TlsMisuseTest extends TlsServing {
         serve(withKeys, Duration.ofSeconds(1));
         List<RawClient> stalled = new ArrayList<>();
         for (byte[] begun : List.of(new byte[0], new byte[] {TLS_HANDSHAKE, 3, 1}, new byte[200])) {
-            stalled.add(
-                    consented().send(begun.length < 200 ? ByteBuffer.wrap(begun) : record(TLS_HANDSHAKE, begun, 4000)));
+            stalled.add(afterStartTls()
+                    .send(begun.length < 200 ? ByteBuffer.wrap(begun) : record(TLS_HANDSHAKE, begun, 4000)));
         }
         for (RawClient client : stalled) {
             try (client) {
@@ -147,7 +147,7 @@ class TlsMisuseTest extends TlsServing {
                 ByteBuffer sent = random.nextBoolean()
                         ? record(TLS_ALERT + random.nextInt(3), junk, junk.length)
                         : ByteBuffer.wrap(junk);
-                try (RawClient bad = consented()) {
+                try (RawClient bad = afterStartTls()) {
                     bad.send(sent);
                     bad.socket.shutdownOutput();
                     drain(bad);
@@ -172,12 +172,12 @@ class TlsMisuseTest extends TlsServing {
     @Test
     void a_plaintext_request_after_starttls_gets_no_reply() throws IOException {
         serve(false, LONG);
-        try (RawClient client = consented()) {
+        try (RawClient client = afterStartTls()) {
             client.request(NbdProtocol.CMD_READ, 1, 0, 4096);
             client.socket.shutdownOutput();
-            ByteBuffer said = ByteBuffer.allocate(4096);
-            while (client.socket.read(said) >= 0) {
-                assertTrue(said.position() < 64, "more than an alert");
+            ByteBuffer received = ByteBuffer.allocate(4096);
+            while (client.socket.read(received) >= 0) {
+                assertTrue(received.position() < 64, "more than an alert");
             }
         }
     }
@@ -203,7 +203,7 @@ class TlsMisuseTest extends TlsServing {
         serve(withKeys, LONG);
         byte[] content = new byte[0xffff];
         for (int type : List.of(TLS_HANDSHAKE, TLS_DATA)) {
-            try (RawClient client = consented()) {
+            try (RawClient client = afterStartTls()) {
                 client.send(record(type, content, content.length));
                 drain(client);
             } catch (IOException _) {
@@ -254,11 +254,11 @@ class TlsMisuseTest extends TlsServing {
     }
 
     /// Returns a JDK TLS client, which unlike Lockstep's can renegotiate and update keys.
-    private SSLSocket jdkClient(RawClient consented, String protocol) throws Exception {
+    private SSLSocket jdkClient(RawClient upgrading, String protocol) throws Exception {
         SSLContext context = SSLContext.getInstance("TLS");
-        context.init(null, new TrustManager[] {new Trusting()}, null);
+        context.init(null, new TrustManager[] {new TrustAllManager()}, null);
         SSLSocket socket =
-                (SSLSocket) context.getSocketFactory().createSocket(consented.socket.socket(), "localhost", 0, true);
+                (SSLSocket) context.getSocketFactory().createSocket(upgrading.socket.socket(), "localhost", 0, true);
         socket.setEnabledProtocols(new String[] {protocol});
         socket.startHandshake();
         return socket;
@@ -289,7 +289,7 @@ class TlsMisuseTest extends TlsServing {
     @Test
     void a_renegotiation_is_refused_and_ends_the_connection() throws Exception {
         serve(false, LONG);
-        try (SSLSocket socket = jdkClient(consented(), "TLSv1.2")) {
+        try (SSLSocket socket = jdkClient(afterStartTls(), "TLSv1.2")) {
             go(socket);
             read(socket);
             assertThrows(IOException.class, () -> {
@@ -304,7 +304,7 @@ class TlsMisuseTest extends TlsServing {
     @Test
     void a_client_may_change_its_keys() throws Exception {
         serve(false, LONG);
-        try (SSLSocket socket = jdkClient(consented(), "TLSv1.3")) {
+        try (SSLSocket socket = jdkClient(afterStartTls(), "TLSv1.3")) {
             go(socket);
             for (int round = 0; round < 10; round++) {
                 socket.startHandshake(); // in TLS 1.3 that changes the keys of both directions
@@ -316,7 +316,7 @@ class TlsMisuseTest extends TlsServing {
     /// The client supports nothing later than TLS 1.1.
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
-    @Shows("tls.old")
+    @Covers("tls.old")
     void a_client_of_an_older_version_of_tls_is_refused(boolean withKeys) throws IOException {
         serve(withKeys, LONG);
         byte[] random = new byte[32];
@@ -335,7 +335,7 @@ class TlsMisuseTest extends TlsServing {
         hello.put((byte) 1).put((byte) 0).flip();
         byte[] bytes = new byte[hello.remaining()];
         hello.get(bytes);
-        try (RawClient client = consented()) {
+        try (RawClient client = afterStartTls()) {
             client.send(record(TLS_HANDSHAKE, bytes, bytes.length));
             ByteBuffer alert = client.receive(7);
             assertEquals(TLS_ALERT, alert.get(0));
@@ -347,7 +347,7 @@ class TlsMisuseTest extends TlsServing {
         assertEquals(Set.of("TLSv1.3", "TLSv1.2"), Set.of(ours.getEnabledProtocols()));
     }
 
-    private static final class Trusting extends X509ExtendedTrustManager {
+    private static final class TrustAllManager extends X509ExtendedTrustManager {
         @Override
         public void checkClientTrusted(X509Certificate[] chain, String type, Socket socket) {}
 

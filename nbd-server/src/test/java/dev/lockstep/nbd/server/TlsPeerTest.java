@@ -10,7 +10,7 @@ import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import dev.lockstep.nbd.tls.Authority;
 import dev.lockstep.nbd.tls.ServerTls;
 import dev.lockstep.nbd.tls.TlsAuthorization;
@@ -44,7 +44,7 @@ class TlsPeerTest {
     private static Path keys = Path.of("");
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     private final MemoryDevice device = new MemoryDevice(SIZE);
     private final Export disk = new Export("disk", new Gate(device));
@@ -78,7 +78,7 @@ class TlsPeerTest {
     }
 
     private String socketUri(String scheme, String more) throws Exception {
-        Path socket = folder.resolve("nbd.sock");
+        Path socket = directory.resolve("nbd.sock");
         server.listen(new Address.Unix(socket));
         return "%s/disk?socket=%s%s".formatted(scheme, socket, more);
     }
@@ -101,8 +101,8 @@ class TlsPeerTest {
     @ParameterizedTest
     @ValueSource(strings = {"TLS1.3", "TLS1.2"})
     void a_client_of_gnutls_may_have_a_certificate_with_an_rsa_key(String version) throws Exception {
-        Authority authority = Authority.in(folder.resolve("ca"));
-        Path mixed = authority.server(folder.resolve("mixed"));
+        Authority authority = Authority.in(directory.resolve("ca"));
+        Path mixed = authority.server(directory.resolve("mixed"));
         authority.issue(mixed, "client", "rsa", "cn = \"client\"");
         serve(ServerTls.required(TlsCredentials.x509(mixed, Endpoint.SERVER, true)), disk);
         Address.Tcp bound = (Address.Tcp) server.listen(Address.loopback());
@@ -132,8 +132,8 @@ class TlsPeerTest {
         String uri = withKeys ? pskUri() : x509Uri();
         byte[] bytes = new byte[SIZE];
         new Random(1).nextBytes(bytes);
-        Path source = Files.write(folder.resolve("source"), bytes);
-        Path copy = folder.resolve("copy");
+        Path source = Files.write(directory.resolve("source"), bytes);
+        Path copy = directory.resolve("copy");
         run(0, "nbdcopy", source.toString(), uri);
         run(0, "nbdcopy", uri, copy.toString());
         assertEquals(-1, Files.mismatch(source, copy));
@@ -167,26 +167,26 @@ class TlsPeerTest {
     @Test
     void a_client_with_no_certificate_or_an_untrusted_one_is_rejected() throws Exception {
         serve(ServerTls.required(x509(true)), disk);
-        Path stranger = Authority.in(pki.resolve("other")).client(folder.resolve("stranger"), "x");
-        Path bare = Files.createDirectory(folder.resolve("bare"));
-        for (Path dir : List.of(stranger, bare)) {
+        Path untrusted = Authority.in(pki.resolve("other")).client(directory.resolve("stranger"), "x");
+        Path bare = Files.createDirectory(directory.resolve("bare"));
+        for (Path dir : List.of(untrusted, bare)) {
             Files.copy(
                     certificates.resolve("ca-cert.pem"),
                     dir.resolve("ca-cert.pem"),
                     StandardCopyOption.REPLACE_EXISTING);
         }
         String uri = x509Uri();
-        for (Path dir : List.of(stranger, bare)) {
+        for (Path dir : List.of(untrusted, bare)) {
             assertRefused(uri.replace(certificates.toString(), dir.toString()));
         }
         run(0, "nbdinfo", uri);
     }
 
     @Test
-    @Shows("forced.failed")
+    @Covers("forced.failed")
     void a_client_with_a_wrong_key_or_name_is_refused() throws Exception {
         serve(ServerTls.required(psk()), disk);
-        Path wrong = Files.writeString(folder.resolve("wrong"), "alice:00112233\nbob:%s\n".formatted(KEY));
+        Path wrong = Files.writeString(directory.resolve("wrong"), "alice:00112233\nbob:%s\n".formatted(KEY));
         String uri = pskUri().replace(keys.resolve("keys.psk").toString(), wrong.toString());
         assertRefused(uri);
         assertRefused(uri.replace("alice@", "bob@"));
@@ -197,11 +197,11 @@ class TlsPeerTest {
         serve(ServerTls.required(x509(true)).withAuthorization(TlsAuthorization.only("CN=client")), disk);
         String uri = x509Uri();
         run(0, "nbdinfo", uri);
-        Path other = folder.resolve("other");
+        Path other = directory.resolve("other");
         Files.createDirectories(other);
         server.close();
         serve(ServerTls.required(x509(true)).withAuthorization(TlsAuthorization.only("CN=boss")), disk);
-        server.listen(new Address.Unix(folder.resolve("nbd.sock")));
+        server.listen(new Address.Unix(directory.resolve("nbd.sock")));
         assertRefused(uri);
     }
 

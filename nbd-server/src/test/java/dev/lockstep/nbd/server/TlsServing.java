@@ -87,7 +87,7 @@ abstract class TlsServing {
     }
 
     /// Returns a client whose STARTTLS has been acknowledged but which has not started the TLS handshake.
-    RawClient consented() throws IOException {
+    RawClient afterStartTls() throws IOException {
         RawClient client = RawClient.connect(address).flags(3);
         assertInstanceOf(
                 OptionReply.Ack.class, client.ask(new Option.StartTls()).getFirst());

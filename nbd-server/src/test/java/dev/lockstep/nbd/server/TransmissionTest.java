@@ -16,7 +16,7 @@ import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Option;
 import dev.lockstep.nbd.OptionCodec;
-import dev.lockstep.nbd.conformance.Shows;
+import dev.lockstep.nbd.conformance.Covers;
 import dev.lockstep.nbd.server.transmission.Allowance;
 import dev.lockstep.nbd.server.transmission.ZeroRuns;
 import java.io.IOException;
@@ -49,12 +49,12 @@ class TransmissionTest {
     private Address address = new Address.Tcp("localhost", 0);
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @BeforeEach
     void listen() throws IOException {
-        held.letGo.countDown();
-        address = server.listen(new Address.Unix(folder.resolve("nbd.sock")));
+        held.released.countDown();
+        address = server.listen(new Address.Unix(directory.resolve("nbd.sock")));
     }
 
     @AfterEach
@@ -64,7 +64,7 @@ class TransmissionTest {
     }
 
     @Test
-    @Shows({"write.first", "size.default-minimum"})
+    @Covers({"write.first", "size.default-minimum"})
     void writes_of_any_size_and_kind_read_back() throws Exception {
         long seed = Seeds.get();
         System.out.println("seed " + seed);
@@ -97,7 +97,7 @@ class TransmissionTest {
     }
 
     @Test
-    @Shows("cookie.echo")
+    @Covers("cookie.echo")
     void many_requests_sent_together_are_all_answered() throws IOException {
         for (String export : List.of("disk", "held")) {
             try (RawClient client = RawClient.simple(address, export)) {
@@ -121,7 +121,7 @@ class TransmissionTest {
     }
 
     @Test
-    @Shows({"read.cover", "structured.done-last", "chunk.bounds", "simple.data"})
+    @Covers({"read.cover", "structured.done-last", "chunk.bounds", "simple.data"})
     void a_read_of_zeroes_is_answered_with_holes() throws Exception {
         int piece = ZeroRuns.PIECE_BYTES;
         byte[] data = new byte[piece];
@@ -156,7 +156,7 @@ class TransmissionTest {
     }
 
     @Test
-    @Shows({"read.df", "read.df-64k", "structured.few"})
+    @Covers({"read.df", "read.df-64k", "structured.few"})
     void a_read_that_is_not_to_be_fragmented_comes_in_one_chunk() throws IOException {
         try (RawClient client = RawClient.structured(address, "disk")) {
             client.send(RawClient.header(NbdProtocol.CMD_FLAG_DF, NbdProtocol.CMD_READ, 3, 0, 1 << 20));
@@ -167,7 +167,7 @@ class TransmissionTest {
     }
 
     @Test
-    @Shows("error.eoverflow")
+    @Covers("error.eoverflow")
     void a_read_that_is_too_long_is_refused_and_the_next_is_answered() throws IOException {
         long length = NbdProtocol.PAYLOAD_BYTES_MAX + 1L;
         try (NbdServer large = NbdServer.start(Exports.of(new Export("large", LARGE)));
@@ -182,7 +182,7 @@ class TransmissionTest {
     }
 
     @Test
-    @Shows("chunk.error-offset")
+    @Covers("chunk.error-offset")
     void an_error_reports_the_offset_of_the_failure() throws IOException {
         int damaged = 1 << 20;
         Gate gate = new Gate(new DamagedDevice(SIZE, damaged));
@@ -220,7 +220,7 @@ class TransmissionTest {
     }
 
     @Test
-    @Shows({
+    @Covers({
         "status.per-context",
         "status.consecutive",
         "status.merged",
@@ -250,7 +250,7 @@ class TransmissionTest {
     }
 
     @Test
-    @Shows({"cmd.fua-everywhere", "cache.same", "zeroes.read-back"})
+    @Covers({"cmd.fua-everywhere", "cache.same", "zeroes.read-back"})
     void zeroes_trims_caches_and_flushes_are_done() throws Exception {
         byte[] ones = new byte[8192];
         Arrays.fill(ones, (byte) 1);
@@ -268,7 +268,7 @@ class TransmissionTest {
     }
 
     @Test
-    @Shows({"read.zero", "write.zero", "chunk.none"})
+    @Covers({"read.zero", "write.zero", "chunk.none"})
     void a_zero_length_request_succeeds() throws IOException {
         try (RawClient client = RawClient.simple(address, "disk")) {
             for (int type : List.of(NbdProtocol.CMD_READ, NbdProtocol.CMD_WRITE)) {
@@ -283,7 +283,7 @@ class TransmissionTest {
     }
 
     @Test
-    @Shows({"export-name.size", "size.unasked", "simple.default"})
+    @Covers({"export-name.size", "size.unasked", "simple.default"})
     void a_client_of_the_oldest_kind_is_served() throws IOException {
         try (RawClient client = RawClient.connect(address).flags(0)) {
             client.send(OptionCodec.encode(new Option.ExportName("disk")));
@@ -295,7 +295,7 @@ class TransmissionTest {
     }
 
     @Test
-    @Shows("disc.answers")
+    @Covers("disc.answers")
     void pending_requests_are_answered_after_eof() throws IOException {
         BlockDevice device = new HeldDevice(SIZE);
         try (NbdServer slow = NbdServer.start(Exports.of(new Export("slow", new Gate(device))));
@@ -306,7 +306,7 @@ class TransmissionTest {
             }
             client.socket.shutdownOutput();
             await().until(() -> slowDevice.held.get() == 20);
-            slowDevice.letGo.countDown();
+            slowDevice.released.countDown();
             for (int i = 0; i < 20; i++) {
                 assertEquals(0, client.simpleReply().error());
             }
@@ -316,15 +316,15 @@ class TransmissionTest {
 
     /// More data than the socket accepts at once, and more requests than the server processes at a time.
     @Test
-    @Shows("disc.answers")
+    @Covers("disc.answers")
     void eof_does_not_truncate_replies() throws IOException {
         HeldDevice device = new HeldDevice(SIZE);
         int length = SIZE - (int) HeldDevice.HELD_FROM;
         int writes = Allowance.CONNECTION_REQUESTS_MAX + 300;
         try (NbdServer slow = NbdServer.start(Exports.of(new Export("slow", new Gate(device))))) {
-            Address place = slow.listen(new Address.Unix(folder.resolve("slow.sock")));
-            try (RawClient reader = RawClient.simple(place, "slow");
-                    RawClient writer = RawClient.simple(place, "slow")) {
+            Address endpoint = slow.listen(new Address.Unix(directory.resolve("slow.sock")));
+            try (RawClient reader = RawClient.simple(endpoint, "slow");
+                    RawClient writer = RawClient.simple(endpoint, "slow")) {
                 for (int cookie = 0; cookie < 3; cookie++) {
                     reader.request(NbdProtocol.CMD_READ, cookie, HeldDevice.HELD_FROM, length);
                 }
@@ -338,7 +338,7 @@ class TransmissionTest {
                 writer.send(requests.flip());
                 writer.socket.shutdownOutput();
                 await().until(() -> device.held.get() > Allowance.CONNECTION_REQUESTS_MAX);
-                device.letGo.countDown();
+                device.released.countDown();
                 for (int i = 0; i < 3; i++) {
                     assertEquals(0, reader.simpleReply().error());
                     reader.receive(length);
@@ -353,7 +353,7 @@ class TransmissionTest {
     }
 
     @Test
-    @Shows("disc.answers")
+    @Covers("disc.answers")
     void pending_requests_are_answered_after_a_disconnect_request() throws IOException {
         try (RawClient client = RawClient.simple(address, "held")) {
             client.request(NbdProtocol.CMD_READ, 1, 0, 3 << 20);

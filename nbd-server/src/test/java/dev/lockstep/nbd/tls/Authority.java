@@ -16,15 +16,15 @@ public final class Authority {
     private static final List<String> LOCALHOST =
             List.of("cn = \"localhost\"", "dns_name = \"localhost\"", "ip_address = \"127.0.0.1\"");
 
-    private final Path folder;
+    private final Path directory;
 
-    private Authority(Path folder) {
-        this.folder = folder;
+    private Authority(Path directory) {
+        this.directory = directory;
     }
 
-    /// Creates an authority in `folder`.
-    public static Authority in(Path folder) throws Exception {
-        Authority made = new Authority(Files.createDirectories(folder));
+    /// Creates an authority in `directory`.
+    public static Authority in(Path directory) throws Exception {
+        Authority made = new Authority(Files.createDirectories(directory));
         made.newKey("ca", "ecdsa");
         made.certtool(
                 made.template("ca", "cn = \"CA of a test\"", "ca", "cert_signing_key", "crl_signing_key"),
@@ -37,8 +37,8 @@ public final class Authority {
     }
 
     /// Returns the directory of the authority's own files.
-    public Path folder() {
-        return folder;
+    public Path directory() {
+        return directory;
     }
 
     /// Writes the CA certificate and a server certificate for this host to a directory.
@@ -75,7 +75,7 @@ public final class Authority {
                 file(end + "-cert.pem"));
         for (String name : List.of("ca-cert.pem", end + "-cert.pem", end + "-key.pem")) {
             Path made = Files.createTempFile(to, name, ".new");
-            Files.copy(folder.resolve(name), made, StandardCopyOption.REPLACE_EXISTING);
+            Files.copy(directory.resolve(name), made, StandardCopyOption.REPLACE_EXISTING);
             Files.move(made, to.resolve(name), StandardCopyOption.ATOMIC_MOVE);
         }
         return to;
@@ -115,12 +115,12 @@ public final class Authority {
     }
 
     private String file(String name) {
-        return folder.resolve(name).toString();
+        return directory.resolve(name).toString();
     }
 
     private Path template(String name, String... lines) throws IOException {
         return Files.writeString(
-                folder.resolve(name + ".template"),
+                directory.resolve(name + ".template"),
                 String.join("\n", lines)
                         + (Arrays.stream(lines).anyMatch(line -> line.startsWith("expiration"))
                                 ? "\n"

@@ -40,15 +40,15 @@ class TlsCredentialsTest {
     private static final String KEY = "00112233445566778899aabbccddeeff";
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     private Path dir = Path.of("");
     private @Nullable Authority authority;
 
     @BeforeEach
     void makeFiles() throws Exception {
-        dir = folder.resolve("pki");
-        authority = Authority.in(folder.resolve("ca"));
+        dir = directory.resolve("pki");
+        authority = Authority.in(directory.resolve("ca"));
         authority().server(dir);
         authority().client(dir, "client");
     }
@@ -70,7 +70,7 @@ class TlsCredentialsTest {
     }
 
     /// Both ends after a handshake.
-    private record Ends(TlsChannel server, TlsChannel client) implements AutoCloseable {
+    private record ChannelPair(TlsChannel server, TlsChannel client) implements AutoCloseable {
         @Override
         public void close() throws IOException {
             server.close();
@@ -78,21 +78,21 @@ class TlsCredentialsTest {
         }
     }
 
-    private static Ends connect(TlsCredentials server, TlsCredentials client) throws Exception {
+    private static ChannelPair connect(TlsCredentials server, TlsCredentials client) throws Exception {
         return connect(server, client, "localhost");
     }
 
     /// @throws IOException the server's error if there is one, otherwise the client's
-    private static Ends connect(TlsCredentials server, TlsCredentials client, String host) throws Exception {
+    private static ChannelPair connect(TlsCredentials server, TlsCredentials client, String host) throws Exception {
         try (ServerSocketChannel listener = ServerSocketChannel.open();
                 ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
             listener.bind(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0));
             SocketChannel near = SocketChannel.open(listener.getLocalAddress());
             SocketChannel far = listener.accept();
             Future<TlsChannel> serving = threads.submit(handshake(far, server, null));
-            Future<TlsChannel> asking = threads.submit(handshake(near, client, host));
+            Future<TlsChannel> clientHandshake = threads.submit(handshake(near, client, host));
             try {
-                return new Ends(serving.get(), asking.get());
+                return new ChannelPair(serving.get(), clientHandshake.get());
             } catch (ExecutionException e) {
                 throw e.getCause() instanceof IOException failed ? failed : e;
             }
@@ -118,7 +118,7 @@ class TlsCredentialsTest {
 
     @Test
     void both_ends_exchange_data_and_the_server_knows_the_client_name() throws Exception {
-        try (Ends ends = connect(server(), client())) {
+        try (ChannelPair ends = connect(server(), client())) {
             assertEquals("CN=client", ends.server().identity());
             assertEquals("CN=localhost", ends.client().identity());
             assertStreams(ends.client(), ends.server());
@@ -128,9 +128,9 @@ class TlsCredentialsTest {
 
     @Test
     void pre_shared_keys_work_like_certificates() throws Exception {
-        Files.writeString(folder.resolve("keys.psk"), "alice:%s\nqemu:%s\n".formatted(KEY, KEY));
-        TlsCredentials server = TlsCredentials.psk(folder, Endpoint.SERVER, "");
-        try (Ends ends = connect(server, TlsCredentials.psk(folder, Endpoint.CLIENT, "alice"))) {
+        Files.writeString(directory.resolve("keys.psk"), "alice:%s\nqemu:%s\n".formatted(KEY, KEY));
+        TlsCredentials server = TlsCredentials.psk(directory, Endpoint.SERVER, "");
+        try (ChannelPair ends = connect(server, TlsCredentials.psk(directory, Endpoint.CLIENT, "alice"))) {
             assertEquals("alice", ends.server().identity());
             assertStreams(ends.client(), ends.server());
             assertStreams(ends.server(), ends.client());
@@ -186,15 +186,15 @@ class TlsCredentialsTest {
         TlsCredentials server = server();
         connect(server, client()).close();
         authority().issue(dir, "server", "ecdsa", "cn = \"new\"", "dns_name = \"localhost\"");
-        try (Ends ends = connect(server, client())) {
+        try (ChannelPair ends = connect(server, client())) {
             assertEquals("CN=new", ends.client().identity());
         }
         Files.writeString(dir.resolve("server-key.pem"), "rubbish");
-        try (Ends ends = connect(server, client())) {
+        try (ChannelPair ends = connect(server, client())) {
             assertEquals("CN=new", ends.client().identity());
         }
         authority().issue(dir, "server", "ecdsa", "cn = \"newer\"", "dns_name = \"localhost\"");
-        try (Ends ends = connect(server, client())) {
+        try (ChannelPair ends = connect(server, client())) {
             assertEquals("CN=newer", ends.client().identity());
         }
     }
@@ -211,24 +211,25 @@ class TlsCredentialsTest {
 
     @Test
     void a_client_without_a_certificate_is_rejected_unless_verification_is_off() throws Exception {
-        Path bare = Files.createDirectory(folder.resolve("bare"));
+        Path bare = Files.createDirectory(directory.resolve("bare"));
         Files.copy(dir.resolve("ca-cert.pem"), bare.resolve("ca-cert.pem"));
         TlsCredentials client = TlsCredentials.x509(bare, Endpoint.CLIENT, true);
         assertTrue(failure(server(), client).contains("certificate"));
-        TlsCredentials careless = TlsCredentials.x509(dir, Endpoint.SERVER, false);
-        try (Ends ends = connect(careless, client)) {
+        TlsCredentials nonVerifying = TlsCredentials.x509(dir, Endpoint.SERVER, false);
+        try (ChannelPair ends = connect(nonVerifying, client)) {
             assertEquals("", ends.server().identity());
         }
     }
 
     @Test
     void a_server_is_refused_for_a_wrong_authority_name_or_date() throws Exception {
-        Path other = folder.resolve("other");
-        Authority.in(folder.resolve("other-ca")).client(other, "client");
-        TlsCredentials careless = TlsCredentials.x509(dir, Endpoint.SERVER, false);
-        assertClientRefuses(careless, TlsCredentials.x509(other, Endpoint.CLIENT, true), "localhost", "signed");
-        connect(careless, TlsCredentials.x509(other, Endpoint.CLIENT, false)).close();
-        assertClientRefuses(careless, client(), "elsewhere", "elsewhere");
+        Path other = directory.resolve("other");
+        Authority.in(directory.resolve("other-ca")).client(other, "client");
+        TlsCredentials nonVerifying = TlsCredentials.x509(dir, Endpoint.SERVER, false);
+        assertClientRefuses(nonVerifying, TlsCredentials.x509(other, Endpoint.CLIENT, true), "localhost", "signed");
+        connect(nonVerifying, TlsCredentials.x509(other, Endpoint.CLIENT, false))
+                .close();
+        assertClientRefuses(nonVerifying, client(), "elsewhere", "elsewhere");
         authority()
                 .issue(
                         dir,
@@ -238,8 +239,8 @@ class TlsCredentialsTest {
                         "dns_name = \"localhost\"",
                         "activation_date = \"2020-01-01 00:00:00\"",
                         "expiration_date = \"2020-02-01 00:00:00\"");
-        assertClientRefuses(careless, client(), "localhost", "expired");
-        assertComplains("is expired or not yet valid (NotAfter: ", careless);
+        assertClientRefuses(nonVerifying, client(), "localhost", "expired");
+        assertRejected("is expired or not yet valid (NotAfter: ", nonVerifying);
         TlsCredentials.x509(dir, Endpoint.SERVER, false, null, false).check();
     }
 
@@ -276,42 +277,44 @@ class TlsCredentialsTest {
     @Test
     void the_error_for_an_unreadable_file_names_the_file() throws Exception {
         Files.writeString(dir.resolve("ca-cert.pem"), "rubbish");
-        assertComplains("ca-cert.pem", server());
+        assertRejected("ca-cert.pem", server());
         Files.delete(dir.resolve("ca-cert.pem"));
-        assertComplains("cannot read " + dir.resolve("ca-cert.pem"), server());
+        assertRejected("cannot read " + dir.resolve("ca-cert.pem"), server());
         authority().server(dir);
-        Path stranger = authority().server(folder.resolve("stranger"));
+        Path untrusted = authority().server(directory.resolve("stranger"));
         Files.copy(
-                stranger.resolve("server-key.pem"), dir.resolve("server-key.pem"), StandardCopyOption.REPLACE_EXISTING);
-        assertComplains("does not match the certificate", server());
+                untrusted.resolve("server-key.pem"),
+                dir.resolve("server-key.pem"),
+                StandardCopyOption.REPLACE_EXISTING);
+        assertRejected("does not match the certificate", server());
         Files.copy(
-                stranger.resolve("server-cert.pem"),
+                untrusted.resolve("server-cert.pem"),
                 dir.resolve("server-cert.pem"),
                 StandardCopyOption.REPLACE_EXISTING);
         server().check();
         Files.copy(
-                Authority.in(folder.resolve("other-ca")).folder().resolve("ca-cert.pem"),
+                Authority.in(directory.resolve("other-ca")).directory().resolve("ca-cert.pem"),
                 dir.resolve("ca-cert.pem"),
                 StandardCopyOption.REPLACE_EXISTING);
-        assertComplains("is not signed by an authority in " + dir, server());
+        assertRejected("is not signed by an authority in " + dir, server());
         Path locked = dir.resolve("locked.pem");
         Authority.run(
                 List.of("openssl", "genpkey", "-algorithm", "RSA", "-aes256", "-pass", "pass:x", "-out", "" + locked));
         Files.move(locked, dir.resolve("server-key.pem"), StandardCopyOption.REPLACE_EXISTING);
-        assertComplains("encrypted", server());
-        TlsCredentials psk = TlsCredentials.psk(folder, Endpoint.CLIENT, "alice");
-        assertComplains("keys.psk", psk);
-        Files.writeString(folder.resolve("keys.psk"), "qemu:%s\n".formatted(KEY));
-        assertComplains("the user 'alice'", psk);
-        Files.writeString(folder.resolve("keys.psk"), "qemu:%s\nalice:nothex\n".formatted(KEY));
-        assertComplains("line 2", psk);
-        Files.writeString(folder.resolve("keys.psk"), "alice:\n");
-        assertComplains("keys.psk, line 1: the key is empty", psk);
+        assertRejected("encrypted", server());
+        TlsCredentials psk = TlsCredentials.psk(directory, Endpoint.CLIENT, "alice");
+        assertRejected("keys.psk", psk);
+        Files.writeString(directory.resolve("keys.psk"), "qemu:%s\n".formatted(KEY));
+        assertRejected("the user 'alice'", psk);
+        Files.writeString(directory.resolve("keys.psk"), "qemu:%s\nalice:nothex\n".formatted(KEY));
+        assertRejected("line 2", psk);
+        Files.writeString(directory.resolve("keys.psk"), "alice:\n");
+        assertRejected("keys.psk, line 1: the key is empty", psk);
     }
 
     @Test
     void an_encrypted_key_is_read_with_its_password_and_no_other() throws Exception {
-        Path dir = authority().server(folder.resolve("server"));
+        Path dir = authority().server(directory.resolve("server"));
         Path key = dir.resolve("server-key.pem");
         Path plain = Files.move(key, dir.resolve("plain.pem"));
         for (String cipher : List.of("aes-256-cbc", "aes-128-cbc")) {
@@ -331,8 +334,8 @@ class TlsCredentialsTest {
                     .check();
             TlsCredentials.x509(dir, Endpoint.SERVER, true, "open\r\n".toCharArray(), true)
                     .check();
-            assertComplains("its password is missing", TlsCredentials.x509(dir, Endpoint.SERVER, true));
-            assertComplains(
+            assertRejected("its password is missing", TlsCredentials.x509(dir, Endpoint.SERVER, true));
+            assertRejected(
                     "the password of " + key,
                     TlsCredentials.x509(dir, Endpoint.SERVER, true, "wrong".toCharArray(), true));
         }
@@ -346,7 +349,7 @@ class TlsCredentialsTest {
                 TlsFailure.words(new DecoderException(new NotSslRecordException("not an SSL/TLS record: " + hex))));
     }
 
-    private static void assertComplains(String words, TlsCredentials credentials) {
+    private static void assertRejected(String words, TlsCredentials credentials) {
         String message = String.valueOf(
                 assertThrows(IOException.class, credentials::check).getMessage());
         assertTrue(message.contains(words), message);
@@ -376,15 +379,16 @@ class TlsCredentialsTest {
         Files.delete(key);
         connect(server(), client()).close();
         Files.writeString(certificate, "\n" + both.replace("-----END CERTIFICATE-----", ""));
-        assertComplains("server-cert.pem, line 2: the CERTIFICATE block is incomplete", server());
+        assertRejected("server-cert.pem, line 2: the CERTIFICATE block is incomplete", server());
     }
 
     @Test
     void a_key_file_from_windows_matches_a_plain_one() throws Exception {
-        Files.writeString(folder.resolve("keys.psk"), "\ufeff alice : %s  # laptop\r\n".formatted(KEY));
+        Files.writeString(directory.resolve("keys.psk"), "\ufeff alice : %s  # laptop\r\n".formatted(KEY));
         Files.writeString(dir.resolve("keys.psk"), "alice:" + KEY);
-        try (Ends ends = connect(
-                TlsCredentials.psk(folder, Endpoint.SERVER, ""), TlsCredentials.psk(dir, Endpoint.CLIENT, "alice"))) {
+        try (ChannelPair ends = connect(
+                TlsCredentials.psk(directory, Endpoint.SERVER, ""),
+                TlsCredentials.psk(dir, Endpoint.CLIENT, "alice"))) {
             assertEquals("alice", ends.server().identity());
         }
     }

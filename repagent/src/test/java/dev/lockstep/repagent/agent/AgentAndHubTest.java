@@ -10,7 +10,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.Folder;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
@@ -54,8 +54,8 @@ class AgentAndHubTest {
     private static final long MIB = 1 << 20;
     private static final long TIB = 1L << 40;
 
-    @TempDir(factory = Folder.class)
-    private Path folder;
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
 
     private final Closing opened = new Closing();
     private final LongAdder readBytes = new LongAdder();
@@ -74,7 +74,7 @@ class AgentAndHubTest {
     @BeforeEach
     void start_hub() throws IOException {
         hub = opened.add(Hub.start(new HubOptions(
-                folder.resolve("replicas"),
+                directory.resolve("replicas"),
                 Duration.ofHours(1),
                 Long.MAX_VALUE,
                 socket("hub"),
@@ -89,11 +89,11 @@ class AgentAndHubTest {
     }
 
     private Address socket(String name) {
-        return new Address.Unix(folder.resolve(name));
+        return new Address.Unix(directory.resolve(name));
     }
 
     private void createDisk(long bytes) throws IOException {
-        file = new Gate(opened.add(FileDevice.create(FileOptions.of(folder.resolve("disk")), bytes)));
+        file = new Gate(opened.add(FileDevice.create(FileOptions.of(directory.resolve("disk")), bytes)));
         AgentOptions options = AgentOptions.of("vm1", socket("hub"), null, null, false);
         agent = opened.add(Agent.start(options, InstantSource.system(), SendQueue.LIMIT_BYTES, 10));
     }
@@ -106,7 +106,7 @@ class AgentAndHubTest {
                 super.read(offset, target);
             }
         });
-        return new Gate(opened.add(agent.protect("V1", counted, folder.resolve("log"))));
+        return new Gate(opened.add(agent.protect("V1", counted, directory.resolve("log"))));
     }
 
     private JsonNode ask(String command, String arguments) throws Exception {
@@ -117,7 +117,7 @@ class AgentAndHubTest {
         return ask("hub-status", "{}").path(0);
     }
 
-    private static ConditionFactory soon() {
+    private static ConditionFactory eventually() {
         return await().atMost(Duration.ofMinutes(1)).pollInterval(Duration.ofMillis(20));
     }
 
@@ -128,7 +128,7 @@ class AgentAndHubTest {
     }
 
     private String markWhenInSync() {
-        return soon().ignoreExceptionsInstanceOf(IOException.class).until(this::mark, _ -> true);
+        return eventually().ignoreExceptionsInstanceOf(IOException.class).until(this::mark, _ -> true);
     }
 
     private RemoteDevice open(String export) throws IOException {
@@ -249,18 +249,19 @@ class AgentAndHubTest {
                         (int) read(file, TIB / 2).get(),
                         (int) read(file, TIB).get()));
         assertTrue(readBytes.sum() < 8 * MIB, readBytes::toString);
-        soon().untilAsserted(() -> assertEquals(
-                Stream.of(
-                                "synchronising",
-                                "protected",
-                                "recovered",
-                                "returning",
-                                "behind",
-                                "synchronising",
-                                "protected")
-                        .map(state -> "HUB_STATE_CHANGED " + state)
-                        .toList(),
-                events));
+        eventually()
+                .untilAsserted(() -> assertEquals(
+                        Stream.of(
+                                        "synchronising",
+                                        "protected",
+                                        "recovered",
+                                        "returning",
+                                        "behind",
+                                        "synchronising",
+                                        "protected")
+                                .map(state -> "HUB_STATE_CHANGED " + state)
+                                .toList(),
+                        events));
     }
 
     @Test
@@ -268,13 +269,14 @@ class AgentAndHubTest {
         createDisk(MIB);
         followEvents(opened.add(AgentMonitor.create(agent, Map.of(), () -> {})).listen(socket("agent")));
         Gate _ = protect();
-        soon().until(() -> events.contains("AGENT_STATE_CHANGED protected"));
+        eventually().until(() -> events.contains("AGENT_STATE_CHANGED protected"));
         hub.close();
-        soon().untilAsserted(() -> assertEquals(
-                Stream.of("synchronising", "protected", "away")
-                        .map(state -> "AGENT_STATE_CHANGED " + state)
-                        .toList(),
-                events));
+        eventually()
+                .untilAsserted(() -> assertEquals(
+                        Stream.of("synchronising", "protected", "away")
+                                .map(state -> "AGENT_STATE_CHANGED " + state)
+                                .toList(),
+                        events));
     }
 
     @Test
@@ -287,19 +289,19 @@ class AgentAndHubTest {
         guest.device().close();
         followEvents(socket("monitor"));
         try (RandomAccessFile image =
-                new RandomAccessFile(folder.resolve("replicas/vm1/V1.raw").toFile(), "rw")) {
+                new RandomAccessFile(directory.resolve("replicas/vm1/V1.raw").toFile(), "rw")) {
             image.seek(70_000);
             image.write(3);
         }
         JsonNode _ = ask("hub-verify", "{}");
-        soon().until(() -> events.contains("HUB_DAMAGE_FOUND V1.raw"));
+        eventually().until(() -> events.contains("HUB_DAMAGE_FOUND V1.raw"));
         assertEquals(
                 "V1.raw", ask("hub-verify-status", "{}").at("/0/damage/0/file").asText());
         assertEquals(1, status().path("damagedFiles").asInt());
         assertTrue(status().path("error").asText().contains("V1.raw is damaged"));
         assertThrows(BlockException.class, () -> assertReplicated(point, 0));
         Gate _ = protect();
-        soon().until(() -> status().path("damagedFiles").asInt() == 0);
+        eventually().until(() -> status().path("damagedFiles").asInt() == 0);
         assertReplicated(point, 0);
     }
 }

@@ -6,7 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.Folder;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
@@ -41,8 +41,8 @@ class AgentModelTest {
     private static final int STEPS = 1500;
     private static final int HISTORIES = Rounds.of(20);
 
-    @TempDir(factory = Folder.class)
-    private Path folder;
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
 
     @Test
     @Slow
@@ -52,7 +52,7 @@ class AgentModelTest {
         int equal = 0;
         for (int history = 0; history < HISTORIES; history++) {
             try (History run = new History(seed + history, Fault.NONE)) {
-                run.toTheEnd();
+                run.runAllSteps();
                 exact += run.hub.exactPoints.get();
                 equal += run.hub.equalClusters.get();
             } catch (AssertionError | Exception e) {
@@ -69,7 +69,7 @@ class AgentModelTest {
         assertThrows(AssertionError.class, () -> {
             for (int history = 0; history < 50; history++) {
                 try (History run = new History(seed + history, Fault.ANSWERS_OVERTAKE)) {
-                    run.toTheEnd();
+                    run.runAllSteps();
                 }
             }
         });
@@ -82,7 +82,7 @@ class AgentModelTest {
             for (int history = 0; history < 50; history++) {
                 try (History run = new History(seed + history, Fault.NONE)) {
                     run.missesMarks = true;
-                    run.toTheEnd();
+                    run.runAllSteps();
                 }
             }
         });
@@ -130,8 +130,8 @@ class AgentModelTest {
         History(long seed, Fault fault) throws IOException {
             random = new Random(seed);
             String name = Long.toString(seed, Character.MAX_RADIX);
-            address = new Address.Unix(folder.resolve(name));
-            logs = folder.resolve(name + ".log");
+            address = new Address.Unix(directory.resolve(name));
+            logs = directory.resolve(name + ".log");
             hub = new RecordingHub(address, guest, new Random(seed), new int[DISKS][SECTORS], fault);
             for (int disk = 0; disk < DISKS; disk++) {
                 disks.add(new FailingDisk(new Gate(new MemoryDevice(SECTORS * 512L))));
@@ -167,7 +167,7 @@ class AgentModelTest {
             }
         }
 
-        void toTheEnd() throws IOException {
+        void runAllSteps() throws IOException {
             for (int step = 0; step < STEPS; step++) {
                 step();
                 int event = random.nextInt(600);
@@ -192,7 +192,7 @@ class AgentModelTest {
                 Awaitility.await()
                         .pollInterval(Duration.ofMillis(5))
                         .atMost(Duration.ofSeconds(missesMarks ? 3 : 60))
-                        .until(hub::hasTheEnd);
+                        .until(hub::hasFinalState);
             } catch (ConditionTimeoutException e) {
                 throw new AssertionError("%s; %s".formatted(agent.progress(), hub), e);
             }

@@ -27,19 +27,19 @@ import org.junit.jupiter.api.io.TempDir;
 
 /// Tests an agent as an object of the daemon, with its disks as nodes.
 class DaemonTest {
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @Test
     void a_node_is_protected_while_its_agent_cannot_be_removed() throws Exception {
         try (RandomAccessFile disk =
-                new RandomAccessFile(folder.resolve("a.raw").toFile(), "rw")) {
+                new RandomAccessFile(directory.resolve("a.raw").toFile(), "rw")) {
             disk.setLength(1 << 20);
         }
         HubOptions options = new HubOptions(
-                folder.resolve("replicas"),
+                directory.resolve("replicas"),
                 Duration.ofHours(1),
                 Long.MAX_VALUE,
                 socket("hub"),
@@ -51,7 +51,7 @@ class DaemonTest {
                 monitor;
                 Daemon _ = new Daemon(monitor, Agent::start);
                 QmpClient client =
-                        QmpClient.connect(monitor.listen(socket("qmp")), SOON, new QmpClient.Listener() {})) {
+                        QmpClient.connect(monitor.listen(socket("qmp")), TIMEOUT, new QmpClient.Listener() {})) {
             String node = "{'driver': 'repagent', 'node-name': 'v1', 'agent': 'r', 'volume': 'V1', 'file':"
                     + " {'driver': 'file', 'filename': '%s'}}";
             assertTrue(refusal(client, "blockdev-add", node).contains("--object repagent,id=r"));
@@ -59,7 +59,7 @@ class DaemonTest {
                     client,
                     "object-add",
                     "{'qom-type': 'repagent', 'id': 'r', 'name': 'vm1', 'hub': 'unix:%s'}"
-                            .replace("%s", folder.resolve("hub").toString()));
+                            .replace("%s", directory.resolve("hub").toString()));
             run(client, "blockdev-add", node);
             await().atMost(Duration.ofMinutes(1))
                     .until(() -> status(client).get("state").asText().equals("protected"));
@@ -75,12 +75,12 @@ class DaemonTest {
             assertTrue(refusal(client, "object-del", "{'id': 'r'}").contains("in use"));
             run(client, "blockdev-del", "{'node-name': 'v1'}");
             run(client, "object-del", "{'id': 'r'}");
-            assertTrue(Files.exists(folder.resolve("a.raw.repagent")));
+            assertTrue(Files.exists(directory.resolve("a.raw.repagent")));
         }
     }
 
     private Address socket(String name) {
-        return new Address.Unix(folder.resolve(name));
+        return new Address.Unix(directory.resolve(name));
     }
 
     private JsonNode status(QmpClient client) throws IOException, InterruptedException {
@@ -90,8 +90,8 @@ class DaemonTest {
     private JsonNode run(QmpClient client, String command, String arguments) throws IOException, InterruptedException {
         String json = arguments
                 .replace('\'', '"')
-                .replace("%s", folder.resolve("a.raw").toString());
-        return client.execute(command, (ObjectNode) Json.parse(json), SOON);
+                .replace("%s", directory.resolve("a.raw").toString());
+        return client.execute(command, (ObjectNode) Json.parse(json), TIMEOUT);
     }
 
     private String refusal(QmpClient client, String command, String arguments) {

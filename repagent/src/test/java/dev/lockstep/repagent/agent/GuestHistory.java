@@ -58,7 +58,7 @@ final class GuestHistory {
         int before = checkedSteps;
         while (!Arrays.deepEquals(disks, checked)) {
             if (checkedSteps == steps.size()) {
-                throw new AssertionError("no moment of the guest from step %d to %d looks like this: %s"
+                throw new AssertionError("no guest state from step %d to %d matches: %s"
                         .formatted(before, checkedSteps, difference(disks)));
             }
             steps.get(checkedSteps++).applyTo(checked);

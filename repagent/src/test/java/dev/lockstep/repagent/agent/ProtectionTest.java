@@ -11,7 +11,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.Folder;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
@@ -51,8 +51,8 @@ class ProtectionTest {
     private static final int CLUSTER = Protocol.CLUSTER_BYTES;
     private static final int BYTES = 64 * CLUSTER + 512;
 
-    @TempDir(factory = Folder.class)
-    private Path folder;
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
 
     private final Random random = new Random(Seeds.next("ProtectionTest"));
     private final byte[] content = new byte[BYTES];
@@ -106,7 +106,7 @@ class ProtectionTest {
         random.nextBytes(content);
         disk.write(0, ByteBuffer.wrap(content), WriteFlag.NONE);
         hub = Hub.start(new HubOptions(
-                folder.resolve("replicas"),
+                directory.resolve("replicas"),
                 Duration.ofHours(1),
                 Long.MAX_VALUE,
                 socket("hub"),
@@ -122,12 +122,12 @@ class ProtectionTest {
     }
 
     private Address socket(String name) {
-        return new Address.Unix(folder.resolve(name));
+        return new Address.Unix(directory.resolve(name));
     }
 
     private BlockDevice protect(@Nullable Path hook) throws IOException {
         agent = Agent.start(AgentOptions.of("vm1", socket("hub"), null, hook, false), InstantSource.system());
-        return agent.protect("V1", new Gate(disk), folder.resolve("log"));
+        return agent.protect("V1", new Gate(disk), directory.resolve("log"));
     }
 
     private JsonNode ask(String command, String arguments) throws Exception {
@@ -193,7 +193,7 @@ class ProtectionTest {
 
     @Test
     void the_freeze_hook_quiesces_a_recovery_point() throws Exception {
-        Path calls = folder.resolve("calls");
+        Path calls = directory.resolve("calls");
         BlockDevice guest = protect(hook("echo $1 >> %s\ntest ! -e %s.bad".formatted(calls, calls)));
         awaitProtected();
         JsonNode quiet = ask("hub-mark", "{'machine': 'vm1', 'name': 'quiet', 'quiesce': true}");
@@ -212,13 +212,13 @@ class ProtectionTest {
     }
 
     private Path hook(String commands) throws IOException {
-        Path hook = Files.writeString(folder.resolve("hook"), "#!/bin/sh\n" + commands);
+        Path hook = Files.writeString(directory.resolve("hook"), "#!/bin/sh\n" + commands);
         return Files.setPosixFilePermissions(hook, PosixFilePermissions.fromString("rwx------"));
     }
 
     @Test
     void an_agent_that_is_stopped_leaves_no_guest_frozen() throws Exception {
-        Path calls = folder.resolve("calls");
+        Path calls = directory.resolve("calls");
         BlockDevice guest = protect(hook("test $1 = freeze || sleep 1\necho $1 >> %s".formatted(calls)));
         awaitProtected();
         JsonNode _ = ask("hub-mark", "{'machine': 'vm1', 'name': 'last', 'quiesce': true}");
@@ -257,7 +257,7 @@ class ProtectionTest {
         BlockDevice guest = protect(null);
         awaitProtected();
         Gate added = new Gate(new MemoryDevice(BYTES));
-        BlockDevice second = agent.protect("V2", added, folder.resolve("log2"));
+        BlockDevice second = agent.protect("V2", added, directory.resolve("log2"));
         byte[] written = content.clone();
         second.write(0, ByteBuffer.wrap(written), WriteFlag.NONE);
         change(guest, 1);

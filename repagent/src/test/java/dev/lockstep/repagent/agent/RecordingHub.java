@@ -86,10 +86,10 @@ final class RecordingHub implements Closeable {
     }
 
     /// Whether the last exact point was the final state.
-    boolean hasTheEnd() {
-        Throwable why = failure;
-        if (why != null) {
-            throw new AssertionError(why);
+    boolean hasFinalState() {
+        Throwable cause = failure;
+        if (cause != null) {
+            throw new AssertionError(cause);
         }
         return history.isEnd(lastExact);
     }
@@ -121,20 +121,20 @@ final class RecordingHub implements Closeable {
             generation = new UUID(random.nextLong(), random.nextLong());
         }
         store();
-        say(channel, new Welcome(Protocol.VERSION, generation, confirmed, false));
+        send(channel, new Welcome(Protocol.VERSION, generation, confirmed, false));
         List<Message.Volume> volumes = ((ReportVmVolumes) channel.read()).volumes();
         if (volumes.size() < replica.length) {
-            throw new IOException("a moment of some disks is none of the machine");
+            throw new IOException("a recovery point must cover all disks");
         }
         for (Message.Volume volume : volumes) {
-            say(channel, new StartProtect(id(volume.name()), volume.name()));
+            send(channel, new StartProtect(id(volume.name()), volume.name()));
         }
-        say(channel, new StaleReq());
+        send(channel, new StaleReq());
         while (true) {
             receive(channel, channel.read());
             if (random.nextInt(10) == 0) {
                 store();
-                say(channel, new Ack(confirmed));
+                send(channel, new Ack(confirmed));
             }
             if (random.nextInt(60) == 0) {
                 history.awaitSteps(random.nextInt(60));
@@ -161,7 +161,7 @@ final class RecordingHub implements Closeable {
         return (long) ID_BASE + Integer.parseInt(volume.substring(1));
     }
 
-    private static void say(MessageChannel channel, Message message) throws IOException {
+    private static void send(MessageChannel channel, Message message) throws IOException {
         channel.write(message);
         channel.flush();
     }
@@ -187,7 +187,7 @@ final class RecordingHub implements Closeable {
             case HashRes compared -> readDiffering(channel, compared);
             case Point point -> point(channel, point);
             case Message.AgentShutdown _ -> throw new IOException("the agent has ended");
-            default -> throw new AssertionError("an agent does not say " + message);
+            default -> throw new AssertionError("unexpected message from an agent: " + message);
         }
         if (held != null && !(message instanceof ProtectedWrite)) {
             write(held);
@@ -259,7 +259,7 @@ final class RecordingHub implements Closeable {
     private void readDiffering(MessageChannel channel, HashRes compared) throws IOException {
         Range range = asked.remove(compared.reqId());
         if (range == null) {
-            throw new AssertionError("nobody has asked for " + compared);
+            throw new AssertionError("unrequested range " + compared);
         }
         BitSet differs = BitSet.valueOf(compared.differs());
         for (int i = 0; (long) i * CLUSTER_SECTORS < range.sizeSectors(); i++) {
@@ -276,7 +276,7 @@ final class RecordingHub implements Closeable {
 
     private void markIfDone(MessageChannel channel) throws IOException {
         if (asked.isEmpty()) {
-            say(channel, new Mark(false, "asked"));
+            send(channel, new Mark(false, "asked"));
         }
     }
 
@@ -287,7 +287,7 @@ final class RecordingHub implements Closeable {
             lastExact = copy(replica);
         }
         if (!point.name().isEmpty() && asked.isEmpty()) {
-            say(channel, point.staleBytes() > 0 ? new StaleReq() : new Mark(false, "asked"));
+            send(channel, point.staleBytes() > 0 ? new StaleReq() : new Mark(false, "asked"));
         }
     }
 

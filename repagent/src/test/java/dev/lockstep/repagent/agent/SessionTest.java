@@ -30,10 +30,10 @@ import org.junit.jupiter.api.io.TempDir;
 
 class SessionTest {
     @TempDir
-    private Path folder;
+    private Path directory;
 
     /// A hub that disconnects during a write, which is slow to fail.
-    private static final class SlowEnd implements ByteChannel {
+    private static final class SlowFailingChannel implements ByteChannel {
         private final CountDownLatch sending = new CountDownLatch(1);
         private final CountDownLatch sessionEnded = new CountDownLatch(1);
         private final CountDownLatch sent = new CountDownLatch(1);
@@ -81,7 +81,7 @@ class SessionTest {
         InstantSource clock = InstantSource.system();
         SendQueue outgoing = new SendQueue(clock, SendQueue.LIMIT_BYTES);
         ResyncRounds rounds = new ResyncRounds(List.of(), outgoing, BufferStore.inMemory(), clock);
-        SlowEnd hub = new SlowEnd();
+        SlowFailingChannel hub = new SlowFailingChannel();
         HubSession session = new HubSession(new MessageChannel(hub), List.of(), outgoing, rounds, null);
         outgoing.open();
         outgoing.point("", false);
@@ -110,7 +110,7 @@ class SessionTest {
         };
         InstantSource clock = InstantSource.system();
         SendQueue outgoing = new SendQueue(clock, SendQueue.LIMIT_BYTES);
-        List<Volume> volumes = List.of(new Volume("V1", new Gate(disk), folder.resolve("log"), () -> {}));
+        List<Volume> volumes = List.of(new Volume("V1", new Gate(disk), directory.resolve("log"), () -> {}));
         ResyncRounds rounds = new ResyncRounds(volumes, outgoing, BufferStore.inMemory(), clock);
         session.set(new HubSession(new MessageChannel(hub.readBack()), volumes, outgoing, rounds, null));
         assertThrows(IOException.class, session.get()::run);

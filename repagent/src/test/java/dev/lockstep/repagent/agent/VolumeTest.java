@@ -17,7 +17,7 @@ import org.junit.jupiter.api.io.TempDir;
 
 class VolumeTest {
     @TempDir
-    private Path folder;
+    private Path directory;
 
     /// Such a write may be durable on the replica before it is durable on the disk.
     @Test
@@ -30,7 +30,7 @@ class VolumeTest {
                 super.flush();
             }
         };
-        Volume volume = new Volume("V1", new Gate(disk), folder.resolve("log"), () -> {});
+        Volume volume = new Volume("V1", new Gate(disk), directory.resolve("log"), () -> {});
         SendQueue outgoing = new SendQueue(InstantSource.system(), SendQueue.LIMIT_BYTES);
         outgoing.exclusively(volume::endReturn);
         writing.add(volume.ranges.exclusive(0, 512));

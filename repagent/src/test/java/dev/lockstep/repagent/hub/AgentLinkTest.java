@@ -30,15 +30,17 @@ class AgentLinkTest {
             sent.write(new Message.AgentShutdown());
             sent.flush();
         }
-        RecordedDirectory folder = new RecordedDirectory(List.of(new byte[BYTES], new byte[0]), file -> file);
-        Gate image = new Gate(folder.open("image-0"));
+        RecordedDirectory directory = new RecordedDirectory(List.of(new byte[BYTES], new byte[0]), file -> file);
+        Gate image = new Gate(directory.open("image-0"));
         Gate broken = new Gate(new FaultDevice(image, Fault.error(Kind.IO)));
         AgentLink link = new AgentLink(
                 "vm1",
                 new ReplicationProgress("vm1", () -> {}),
                 new MessageChannel(agent.readBack()),
                 new Replica(
-                        Journal.open(folder), List.of(ReplicaHistory.image(broken, folder.open("image-1"))), _ -> {}),
+                        Journal.open(directory),
+                        List.of(ReplicaHistory.image(broken, directory.open("image-1"))),
+                        _ -> {}),
                 List.of(new Volume("V1", BYTES)),
                 Set.of(0));
         assertEquals(Kind.IO, assertThrows(BlockException.class, link::run).kind());
@@ -51,15 +53,15 @@ class AgentLinkTest {
             sent.write(new Message.AgentShutdown());
             sent.flush();
         }
-        RecordedDirectory folder = new RecordedDirectory(List.of(new byte[BYTES], new byte[0]), file -> file);
+        RecordedDirectory directory = new RecordedDirectory(List.of(new byte[BYTES], new byte[0]), file -> file);
         ReplicationProgress progress = new ReplicationProgress("vm1", () -> {});
         AgentLink link = new AgentLink(
                 "vm1",
                 progress,
                 new MessageChannel(agent.readBack()),
                 new Replica(
-                        Journal.open(folder),
-                        List.of(ReplicaHistory.image(folder.open("image-0"), folder.open("image-1"))),
+                        Journal.open(directory),
+                        List.of(ReplicaHistory.image(directory.open("image-0"), directory.open("image-1"))),
                         _ -> {}),
                 List.of(new Volume("V1", BYTES)),
                 Set.of(0));

@@ -38,7 +38,7 @@ class DamageTest {
     private static final int CLUSTER = SavedRun.CLUSTER_BYTES;
     private static final int SIZE = 80 * CLUSTER + 512;
 
-    @TempDir(factory = dev.lockstep.block.Folder.class)
+    @TempDir(factory = dev.lockstep.block.MemoryTempDir.class)
     private Path path;
 
     private final Random random = new Random(Seeds.get());

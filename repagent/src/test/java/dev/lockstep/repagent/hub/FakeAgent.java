@@ -22,7 +22,7 @@ import org.jspecify.annotations.Nullable;
 
 /// A scripted agent with disks in memory.
 final class FakeAgent implements Closeable {
-    static final UUID NOBODY = new UUID(0, 0);
+    static final UUID NO_ID = new UUID(0, 0);
     private static final int CLUSTER = Protocol.CLUSTER_BYTES;
     private static final Duration TIMEOUT = Duration.ofMinutes(1);
 

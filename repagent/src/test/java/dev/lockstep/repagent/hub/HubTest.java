@@ -41,7 +41,7 @@ class HubTest {
     private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     @SuppressWarnings("NullAway.Init")
     private Hub hub;
@@ -55,12 +55,12 @@ class HubTest {
 
     private void start(Address listen, PairTls tls) throws IOException {
         hub = Hub.start(new HubOptions(
-                folder.resolve("replicas"),
+                directory.resolve("replicas"),
                 Duration.ofDays(1),
                 Long.MAX_VALUE,
                 listen,
                 Address.loopback(),
-                new Address.Unix(folder.resolve("monitor")),
+                new Address.Unix(directory.resolve("monitor")),
                 tls));
     }
 
@@ -70,12 +70,12 @@ class HubTest {
     }
 
     private Address agents() {
-        return new Address.Unix(folder.resolve("agents"));
+        return new Address.Unix(directory.resolve("agents"));
     }
 
     /// Connects an agent and waits for the first sync.
     private FakeAgent protectedAgent() throws IOException {
-        FakeAgent agent = FakeAgent.connect(agents(), "vm1", FakeAgent.NOBODY, false, disk, new byte[512]);
+        FakeAgent agent = FakeAgent.connect(agents(), "vm1", FakeAgent.NO_ID, false, disk, new byte[512]);
         await().atMost(TIMEOUT).until(agent::isInSync);
         return agent;
     }
@@ -280,20 +280,20 @@ class HubTest {
     @Test
     void an_agent_without_the_key_is_rejected() throws Exception {
         hub.close();
-        Path keys = Files.writeString(folder.resolve("keys"), "qemu:00112233445566778899aabbccddeeff");
+        Path keys = Files.writeString(directory.resolve("keys"), "qemu:00112233445566778899aabbccddeeff");
         PairTls tls = PairTls.preSharedKeys(keys, "qemu");
         start(Address.loopback(), tls);
         ClientTls client = Objects.requireNonNull(tls.client(hub.agentAddress()));
         try (SocketChannel socket = Dialer.DEFAULT.connect(hub.agentAddress(), TIMEOUT)) {
             MessageChannel agent = new MessageChannel(
                     TlsChannel.handshake(socket, client.credentials().newEngine("127.0.0.1")));
-            agent.write(new Message.Hello(1, FakeAgent.NOBODY, 0, "no name"));
+            agent.write(new Message.Hello(1, FakeAgent.NO_ID, 0, "no name"));
             agent.flush();
             assertTrue(agent.read().toString().contains("invalid machine name 'no name'"));
         }
         try (SocketChannel socket = Dialer.DEFAULT.connect(hub.agentAddress(), TIMEOUT)) {
             MessageChannel agent = new MessageChannel(socket);
-            agent.write(new Message.Hello(1, FakeAgent.NOBODY, 0, "vm1"));
+            agent.write(new Message.Hello(1, FakeAgent.NO_ID, 0, "vm1"));
             agent.flush();
             assertThrows(IOException.class, agent::read);
         }

@@ -56,10 +56,10 @@ class PointInTimeViewTest {
 
     @BeforeEach
     void open() throws IOException {
-        LocalDirectory folder = LocalDirectory.open(path);
-        ReplicaImage image = ReplicaHistory.image(folder.create("V1.raw"), folder.create("V1.raw.crc"));
+        LocalDirectory directory = LocalDirectory.open(path);
+        ReplicaImage image = ReplicaHistory.image(directory.create("V1.raw"), directory.create("V1.raw.crc"));
         image.grow(SIZE);
-        replica = new Replica(Journal.open(folder), List.of(image), _ -> {});
+        replica = new Replica(Journal.open(directory), List.of(image), _ -> {});
     }
 
     /// Writes the same value to some clusters.
@@ -213,13 +213,13 @@ class PointInTimeViewTest {
     }
 
     /// An NBD client that is connected or not.
-    private record Client(AtomicBoolean isThere) implements ProtectedMachine.Clients {
+    private record Client(AtomicBoolean connected) implements ProtectedMachine.Clients {
         @Override
         public void disconnect(Export export) {}
 
         @Override
         public boolean hasClients(Export export) {
-            return isThere.get();
+            return connected.get();
         }
     }
 
@@ -239,7 +239,7 @@ class PointInTimeViewTest {
         now.set(NOON.plusSeconds(600));
         views.sweep(Set.of("vm1/V1"));
         // The connection is cut, and the client reconnects later.
-        client.isThere.set(false);
+        client.connected.set(false);
         views.connectionCut(first);
         now.set(NOON.plusSeconds(615));
         views.sweep(Set.of());
@@ -284,19 +284,19 @@ class PointInTimeViewTest {
         try (FileChannel file = FileChannel.open(path.resolve(name), StandardOpenOption.WRITE)) {
             int _ = file.write(ByteBuffer.allocate(512), position);
         }
-        LocalDirectory folder = LocalDirectory.open(path);
-        Set<String> before = Set.copyOf(folder.names());
-        String why = String.valueOf(
-                assertThrows(IOException.class, () -> Journal.open(folder)).getMessage());
-        assertTrue(why.contains(name), why);
-        assertEquals(before, Set.copyOf(folder.names()));
+        LocalDirectory directory = LocalDirectory.open(path);
+        Set<String> before = Set.copyOf(directory.names());
+        String reason = String.valueOf(
+                assertThrows(IOException.class, () -> Journal.open(directory)).getMessage());
+        assertTrue(reason.contains(name), reason);
+        assertEquals(before, Set.copyOf(directory.names()));
     }
 
     @Test
     void the_status_reports_recovery_points_deleted_for_space() throws IOException {
         ReplicationProgress progress = new ReplicationProgress("vm1", () -> {});
         AtomicBoolean full = new AtomicBoolean();
-        RecordedDirectory folder =
+        RecordedDirectory directory =
                 new RecordedDirectory(List.of(new byte[SIZE], new byte[0]), file -> new ResizableFilter(file) {
                     @Override
                     public void flush() throws BlockException {
@@ -306,8 +306,8 @@ class PointInTimeViewTest {
                         super.flush();
                     }
                 });
-        ReplicaImage image = ReplicaHistory.image(folder.open("image-0"), folder.open("image-1"));
-        replica = new Replica(Journal.open(folder), List.of(image), progress);
+        ReplicaImage image = ReplicaHistory.image(directory.open("image-0"), directory.open("image-1"));
+        replica = new Replica(Journal.open(directory), List.of(image), progress);
         for (int count = 0; count < 3; count++) {
             reach(NOON.plusSeconds(count), "");
             write(count, 1, 1);

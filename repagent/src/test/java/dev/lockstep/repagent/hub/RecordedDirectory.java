@@ -21,7 +21,7 @@ final class RecordedDirectory implements MachineDirectory {
     private record FileLifetime(String name, long created, long deleted) {}
 
     /// Every file ever created, in the order used by the crash states.
-    private final List<FileLifetime> lives = new ArrayList<>();
+    private final List<FileLifetime> lifetimes = new ArrayList<>();
 
     private final List<RecordingDevice> devices = new ArrayList<>();
     private final Map<String, Integer> present = new LinkedHashMap<>();
@@ -37,22 +37,22 @@ final class RecordedDirectory implements MachineDirectory {
     /// Returns the directory as a crash left it.
     static RecordedDirectory after(RecordedDirectory before, CrashStates.State crash, Random random) {
         RecordedDirectory after = new RecordedDirectory(List.of(), device -> device);
-        long synced = before.lives.stream()
+        long synced = before.lifetimes.stream()
                 .mapToLong(FileLifetime::created)
                 .filter(created -> created <= crash.instant())
                 .max()
                 .orElse(0);
-        long[] deletions = before.lives.stream()
+        long[] deletions = before.lifetimes.stream()
                 .mapToLong(FileLifetime::deleted)
                 .filter(deleted -> deleted > synced)
                 .distinct()
                 .toArray();
         long back = Math.min(crash.instant(), deletions[random.nextInt(deletions.length)]);
-        for (int index = before.lives.size() - 1; index >= 0; index--) {
-            FileLifetime file = before.lives.get(index);
-            boolean isThere =
+        for (int index = before.lifetimes.size() - 1; index >= 0; index--) {
+            FileLifetime file = before.lifetimes.get(index);
+            boolean exists =
                     file.created <= crash.instant() && !after.present.containsKey(file.name) && file.deleted >= back;
-            if (isThere) {
+            if (exists) {
                 after.add(file.name, crash.files().get(index), 0);
             }
         }
@@ -72,7 +72,7 @@ final class RecordedDirectory implements MachineDirectory {
                 ? new RecordingDevice(contents)
                 : devices.getFirst().beside(contents);
         present.put(name, devices.size());
-        lives.add(new FileLifetime(name, created, Long.MAX_VALUE));
+        lifetimes.add(new FileLifetime(name, created, Long.MAX_VALUE));
         devices.add(device);
         return device;
     }
@@ -110,7 +110,7 @@ final class RecordedDirectory implements MachineDirectory {
     public void delete(String name) {
         Integer index = present.remove(name);
         if (index != null) {
-            lives.set(index, new FileLifetime(name, lives.get(index).created, tick()));
+            lifetimes.set(index, new FileLifetime(name, lifetimes.get(index).created, tick()));
         }
     }
 }

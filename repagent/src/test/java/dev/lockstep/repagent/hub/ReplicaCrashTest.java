@@ -30,7 +30,7 @@ class ReplicaCrashTest {
         for (int count = 0; count < HISTORIES; count++) {
             long seed = seeds.nextLong();
             try {
-                prove(new Random(seed), device -> device);
+                checkCrashes(new Random(seed), device -> device);
             } catch (Exception | AssertionError e) {
                 throw new AssertionError("seed " + seed, e);
             }
@@ -44,7 +44,7 @@ class ReplicaCrashTest {
             long seed = seeds.nextLong();
             try {
                 Random random = new Random(seed);
-                prove(random, device -> full(device, random));
+                checkCrashes(random, device -> full(device, random));
             } catch (Exception | AssertionError e) {
                 throw new AssertionError("seed " + seed, e);
             }
@@ -55,7 +55,7 @@ class ReplicaCrashTest {
     @Test
     void a_torn_confirmation_that_was_repeated_is_no_damage() throws Exception {
         Random random = new Random(857496469830856309L);
-        prove(random, device -> full(device, random));
+        checkCrashes(random, device -> full(device, random));
     }
 
     /// Shows that the test detects a missing sync.
@@ -63,15 +63,15 @@ class ReplicaCrashTest {
     void a_missing_journal_sync_is_detected() {
         assertThrows(AssertionError.class, () -> {
             for (long seed = 0; seed < HISTORIES; seed++) {
-                prove(new Random(seed), ReplicaCrashTest::unsynced);
+                checkCrashes(new Random(seed), ReplicaCrashTest::unsynced);
             }
         });
     }
 
-    private static void prove(Random random, UnaryOperator<BlockDevice> journalFault) throws Exception {
+    private static void checkCrashes(Random random, UnaryOperator<BlockDevice> journalFault) throws Exception {
         ReplicaHistory history = new ReplicaHistory(random, journalFault);
         history.live(STEPS);
-        history.judge(CRASHES);
+        history.verify(CRASHES);
     }
 
     private static BlockDevice full(BlockDevice file, Random random) {

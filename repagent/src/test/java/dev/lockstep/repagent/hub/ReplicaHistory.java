@@ -28,7 +28,7 @@ final class ReplicaHistory {
     private static final int SECTOR = 512;
 
     private final Random random;
-    private final RecordedDirectory folder;
+    private final RecordedDirectory directory;
     private final Replica replica;
 
     /// The disks after each sequence number, starting at 0.
@@ -46,20 +46,20 @@ final class ReplicaHistory {
     ReplicaHistory(Random random, UnaryOperator<BlockDevice> journalFault) throws IOException {
         this.random = random;
         byte[][] empty = new byte[VOLUMES][SIZE];
-        this.folder = new RecordedDirectory(List.of(empty[0], empty[1], new byte[0], new byte[0]), journalFault);
-        this.replica = open(folder);
+        this.directory = new RecordedDirectory(List.of(empty[0], empty[1], new byte[0], new byte[0]), journalFault);
+        this.replica = open(directory);
         states.add(empty);
         changes.add(new VolumeChange(0, 0, 0, JournalEntry.NOTHING));
         confirmed.put(0L, 0L);
         reached.put(0L, 0L);
     }
 
-    private static Replica open(MachineDirectory folder) throws IOException {
+    private static Replica open(MachineDirectory directory) throws IOException {
         List<ReplicaImage> images = new ArrayList<>();
         for (int volume = 0; volume < VOLUMES; volume++) {
-            images.add(image(folder.open("image-" + volume), folder.open("image-" + (VOLUMES + volume))));
+            images.add(image(directory.open("image-" + volume), directory.open("image-" + (VOLUMES + volume))));
         }
-        Replica replica = new Replica(Journal.open(folder), images, _ -> {});
+        Replica replica = new Replica(Journal.open(directory), images, _ -> {});
         replica.markRecentWritesUnchecked();
         return replica;
     }
@@ -94,11 +94,11 @@ final class ReplicaHistory {
             batch.add(change);
         }
         long sequence = states.size() - 1L;
-        long before = folder.tick();
+        long before = directory.tick();
         replica.apply(batch, sequence);
         reached.put(before, newestPoint(reached.lastEntry().getValue()));
-        confirmed.put(folder.tick(), sequence);
-        reached.put(folder.tick(), newestPoint(Long.MAX_VALUE));
+        confirmed.put(directory.tick(), sequence);
+        reached.put(directory.tick(), newestPoint(Long.MAX_VALUE));
     }
 
     private VolumeChange change() {
@@ -114,10 +114,10 @@ final class ReplicaHistory {
         long sequence = states.size() - 1L;
         boolean quiesced = random.nextBoolean();
         RecoveryPoint point = new RecoveryPoint(sequence, Instant.ofEpochSecond(sequence), quiesced, named(sequence));
-        long before = folder.tick();
+        long before = directory.tick();
         replica.reach(point);
         reached.put(before, newestPoint(reached.lastEntry().getValue()));
-        reached.put(folder.tick(), newestPoint(Long.MAX_VALUE));
+        reached.put(directory.tick(), newestPoint(Long.MAX_VALUE));
     }
 
     private String named(long sequence) {
@@ -131,7 +131,7 @@ final class ReplicaHistory {
         }
         int from = random.nextInt(all.size());
         int to = from + random.nextInt(all.size() - from);
-        long before = folder.tick();
+        long before = directory.tick();
         if (to - from > 1) {
             try {
                 replica.journal().merge(all.subList(from, to));
@@ -153,7 +153,7 @@ final class ReplicaHistory {
     }
 
     private void forget() throws IOException {
-        long before = folder.tick();
+        long before = directory.tick();
         try {
             long _ = replica.journal().dropOldest();
         } catch (BlockException _) {
@@ -163,14 +163,14 @@ final class ReplicaHistory {
     }
 
     /// Checks the current state and the crash states.
-    void judge(int most) throws Exception {
+    void verify(int most) throws Exception {
         check(replica);
-        CrashStates crashes = folder.crashes();
-        long _ = crashes.judgeEach(random, most, this::judge);
+        CrashStates crashes = directory.crashes();
+        long _ = crashes.verifyEach(random, most, this::verify);
     }
 
-    private void judge(CrashStates.State crash) throws Exception {
-        Replica after = open(RecordedDirectory.after(folder, crash, random));
+    private void verify(CrashStates.State crash) throws Exception {
+        Replica after = open(RecordedDirectory.after(directory, crash, random));
         long known = after.journal().confirmed();
         assertTrue(
                 known >= confirmed.floorEntry(crash.instant()).getValue(),
@@ -181,7 +181,7 @@ final class ReplicaHistory {
                         || after.journal().segments().stream()
                                 .map(Segment::start)
                                 .anyMatch(start -> start != null && start.sequence() >= point),
-                () -> "moment %d is lost at %d".formatted(point, crash.instant()));
+                () -> "recovery point %d is lost at %d".formatted(point, crash.instant()));
         check(after);
         // The agent resends the unconfirmed writes.
         after.apply(changes.subList((int) known + 1, changes.size()), changes.size() - 1);
@@ -209,7 +209,7 @@ final class ReplicaHistory {
                     assertArrayEquals(
                             states.get((int) start.sequence())[volume],
                             found.array(),
-                            "volume %d at moment %s".formatted(volume, start));
+                            "volume %d at recovery point %s".formatted(volume, start));
                 }
             }
         }

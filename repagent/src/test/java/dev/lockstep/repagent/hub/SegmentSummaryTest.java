@@ -21,31 +21,31 @@ class SegmentSummaryTest {
     @Test
     void the_summary_matches_every_part_of_a_run() {
         for (int longest : new int[] {1, 300, 1 << 20}) {
-            SegmentSummary places = new SegmentSummary();
+            SegmentSummary summary = new SegmentSummary();
             List<SavedRun> runs = new ArrayList<>();
             for (int count = 0; count < 100; count++) {
                 runs.add(run(longest));
-                places.add(runs.getLast());
+                summary.add(runs.getLast());
             }
             for (SavedRun run : runs) {
                 long inside = run.key() + random.nextInt(run.count());
-                assertTrue(places.mayHave(inside, inside + 1));
-                assertTrue(places.mayHave(inside - random.nextInt(2000), inside + 1));
-                assertTrue(places.mayHave(inside, inside + 1 + random.nextLong(CLUSTERS)));
+                assertTrue(summary.mayHave(inside, inside + 1));
+                assertTrue(summary.mayHave(inside - random.nextInt(2000), inside + 1));
+                assertTrue(summary.mayHave(inside, inside + 1 + random.nextLong(CLUSTERS)));
             }
         }
     }
 
     @Test
     void false_positives_are_rare() {
-        SegmentSummary places = new SegmentSummary();
+        SegmentSummary summary = new SegmentSummary();
         for (int count = 0; count < 100; count++) {
-            places.add(run(1));
+            summary.add(run(1));
         }
         int useless = 0;
         for (int count = 0; count < 1000; count++) {
             long key = run(1).key();
-            useless += places.mayHave(key, key + 1) ? 1 : 0;
+            useless += summary.mayHave(key, key + 1) ? 1 : 0;
         }
         assertTrue(useless < 200, "of 1000: " + useless);
     }

@@ -1,4 +1,4 @@
-/// The hub, crashed at every moment.
+/// Crash consistency tests of the hub.
 @NullMarked
 package dev.lockstep.repagent.hub;
 

@@ -56,13 +56,13 @@ class BlkdebugTest {
             Step.CLUSTER_ALLOC_SPACE);
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private Path disk;
 
     @BeforeEach
     void makeDisk() throws IOException {
-        disk = folder.resolve("disk");
+        disk = directory.resolve("disk");
         Files.write(disk, new byte[DISK_BYTES]);
     }
 
@@ -81,7 +81,7 @@ class BlkdebugTest {
 
     @Test
     void the_nth_request_fails_as_configured_and_the_next_succeeds() throws Exception {
-        Path rules = folder.resolve("rules");
+        Path rules = directory.resolve("rules");
         Files.writeString(rules, """
             # the third write finds no room
             [set-state]
@@ -135,12 +135,12 @@ class BlkdebugTest {
 
     @Test
     void an_invalid_rule_is_named_in_the_error() throws Exception {
-        Path rules = folder.resolve("rules");
+        Path rules = directory.resolve("rules");
         Files.writeString(rules, "[inject-error]\nevent = l2_load\n");
         assertTrue(refusal("file.config=" + rules).contains("line 2: 'event = l2_load'"));
         Files.writeString(rules, "[inject-error]\nevent = \"l2_load\"\nsektor = \"1\"\n");
         assertTrue(refusal("file.config=" + rules).contains("inject-error.0.sektor"));
-        assertTrue(refusal("file.config=" + folder).contains("Is a directory"));
+        assertTrue(refusal("file.config=" + directory).contains("Is a directory"));
         assertTrue(refusal("file.config=/nothing").contains("cannot read /nothing: No such file"));
         assertTrue(refusal("file.inject-error.0.event=l3_load").contains("no event 'l3_load'"));
         assertTrue(refusal("file.set-state.0.event=l2_load").contains("set-state.0.new_state"));
@@ -159,7 +159,7 @@ class BlkdebugTest {
     @NeedsPeers
     void requests_fail_and_succeed_as_they_do_with_qemu() throws Exception {
         Random random = new Random(Seeds.next("BlkdebugTest"));
-        Path zeroes = Files.write(folder.resolve("zeroes"), new byte[DISK_BYTES]);
+        Path zeroes = Files.write(directory.resolve("zeroes"), new byte[DISK_BYTES]);
         for (int round = 0; round < 8; round++) {
             fails(random, debugged(randomRules(random)), zeroes, ALL);
         }
@@ -170,7 +170,7 @@ class BlkdebugTest {
     @NeedsPeers
     void requests_to_an_image_fail_and_succeed_as_they_do_with_qemu() throws Exception {
         Random random = new Random(Seeds.next("BlkdebugTest"));
-        Path image = folder.resolve("mapped");
+        Path image = directory.resolve("mapped");
         String how = "preallocation=full";
         Host.run("qemu-img", "create", "-q", "-f", "qcow2", "-o", how, image.toString(), "1M");
         List<Script.Kind> kinds = List.of(Script.Kind.READ, Script.Kind.WRITE);
@@ -181,7 +181,7 @@ class BlkdebugTest {
     }
 
     private void fails(Random random, String options, Path before, List<Script.Kind> kinds) throws Exception {
-        Path peers = folder.resolve("peers");
+        Path peers = directory.resolve("peers");
         Files.copy(before, disk, StandardCopyOption.REPLACE_EXISTING);
         Files.copy(before, peers, StandardCopyOption.REPLACE_EXISTING);
         Script script = Script.random(random, kinds, 60, DISK_BYTES / 16, 512);
@@ -228,7 +228,7 @@ class BlkdebugTest {
     @NeedsPeers
     void an_image_stays_consistent_whichever_engine_step_fails() throws Exception {
         String options = "cluster_size=512,refcount_bits=64";
-        Path empty = folder.resolve("empty");
+        Path empty = directory.resolve("empty");
         Host.run("qemu-img", "create", "-q", "-f", "qcow2", "-o", options, empty.toString(), "200k");
         Set<Step> seen = EnumSet.noneOf(Step.class);
         for (Step step : STEPS) {
@@ -244,7 +244,7 @@ class BlkdebugTest {
     }
 
     private int failAt(Path empty, Step step, int time) throws Exception {
-        Path image = folder.resolve("image");
+        Path image = directory.resolve("image");
         Files.copy(empty, image, StandardCopyOption.REPLACE_EXISTING);
         List<String> options = new ArrayList<>();
         options.addAll(List.of("driver=qcow2", "discard=unmap", "file.driver=blkdebug"));
@@ -265,7 +265,7 @@ class BlkdebugTest {
             Guest guest = new Guest(tree.gate());
             guest.work();
             failures = guest.failures;
-            flushed = guest.settle();
+            flushed = guest.flushAndRead();
         }
         String what = "%s, %d".formatted(name, time);
         try (FileDevice file = FileDevice.open(FileOptions.of(image).asReadOnly())) {
@@ -323,7 +323,7 @@ class BlkdebugTest {
         }
 
         /// Returns the expected contents after a successful flush.
-        byte[] settle() throws BlockException {
+        byte[] flushAndRead() throws BlockException {
             byte[] bytes = new byte[(int) gate.size()];
             attempt(gate::flush);
             gate.flush();

@@ -35,13 +35,13 @@ class BlklogwritesTest extends BlockDeviceContract {
     private static final List<Kind> KINDS = List.of(Kind.WRITE, Kind.WRITE, Kind.ZERO, Kind.DISCARD, Kind.READ);
 
     @TempDir
-    Path folder;
+    Path directory;
 
     @Override
     protected BlockDevice create(byte[] contents) throws Exception {
         MemoryDevice memory = new MemoryDevice(contents.length);
         fill(memory, contents);
-        Path log = Files.createFile(folder.resolve("contract.log"));
+        Path log = Files.createFile(directory.resolve("contract.log"));
         Gate file = new Gate(FileDevice.open(FileOptions.of(log)));
         return new BlklogwritesDevice(new Gate(memory), new WriteLog(file, 512, 100, false));
     }
@@ -52,7 +52,7 @@ class BlklogwritesTest extends BlockDeviceContract {
     }
 
     private Path file(String name, int bytes) throws Exception {
-        return Files.write(folder.resolve(name), new byte[bytes]);
+        return Files.write(directory.resolve(name), new byte[bytes]);
     }
 
     @Test

@@ -22,11 +22,11 @@ public final class LoggedHistory {
     private final Path log;
     private final int diskBytes;
     private final GuestHistory guest;
-    private final List<Long> moments = new ArrayList<>();
+    private final List<Long> times = new ArrayList<>();
 
     /// Opens and checks a post-crash image.
     @FunctionalInterface
-    public interface Judge {
+    public interface Checker {
         /// Opens the file, fails if it is corrupt, and returns the guest-visible contents.
         byte[] open(byte[] file) throws Exception;
     }
@@ -41,11 +41,11 @@ public final class LoggedHistory {
 
     private long tick() {
         try {
-            moments.add(Files.size(log));
+            times.add(Files.size(log));
         } catch (IOException e) {
             throw new UncheckedIOException(e);
         }
-        return moments.size();
+        return times.size();
     }
 
     /// Issues a random write, write-zeroes request or, occasionally, flush.
@@ -68,23 +68,23 @@ public final class LoggedHistory {
         guest.changed(began, tick(), offset, bytes, false);
     }
 
-    /// Passes `judge` two states for each log entry: one with all writes applied, and one with each write
+    /// Passes `checker` two states for each log entry: one with all writes applied, and one with each write
     /// since the last flush randomly kept or lost.
     ///
     /// @param initial the file's contents before the first entry
     /// @return the number of states checked
-    public int judgeEach(byte[] initial, Judge judge) throws Exception {
+    public int verifyEach(byte[] initial, Checker checker) throws Exception {
         Replay replay = Replay.of(log);
         int judged = 0;
         for (int count = 0; count <= replay.records().size(); count++) {
             for (boolean lossy : new boolean[] {false, true}) {
                 byte[] file = initial.clone();
                 for (int number = 0; number < count; number++) {
-                    if (!lossy || number < replay.settled(count) || random.nextBoolean()) {
+                    if (!lossy || number < replay.durableCount(count) || random.nextBoolean()) {
                         file = replay.records().get(number).applyTo(file);
                     }
                 }
-                guest.checkCrashed(instant(replay, count), judge.open(file));
+                guest.checkCrashed(instant(replay, count), checker.open(file));
                 judged++;
             }
         }
@@ -94,6 +94,6 @@ public final class LoggedHistory {
     /// Returns the last time at which the log had at most `count` entries.
     private long instant(Replay replay, int count) {
         long end = count == 0 ? SECTOR_BYTES : replay.records().get(count - 1).end();
-        return moments.stream().filter(length -> length <= end).count();
+        return times.stream().filter(length -> length <= end).count();
     }
 }

@@ -74,7 +74,7 @@ public record Replay(List<Logged> records) {
 
     /// Returns how many of the first `count` entries are certain to survive a power failure: those up to and
     /// including the last flush.
-    public int settled(int count) {
+    public int durableCount(int count) {
         int last = count;
         while (last > 0 && !records.get(last - 1).isFlush()) {
             last--;

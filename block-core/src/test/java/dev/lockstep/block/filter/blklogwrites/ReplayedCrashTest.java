@@ -29,13 +29,13 @@ class ReplayedCrashTest {
     private static final int OPERATIONS = 60;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     @Test
     void an_image_replayed_to_any_log_entry_contains_the_flushed_data() throws Exception {
         Random random = new Random(Seeds.next("ReplayedCrashTest"));
-        Path image = folder.resolve("image");
-        Path log = Files.createFile(folder.resolve("log"));
+        Path image = directory.resolve("image");
+        Path log = Files.createFile(directory.resolve("log"));
         Host.run(
                 "qemu-img",
                 "create",
@@ -60,7 +60,7 @@ class ReplayedCrashTest {
                 history.operate(tree.gate());
             }
         }
-        int judged = history.judgeEach(empty, this::guestsView);
+        int judged = history.verifyEach(empty, this::guestsView);
         assertTrue(judged > 2 * OPERATIONS, "the log has what the image wrote");
     }
 
@@ -69,7 +69,7 @@ class ReplayedCrashTest {
         file.write(0, ByteBuffer.wrap(image), WriteFlag.NONE);
         CheckResult result = Qcow2Checker.check(Gate.readOnly(file), Repair.NONE, System.out::println);
         assertEquals(0, result.corruptions());
-        Path cut = Files.write(folder.resolve("cut"), image);
+        Path cut = Files.write(directory.resolve("cut"), image);
         try (Tree tree = Tree.open("driver=qcow2", "file.driver=file", "file.filename=" + cut)) {
             return DiskModel.read(tree.gate(), 0, DISK_BYTES);
         }

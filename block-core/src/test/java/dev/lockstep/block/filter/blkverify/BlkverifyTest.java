@@ -29,7 +29,7 @@ class BlkverifyTest extends BlockDeviceContract {
     private static final int DISK_BYTES = 1 << 20;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     @Override
     protected BlockDevice create(byte[] contents) throws Exception {
@@ -41,7 +41,7 @@ class BlkverifyTest extends BlockDeviceContract {
     }
 
     private String verified(String name) throws Exception {
-        Path image = folder.resolve(name + ".qcow2");
+        Path image = directory.resolve(name + ".qcow2");
         Host.run("qemu-img", "create", "-q", "-f", "qcow2", image.toString(), Integer.toString(DISK_BYTES));
         Path raw = Files.write(raw(name), new byte[DISK_BYTES]);
         return "driver=blkverify,test.driver=qcow2,test.file.driver=file,test.file.filename=%s,raw.driver=file,raw.filename=%s"
@@ -49,10 +49,10 @@ class BlkverifyTest extends BlockDeviceContract {
     }
 
     private Path raw(String name) {
-        return folder.resolve(name + ".raw");
+        return directory.resolve(name + ".raw");
     }
 
-    private void spoil(String name, int offset) throws Exception {
+    private void corrupt(String name, int offset) throws Exception {
         try (RandomAccessFile file = new RandomAccessFile(raw(name).toFile(), "rw")) {
             file.seek(offset);
             int before = file.read();
@@ -70,23 +70,23 @@ class BlkverifyTest extends BlockDeviceContract {
         String ours = verified("ours");
         String theirs = verified("theirs");
         List<String> expected = script.runByQemu(theirs);
-        int spoilt = random.nextInt(DISK_BYTES);
+        int corrupted = random.nextInt(DISK_BYTES);
         try (Tree tree = Tree.of(ours)) {
             assertEquals(expected, script.run(tree.gate()), script::toString);
         }
         assertEquals(-1, Files.mismatch(raw("ours"), raw("theirs")), script::toString);
-        spoil("ours", spoilt);
-        spoil("theirs", spoilt);
+        corrupt("ours", corrupted);
+        corrupt("theirs", corrupted);
         String read = "read 0 " + DISK_BYTES;
-        String told =
+        String message =
                 Host.outcome("qemu-io", "--image-opts", "-c", read, theirs).output();
-        assertTrue(told.contains("contents mismatch at offset %d".formatted(spoilt)), told);
+        assertTrue(message.contains("contents mismatch at offset %d".formatted(corrupted)), message);
         try (Tree tree = Tree.of(ours)) {
             BlockException failure =
                     assertThrows(BlockException.class, () -> DiskModel.read(tree.gate(), 0, DISK_BYTES));
             assertEquals(BlockException.Kind.IO, failure.kind());
             assertTrue(
-                    failure.getMessage().contains("contents mismatch at offset 0x%x:".formatted(spoilt)),
+                    failure.getMessage().contains("contents mismatch at offset 0x%x:".formatted(corrupted)),
                     failure.getMessage());
         }
     }

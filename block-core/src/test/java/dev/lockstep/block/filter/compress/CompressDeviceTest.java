@@ -28,7 +28,7 @@ import org.junit.jupiter.api.io.TempDir;
 @NeedsPeers
 class CompressDeviceTest extends BlockDeviceContract {
     @TempDir
-    private Path folder;
+    private Path directory;
 
     private @Nullable FileDevice file;
     private @Nullable Qcow2Device image;
@@ -75,6 +75,6 @@ class CompressDeviceTest extends BlockDeviceContract {
     }
 
     private String path() {
-        return folder.resolve("disk.qcow2").toString();
+        return directory.resolve("disk.qcow2").toString();
     }
 }

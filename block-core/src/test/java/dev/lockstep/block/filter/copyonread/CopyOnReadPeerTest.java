@@ -35,12 +35,12 @@ class CopyOnReadPeerTest {
             Pattern.compile("\"start\": (\\d+), \"length\": (\\d+), \"depth\": 0, \"present\": true");
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private final Random random = new Random(Seeds.next("CopyOnReadPeerTest"));
 
     private Path image(String name, String cluster, String... backing) throws Exception {
-        Path image = folder.resolve(name);
+        Path image = directory.resolve(name);
         Host.run(
                 "qemu-img",
                 "create",
@@ -72,13 +72,13 @@ class CopyOnReadPeerTest {
     @Test
     void only_the_ranges_read_are_copied_to_the_top_image() throws Exception {
         Path top = chain();
-        Path other = folder.resolve("other");
+        Path other = directory.resolve("other");
         for (String bottom : List.of("", "bottom=middle,")) {
             Files.copy(top, other, StandardCopyOption.REPLACE_EXISTING);
             List<Kind> kinds = List.of(Kind.READ, Kind.READ, Kind.READ, Kind.WRITE);
             Script script = Script.random(random, kinds, 12, DISK_BYTES, 512);
             List<String> expected = script.runByQemu(copying(other, bottom));
-            Path ours = folder.resolve("ours");
+            Path ours = directory.resolve("ours");
             Files.copy(top, ours, StandardCopyOption.REPLACE_EXISTING);
             try (Tree tree = Tree.of(copying(ours, bottom))) {
                 assertEquals(expected, script.run(tree.gate()), script::toString);
@@ -113,7 +113,7 @@ class CopyOnReadPeerTest {
     /// differ there: one copies a whole run as data if any cluster is non-zero, and the other decides per
     /// cluster.
     private List<Integer> data(Path image) throws Exception {
-        Path raw = folder.resolve("raw");
+        Path raw = directory.resolve("raw");
         Host.run("qemu-img", "convert", "-O", "raw", image.toString(), raw.toString());
         ByteBuffer content = ByteBuffer.wrap(Files.readAllBytes(raw));
         List<Integer> found = new ArrayList<>();

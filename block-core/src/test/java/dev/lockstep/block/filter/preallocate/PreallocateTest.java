@@ -29,7 +29,7 @@ class PreallocateTest extends BlockDeviceContract {
     private static final int ALIGN_BYTES = 3 << 20;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     @Override
     protected BlockDevice create(byte[] contents) throws Exception {
@@ -39,7 +39,7 @@ class PreallocateTest extends BlockDeviceContract {
     }
 
     private Path image(String name) throws Exception {
-        Path image = folder.resolve(name);
+        Path image = directory.resolve(name);
         Host.run("qemu-img", "create", "-q", "-f", "qcow2", image.toString(), "64M");
         return image;
     }
@@ -63,7 +63,7 @@ class PreallocateTest extends BlockDeviceContract {
             long length = Files.size(ours);
             assertEquals(0, length % ALIGN_BYTES);
             String blocks = Host.run("stat", "-c", "%b", ours.toString());
-            assertTrue(Long.parseLong(blocks) * 512 >= EXTRA_BYTES, "the room has its place");
+            assertTrue(Long.parseLong(blocks) * 512 >= EXTRA_BYTES, "the space is allocated");
         }
         String checked = Host.run("qemu-img", "check", "--output=json", ours.toString());
         assertTrue(
@@ -86,7 +86,7 @@ class PreallocateTest extends BlockDeviceContract {
 
     @Test
     void preallocated_space_is_excluded_from_the_size_and_reads_as_zeroes_after_growth() throws Exception {
-        Path file = Files.write(folder.resolve("file"), new byte[512]);
+        Path file = Files.write(directory.resolve("file"), new byte[512]);
         try (Tree tree = Tree.of(
                 "driver=preallocate,prealloc-size=1M,prealloc-align=512,file.driver=file,file.filename=" + file)) {
             Gate gate = tree.gate();

@@ -27,7 +27,7 @@ class SalvageDeviceTest {
 
     private final Random random = new Random(Seeds.next("SalvageDeviceTest"));
     private final Gate medium = new Gate(new MemoryDevice(SIZE));
-    private final List<String> told = new ArrayList<>();
+    private final List<String> reports = new ArrayList<>();
 
     @Test
     void unreadable_ranges_read_as_zeroes_and_adjacent_data_is_intact() throws Exception {
@@ -42,10 +42,10 @@ class SalvageDeviceTest {
             int end = Math.min(SIZE, (from + bytes + 511) & -512);
             byte[] expected = disk.clone();
             Arrays.fill(expected, first, end, (byte) 0);
-            told.clear();
+            reports.clear();
             Gate gate = salvaging(fault);
             assertArrayEquals(expected, DiskModel.read(gate, 0, SIZE));
-            assertEquals((end - first) / 512, told.size());
+            assertEquals((end - first) / 512, reports.size());
             int start = random.nextInt(SIZE - 700);
             assertArrayEquals(
                     Arrays.copyOfRange(expected, start & -512, (start & -512) + 512),
@@ -58,10 +58,10 @@ class SalvageDeviceTest {
         Gate gate = salvaging(Fault.error(Kind.GONE).on(Operation.READ));
         BlockException e = assertThrows(BlockException.class, () -> gate.read(0, ByteBuffer.allocate(SIZE)));
         assertEquals(Kind.GONE, e.kind());
-        assertEquals(List.of(), told);
+        assertEquals(List.of(), reports);
     }
 
     private Gate salvaging(Fault fault) {
-        return new Gate(new SalvageDevice(new Gate(new FaultDevice(medium, fault)), told::add));
+        return new Gate(new SalvageDevice(new Gate(new FaultDevice(medium, fault)), reports::add));
     }
 }

@@ -28,7 +28,7 @@ class SnapshotAccessTest {
     private static final int DISK_BYTES = (1 << 20) + 512;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private final byte[] before = new byte[DISK_BYTES];
     private final Random random = new Random(Seeds.next("SnapshotAccessTest"));
@@ -36,17 +36,17 @@ class SnapshotAccessTest {
     @BeforeEach
     void makeDisks() throws IOException {
         random.nextBytes(before);
-        Files.write(folder.resolve("disk"), before);
-        Files.write(folder.resolve("target"), new byte[DISK_BYTES]);
+        Files.write(directory.resolve("disk"), before);
+        Files.write(directory.resolve("target"), new byte[DISK_BYTES]);
     }
 
     private String options(String... more) {
         return "driver=snapshot-access,file.driver=copy-before-write,file.node-name=guest,file.file.driver=file,file.file.filename=%s/disk,%s"
-                .formatted(folder, String.join(",", more));
+                .formatted(directory, String.join(",", more));
     }
 
     private String target() {
-        return "file.target.driver=file,file.target.filename=%s/target".formatted(folder);
+        return "file.target.driver=file,file.target.filename=%s/target".formatted(directory);
     }
 
     @Test
@@ -68,7 +68,7 @@ class SnapshotAccessTest {
     /// Returns options for a target that rejects all writes.
     private String brokenTarget() {
         return "file.target.driver=blkdebug,file.target.inject-error.0.event=none,file.target.inject-error.0.iotype=write,file.target.image.driver=file,file.target.image.filename=%s/target"
-                .formatted(folder);
+                .formatted(directory);
     }
 
     @Test
@@ -79,7 +79,7 @@ class SnapshotAccessTest {
                     Kind.IO,
                     assertThrows(BlockException.class, () -> write(guest)).kind());
             assertArrayEquals(before, DiskModel.read(tree.gate(), 0, DISK_BYTES));
-            assertArrayEquals(before, Files.readAllBytes(folder.resolve("disk")));
+            assertArrayEquals(before, Files.readAllBytes(directory.resolve("disk")));
             tree.disconnect(guest);
         }
     }
@@ -102,7 +102,7 @@ class SnapshotAccessTest {
     void a_copy_that_times_out_counts_as_failed_and_completes_before_close() throws Exception {
         String slow =
                 "file.cbw-timeout=1,file.target.driver=delay,file.target.write-latency=1300,file.target.file.driver=file,file.target.file.filename=%s/target"
-                        .formatted(folder);
+                        .formatted(directory);
         try (Tree tree = Tree.of(options(slow))) {
             Gate guest = tree.connect("guest");
             BlockException late = assertThrows(BlockException.class, () -> write(guest));
@@ -111,7 +111,7 @@ class SnapshotAccessTest {
             assertArrayEquals(before, DiskModel.read(tree.gate(), 0, DISK_BYTES));
             tree.disconnect(guest);
         }
-        byte[] kept = Files.readAllBytes(folder.resolve("target"));
+        byte[] kept = Files.readAllBytes(directory.resolve("target"));
         assertArrayEquals(Arrays.copyOf(before, 512), Arrays.copyOf(kept, 512));
     }
 
@@ -122,7 +122,7 @@ class SnapshotAccessTest {
     @Test
     void an_unsuitable_source_or_target_is_rejected_with_a_reason() throws Exception {
         assertTrue(refusal("driver=snapshot-access,file.driver=memory").contains("'file' keeps no snapshot"));
-        Files.write(folder.resolve("target"), new byte[512]);
+        Files.write(directory.resolve("target"), new byte[512]);
         assertTrue(refusal(options(target())).contains("the target must be as long"));
     }
 

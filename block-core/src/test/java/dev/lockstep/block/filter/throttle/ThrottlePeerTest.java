@@ -56,10 +56,10 @@ class ThrottlePeerTest {
         Future<Double> peer = threads.submit(() -> work.secondsOfQemu(limits));
         double ours = work.seconds(new ThrottleDevice(new MemoryDevice(1 << 20), group(limits)));
         double theirs = peer.get();
-        String told = "%s: %.3f s, qemu %.3f s, expected %.3f".formatted(limits, ours, theirs, expected);
-        System.out.println(told);
-        assertTrue(ours >= expected - TOLERANCE_SECONDS, told);
-        assertTrue(theirs >= expected - TOLERANCE_SECONDS, told);
+        String message = "%s: %.3f s, qemu %.3f s, expected %.3f".formatted(limits, ours, theirs, expected);
+        System.out.println(message);
+        assertTrue(ours >= expected - TOLERANCE_SECONDS, message);
+        assertTrue(theirs >= expected - TOLERANCE_SECONDS, message);
     }
 
     private static ThrottleGroup group(String limits) throws BlockException {

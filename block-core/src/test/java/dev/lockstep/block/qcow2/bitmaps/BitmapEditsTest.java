@@ -4,8 +4,8 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.Folder;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
@@ -45,8 +45,8 @@ class BitmapEditsTest {
     private static final List<String> NAMES = List.of("a", "b", "c", "\u00e4\u00f6");
     private static final int SECTOR_BYTES = 512;
 
-    @TempDir(factory = Folder.class)
-    private Path folder;
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
 
     @Test
     void random_edits_match_qemu_img() throws Exception {
@@ -75,7 +75,7 @@ class BitmapEditsTest {
     void a_crash_leaves_the_bitmaps_in_their_old_or_new_state() throws Exception {
         Random random = new Random(Seeds.next("crashes around edits of bitmaps"));
         for (int cluster : new int[] {512, 65536}) {
-            Path image = folder.resolve("crash.qcow2");
+            Path image = directory.resolve("crash.qcow2");
             create(image, cluster, 1 << 20);
             RecordingDevice before = new RecordingDevice(Files.readAllBytes(image));
             try (Qcow2Device device = open(before)) {
@@ -92,7 +92,7 @@ class BitmapEditsTest {
             }
             List<String> possible =
                     List.of("off 0 true, on 196 true", "off 0 true, on 0 false", "new 0 true, off 98 true");
-            new CrashStates(file).judgeEach(random, 60, state -> {
+            new CrashStates(file).verifyEach(random, 60, state -> {
                 RecordingDevice left = new RecordingDevice(state.contents());
                 String found = bitmaps(left);
                 assertTrue(possible.contains(found), found);
@@ -133,7 +133,7 @@ class BitmapEditsTest {
 
     @Test
     void a_failure_to_store_edits_never_leaves_a_bitmap_that_misses_a_write() throws Exception {
-        Path image = folder.resolve("failing.qcow2");
+        Path image = directory.resolve("failing.qcow2");
         create(image, 512, 1 << 20);
         byte[] empty = Files.readAllBytes(image);
         int failures = 0;
@@ -158,16 +158,16 @@ class BitmapEditsTest {
             failing.left = Integer.MAX_VALUE;
             new Gate(device).write(700_416, ByteBuffer.allocate(512), WriteFlag.NONE);
             device.flush();
-            judge(file, at);
+            verify(file, at);
             device.close();
-            judge(file, at);
+            verify(file, at);
             assertEquals("new 1 true, off 1 true, on 1 true", bitmaps(file), "request " + at);
         }
         assertTrue(failures > 5, failures + " failures");
     }
 
     /// Asserts that the image opens and that every enabled, consistent bitmap includes the write.
-    private static void judge(RecordingDevice file, int request) throws BlockException {
+    private static void verify(RecordingDevice file, int request) throws BlockException {
         RecordingDevice left = new RecordingDevice(file.contents());
         try (Qcow2Device device = Qcow2Device.open(Gate.readOnly(left), null, null, Qcow2Options.DEFAULTS, true)) {
             for (DirtyBitmap each : device.bitmaps().all()) {
@@ -189,17 +189,17 @@ class BitmapEditsTest {
         for (DirtyBitmap each : ImageBitmaps.of(host, Qcow2Device.header(new Gate(file)), false)
                 .live()
                 .all()) {
-            boolean sound = each.isConsistent();
-            found.add("%s %d %s".formatted(each.name(), sound ? each.bits().count() : 0, sound));
+            boolean valid = each.isConsistent();
+            found.add("%s %d %s".formatted(each.name(), valid ? each.bits().count() : 0, valid));
         }
         Collections.sort(found);
         return String.join(", ", found);
     }
 
     private void round(Random random, List<String> done) throws Exception {
-        Path ours = folder.resolve("ours.qcow2");
-        Path theirs = folder.resolve("theirs.qcow2");
-        Path other = folder.resolve("other.qcow2");
+        Path ours = directory.resolve("ours.qcow2");
+        Path theirs = directory.resolve("theirs.qcow2");
+        Path other = directory.resolve("other.qcow2");
         int cluster = 1 << (9 + random.nextInt(9));
         int size = (1 + random.nextInt(3000)) * SECTOR_BYTES;
         for (Path image : List.of(ours, theirs, other)) {

@@ -35,14 +35,14 @@ class ImageBitmapsTest {
     private static final int SIZE = 16 << 20;
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private Path image;
 
     /// With 512-byte clusters, a bitmap of 32768 bits takes eight clusters.
     @BeforeEach
     void makeImage() throws Exception {
-        image = folder.resolve("d.qcow2");
+        image = directory.resolve("d.qcow2");
         make("cluster_size=512");
     }
 
@@ -94,7 +94,7 @@ class ImageBitmapsTest {
 
     @Test
     void a_bitmap_that_was_not_saved_stays_inconsistent() throws Exception {
-        Path crashed = folder.resolve("crashed.qcow2");
+        Path crashed = directory.resolve("crashed.qcow2");
         try (Disk disk = Disk.open(image, false)) {
             disk.gate().write(0, ByteBuffer.allocate(512), WriteFlag.NONE);
             disk.gate().flush();
@@ -132,7 +132,7 @@ class ImageBitmapsTest {
             Random random = new Random(seed);
             Files.delete(image);
             make(options);
-            Path theirs = folder.resolve("theirs.qcow2");
+            Path theirs = directory.resolve("theirs.qcow2");
             Files.copy(image, theirs, StandardCopyOption.REPLACE_EXISTING);
             List<String> commands = new ArrayList<>(List.of("qemu-io", "-f", "qcow2"));
             for (int session = 0; session < 3; session++) {

@@ -13,8 +13,8 @@ import java.util.Random;
 final class Damage {
     private Damage() {}
 
-    static byte[] of(byte[] sound, Random random) throws BlockException {
-        byte[] image = sound.clone();
+    static byte[] of(byte[] valid, Random random) throws BlockException {
+        byte[] image = valid.clone();
         List<Long> tables = tables(image);
         for (int count = random.nextInt(3); count >= 0; count--) {
             ByteBuffer bytes = ByteBuffer.wrap(image);

@@ -112,13 +112,13 @@ class Qcow2CheckerTest {
         for (int round = 0; round < ROUNDS; round++) {
             Path path = directory.resolve("damaged");
             String options = PeerImages.create(path, random);
-            byte[] sound = Files.readAllBytes(path);
+            byte[] valid = Files.readAllBytes(path);
             Files.delete(path);
             for (int damage = 0; damage < 4; damage++) {
-                byte[] image = Damage.of(sound, random);
+                byte[] image = Damage.of(valid, random);
                 List<String> findings = new ArrayList<>();
                 Host.Outcome theirs = qemu(image);
-                Verdict ours = judge(image, findings);
+                Verdict ours = verify(image, findings);
                 String what = "%s round %d.%d: %s %s".formatted(options, round, damage, findings, theirs);
                 assertSameVerdict(Verdict.of(theirs), ours, what);
                 if (ours == Verdict.LEAKS || ours == Verdict.CORRUPT) {
@@ -130,7 +130,7 @@ class Qcow2CheckerTest {
         assertTrue(repaired > corrupt * 9 / 10, "%d of %d".formatted(repaired, corrupt));
     }
 
-    private static Verdict judge(byte[] image, List<String> findings) {
+    private static Verdict verify(byte[] image, List<String> findings) {
         try {
             return Verdict.of(check(new RecordingDevice(image), Repair.NONE, findings));
         } catch (BlockException e) {
@@ -248,12 +248,12 @@ class Qcow2CheckerTest {
             byte[] image = Damage.of(Files.readAllBytes(path), random);
             Files.delete(path);
             RecordingDevice device = new RecordingDevice(image);
-            if (judge(image, new ArrayList<>()) == Verdict.UNREADABLE
+            if (verify(image, new ArrayList<>()) == Verdict.UNREADABLE
                     || !check(device, Repair.ALL, new ArrayList<>()).isClean()) {
                 continue;
             }
             byte @Nullable [] repaired = guest(device.contents());
-            long states = new CrashStates(device).judgeEach(random, 60, state -> {
+            long states = new CrashStates(device).verifyEach(random, 60, state -> {
                 RecordingDevice left = new RecordingDevice(state.contents());
                 CheckResult again = check(left, Repair.ALL, new ArrayList<>());
                 assertTrue(again.isClean(), state.choice());

@@ -246,7 +246,7 @@ class Qcow2CreatorTest {
                     null);
             Qcow2Creator.create(new Gate(device), null, options);
             byte[] image = device.contents();
-            new CrashStates(device).judgeEach(random, 500, state -> {
+            new CrashStates(device).verifyEach(random, 500, state -> {
                 byte[] found = state.contents();
                 boolean isImage = found.length >= 512 && ByteBuffer.wrap(found).getInt() == Header.MAGIC;
                 if (isImage && !isRemainder(found, old)) {

@@ -205,9 +205,9 @@ class HeaderTest {
     @Test
     void a_damaged_header_is_rejected_or_satisfies_its_invariants() throws Exception {
         Random random = new Random(Seeds.next("damaged headers"));
-        byte[] sound = full().build().encode().array();
+        byte[] valid = full().build().encode().array();
         for (int round = 0; round < 20_000; round++) {
-            ByteBuffer bytes = ByteBuffer.wrap(sound.clone());
+            ByteBuffer bytes = ByteBuffer.wrap(valid.clone());
             bytes.limit(random.nextInt(8) == 0 ? random.nextInt(1024) : 1024);
             for (int damage = random.nextInt(6); damage >= 0 && bytes.limit() > 0; damage--) {
                 bytes.put(random.nextInt(Math.min(260, bytes.limit())), (byte) random.nextInt());

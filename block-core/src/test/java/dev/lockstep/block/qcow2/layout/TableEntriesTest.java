@@ -91,8 +91,8 @@ class TableEntriesTest {
         }
     }
 
-    private static ByteBuffer damaged(byte[] sound, Random random) {
-        ByteBuffer bytes = ByteBuffer.wrap(sound.clone());
+    private static ByteBuffer damaged(byte[] valid, Random random) {
+        ByteBuffer bytes = ByteBuffer.wrap(valid.clone());
         for (int damage = random.nextInt(4); damage >= 0; damage--) {
             bytes.put(random.nextInt(bytes.limit()), (byte) random.nextInt());
         }

@@ -20,14 +20,14 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 
 /// Architecture and coding rules that neither the compiler nor the module boundaries check.
-class HouseRulesTest {
+class ArchitectureTest {
     private static final Path ROOT = Path.of("..").toAbsolutePath().normalize();
     private static final int FILE_LINES_MAX = 500;
 
     private static final JavaClasses PRODUCT = classes("target/classes");
     private static final JavaClasses TESTS = classes("target/test-classes");
 
-    private static JavaClasses classes(String folder) {
+    private static JavaClasses classes(String directory) {
         return new ClassFileImporter()
                 .importPaths(Stream.of(
                                 "block-core",
@@ -39,7 +39,7 @@ class HouseRulesTest {
                                 "colo-junit",
                                 "cli",
                                 "it")
-                        .map(module -> ROOT.resolve(module).resolve(folder))
+                        .map(module -> ROOT.resolve(module).resolve(directory))
                         .filter(Files::exists)
                         .toList());
     }

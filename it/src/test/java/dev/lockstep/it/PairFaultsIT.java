@@ -28,21 +28,21 @@ import org.junit.jupiter.params.provider.ValueSource;
 /// Kills, suspends and disconnects the nodes of a pair at critical points, then checks their status and data.
 @Execution(ExecutionMode.CONCURRENT)
 @NeedsPeers
-class PairBreakIT {
+class PairFaultsIT {
     private static final long SIZE = 8 << 20;
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     /// A strace delay that is long enough for a test to act during the call.
     private static final String SLOW = "delay_enter=200000";
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private Pair pair;
 
     @BeforeEach
     void make() {
-        pair = new Pair(folder, SIZE);
+        pair = new Pair(directory, SIZE);
     }
 
     @AfterEach
@@ -63,7 +63,7 @@ class PairBreakIT {
         Pair.awaitState(pair.primaryMonitor(), "degraded");
         Lockstep again = pair.startSecondary();
         Pair.awaitState(pair.secondaryMonitor(), "inconsistent");
-        assertSays(pair.failover(), "is inconsistent");
+        assertErrorContains(pair.failover(), "is inconsistent");
         Guest.runFailing(again.uri(), "read 0 64k");
         Guest.run(primary.uri(), "write -P 2 1M 1M");
         pair.resync().expectSuccess();
@@ -81,8 +81,8 @@ class PairBreakIT {
             primary.kill9();
         }
         Pair.awaitState(pair.secondaryMonitor(), "inconsistent");
-        assertSays(pair.failover(), "is inconsistent");
-        assertSays(Lockstep.run(pair.primaryCommand()), "--sync full");
+        assertErrorContains(pair.failover(), "is inconsistent");
+        assertErrorContains(Lockstep.run(pair.primaryCommand()), "--sync full");
         pair.startPrimary("--sync", "full");
         Pair.awaitState(pair.primaryMonitor(), "running");
         assertDisksEqualAfterCheckpoint();
@@ -106,7 +106,7 @@ class PairBreakIT {
         Pair.awaitState(pair.secondaryMonitor(), "degraded");
         boolean happened = pair.secondaryStatus().get("epoch").asLong() > epoch;
         Guest.run(secondary.uri(), "read -P " + (happened ? 2 : 1) + " 0 1M");
-        assertSays(Lockstep.run(pair.primaryCommand()), "--sync full");
+        assertErrorContains(Lockstep.run(pair.primaryCommand()), "--sync full");
         Lockstep restarted = pair.startPrimary("--sync", "full");
         Guest.run(restarted.uri(), "read -P 2 0 1M");
         Pair.awaitState(pair.primaryMonitor(), "running");
@@ -121,7 +121,7 @@ class PairBreakIT {
     @ValueSource(strings = {"ram", "folder"})
     void a_failover_killed_while_it_commits_is_refused_on_restart_and_can_be_overwritten(String place)
             throws IOException {
-        String buffers = place.equals("ram") ? place : folder.resolve(place).toString();
+        String buffers = place.equals("ram") ? place : directory.resolve(place).toString();
         Lockstep secondary = pair.startSecondary("--buffers", buffers);
         Lockstep primary = pair.startPrimary("--sync", "none");
         Guest.run(primary.uri(), "write -P 1 0 1M");
@@ -135,7 +135,7 @@ class PairBreakIT {
             secondary.kill9();
         }
         String[] again = pair.secondaryCommand("--buffers", buffers);
-        assertSays(Lockstep.run(again), "failover was interrupted");
+        assertErrorContains(Lockstep.run(again), "failover was interrupted");
         pair.startSecondary("--buffers", buffers, "--force");
         Pair.awaitState(pair.secondaryMonitor(), "inconsistent");
         Lockstep restarted = pair.startPrimary("--sync", "full");
@@ -152,7 +152,7 @@ class PairBreakIT {
         pair.cutLink();
         awaitSilence(300);
         pair.joinLink();
-        await().atMost(SOON).until(() -> silence() < 300);
+        await().atMost(TIMEOUT).until(() -> silence() < 300);
         assertEquals("running", pair.primaryStatus().get("state").asText());
         Guest.run(primary.uri(), "write -P 2 1M 1M");
         assertDisksEqualAfterCheckpoint();
@@ -163,7 +163,7 @@ class PairBreakIT {
         Pair.awaitState(pair.secondaryMonitor(), "stale");
         assertFalse(pair.primaryStatus().get("inSync").asBoolean());
         assertFalse(pair.secondaryStatus().get("inSync").asBoolean());
-        assertSays(pair.failover(), "is outdated");
+        assertErrorContains(pair.failover(), "is outdated");
     }
 
     @Test
@@ -183,8 +183,8 @@ class PairBreakIT {
         assertEquals("degraded", pair.primaryStatus().get("state").asText());
         assertFalse(acknowledged.get(), "acknowledged although the peer is lost");
         assertTrue(pair.primaryStatus().get("holdsWrites").asBoolean());
-        String told = Lockstep.succeed("colo", "status", "--monitor", pair.primaryMonitor());
-        assertTrue(told.contains("is holding writes"), told);
+        String reported = Lockstep.succeed("colo", "status", "--monitor", pair.primaryMonitor());
+        assertTrue(reported.contains("is holding writes"), reported);
         pair.resync().expectSuccess();
         writer.join();
         assertTrue(acknowledged.get());
@@ -205,7 +205,7 @@ class PairBreakIT {
             secondary.signal("CONT");
         }
         Pair.awaitState(pair.secondaryMonitor(), "stale");
-        assertSays(pair.failover(), "is outdated");
+        assertErrorContains(pair.failover(), "is outdated");
         assertEquals("degraded", pair.primaryStatus().get("state").asText());
     }
 
@@ -226,7 +226,7 @@ class PairBreakIT {
         Guest.run(primary.uri(), "write -P 2 0 2M", "flush");
         Pair.awaitState(pair.primaryMonitor(), "degraded");
         Guest.run(secondary.uri(), "flush", "read -P 7 0 1M", "read -P 0 1M 1M");
-        assertSays(pair.resync(), "secondary");
+        assertErrorContains(pair.resync(), "secondary");
         Guest.run(secondary.uri(), "read -P 7 0 1M", "read -P 0 1M 1M");
         assertEquals("primary", pair.secondaryStatus().get("role").asText());
         String error = pair.primaryStatus().get("error").asText();
@@ -244,16 +244,16 @@ class PairBreakIT {
     }
 
     /// Asserts that the guest is disconnected, with the maximum number of writes in flight.
-    private static void assertDisconnected(Lockstep side) throws Exception {
+    private static void assertDisconnected(Lockstep node) throws Exception {
         ByteBuffer nothing = ByteBuffer.allocate(0);
         Semaphore depth = new Semaphore(64);
-        try (RawNbd guest = RawNbd.connect(NbdUri.parse(side.uri()).address(), Pair.NAME)) {
+        try (RawNbd guest = RawNbd.connect(NbdUri.parse(node.uri()).address(), Pair.NAME)) {
             Thread writer = Thread.ofPlatform().start(() -> writeForever(guest, depth));
             for (int reply = 0; reply < 500; reply++) {
                 guest.awaitReply(nothing);
                 depth.release();
             }
-            side.signal("TERM");
+            node.signal("TERM");
             IOException end = assertThrows(IOException.class, () -> {
                 while (true) {
                     guest.awaitReply(nothing);
@@ -261,7 +261,7 @@ class PairBreakIT {
                 }
             });
             assertFalse(String.valueOf(end.getMessage()).contains("answered"), end::toString);
-            assertEquals(0, side.await(), side::errors);
+            assertEquals(0, node.await(), node::errors);
             writer.interrupt();
             writer.join();
         }
@@ -304,9 +304,9 @@ class PairBreakIT {
             assertFlushFails(primary);
         }
         assertFlushFails(primary);
-        Lockstep.run("colo", "checkpoint", "--monitor", pair.primaryMonitor()).expectOneSentence();
+        Lockstep.run("colo", "checkpoint", "--monitor", pair.primaryMonitor()).expectErrorLine();
         assertEquals(1, primary.terminate(), primary::errors);
-        assertSays(Lockstep.run(pair.primaryCommand()), "--sync full");
+        assertErrorContains(Lockstep.run(pair.primaryCommand()), "--sync full");
     }
 
     @Test
@@ -327,18 +327,18 @@ class PairBreakIT {
     }
 
     /// qemu-io requests durability for each write.
-    private static void assertFlushFails(Lockstep side) {
-        String said = Guest.runFailing(side.uri(), "write -P 1 0 64k");
-        assertTrue(said.contains("Input/output error"), said);
+    private static void assertFlushFails(Lockstep node) {
+        String output = Guest.runFailing(node.uri(), "write -P 1 0 64k");
+        assertTrue(output.contains("Input/output error"), output);
     }
 
-    private static void assertSays(Peer.Result refused, String reason) {
-        String said = refused.expectOneSentence();
-        assertTrue(said.contains(reason), said);
+    private static void assertErrorContains(Peer.Result refused, String reason) {
+        String output = refused.expectErrorLine();
+        assertTrue(output.contains(reason), output);
     }
 
     private void awaitSilence(int millis) {
-        await().atMost(SOON).pollInterval(Duration.ofMillis(10)).until(() -> silence() > millis);
+        await().atMost(TIMEOUT).pollInterval(Duration.ofMillis(10)).until(() -> silence() > millis);
     }
 
     private int silence() {

@@ -29,12 +29,12 @@ import org.junit.jupiter.params.provider.ValueSource;
 
 /// Tests persistent bitmaps, which are stored in a side file for a raw disk and inside the image for qcow2.
 @NeedsPeers
-class KeptBitmapsTest {
+class PersistentBitmapsTest {
     private static final int SIZE = 1 << 20;
     private static final int KIB = 1024;
 
     @TempDir
-    private Path folder;
+    private Path directory;
 
     private Path kept;
     private Monitored daemon;
@@ -43,7 +43,7 @@ class KeptBitmapsTest {
     @BeforeEach
     void serve() throws Exception {
         kept = disk("disk.bitmaps");
-        daemon = new Monitored(folder);
+        daemon = new Monitored(directory);
     }
 
     private void make(String kind) throws Exception {
@@ -60,7 +60,7 @@ class KeptBitmapsTest {
     }
 
     private Path disk(String name) {
-        return folder.resolve(name);
+        return directory.resolve(name);
     }
 
     private void run(String command, String arguments) throws Exception {
@@ -185,13 +185,13 @@ class KeptBitmapsTest {
     void an_edit_that_cannot_be_stored_is_reported_and_leaves_no_stale_bitmap() throws Exception {
         make("raw");
         // Prevents the file from being rewritten.
-        Path inTheWay = Files.createDirectory(disk("disk.bitmaps.new"));
+        Path obstacle = Files.createDirectory(disk("disk.bitmaps.new"));
         String refusal = daemon.refusal("block-dirty-bitmap-enable", "{'node': 'disk', 'name': 'off'}");
         assertTrue(refusal.contains("disk.bitmaps"), refusal);
         write("disk", 0);
         openCrashed("crashed");
         assertEquals(List.of("off ?", "on ?"), bitmaps("crashed"));
-        Files.delete(inTheWay);
+        Files.delete(obstacle);
         close("disk");
         open("disk");
         assertEquals(List.of("off 64", "on 64"), bitmaps("disk"));

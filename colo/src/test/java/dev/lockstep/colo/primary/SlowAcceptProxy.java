@@ -10,12 +10,12 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 
 /// A proxy that simulates an overloaded host by delaying each new connection to the server.
-final class SlowToGreet implements AutoCloseable {
+final class SlowAcceptProxy implements AutoCloseable {
     private final Address.Tcp server;
     private final Duration delay;
     private final ServerSocket listener;
 
-    SlowToGreet(Address server, Duration delay) throws IOException {
+    SlowAcceptProxy(Address server, Duration delay) throws IOException {
         this.server = (Address.Tcp) server;
         this.delay = delay;
         this.listener = new ServerSocket(0, 16, InetAddress.getLoopbackAddress());

@@ -11,11 +11,11 @@ import java.util.List;
 import java.util.Set;
 
 /// Exposes the part of a recorded disk after an offset as a growable file.
-final class Tail extends FilterDevice implements Resizable {
+final class OffsetView extends FilterDevice implements Resizable {
     private final RecordingDevice disk;
     private final long start;
 
-    Tail(RecordingDevice disk, long start) {
+    OffsetView(RecordingDevice disk, long start) {
         super(disk);
         this.disk = disk;
         this.start = start;

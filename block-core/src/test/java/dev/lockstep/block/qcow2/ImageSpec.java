@@ -16,11 +16,11 @@ import java.util.regex.Pattern;
 /// @param options creation options, as passed to `qemu-img create -o`; the path for `data_file` is added
 /// @param size the virtual size in bytes
 /// @param below the kind of backing image
-record Recipe(String options, int size, Below below) {
+record ImageSpec(String options, int size, Backing below) {
     private static final Pattern CLUSTER_SIZE = Pattern.compile("cluster_size=(\\d+)");
 
     /// The kind of backing image.
-    enum Below {
+    enum Backing {
         NOTHING,
         RAW,
         /// A raw file of half the image's size.
@@ -39,16 +39,16 @@ record Recipe(String options, int size, Below below) {
     }
 
     /// Returns a recipe for an image without a backing file.
-    static Recipe of(String options, int size) {
-        return new Recipe(options, size, Below.NOTHING);
+    static ImageSpec of(String options, int size) {
+        return new ImageSpec(options, size, Backing.NOTHING);
     }
 
-    Recipe above(Below backing) {
-        return new Recipe(options, size, backing);
+    ImageSpec above(Backing backing) {
+        return new ImageSpec(options, size, backing);
     }
 
     /// Returns a recipe with a random combination of qcow2 features.
-    static Recipe random(Random random) {
+    static ImageSpec random(Random random) {
         boolean old = random.nextInt(6) == 0;
         boolean extended = !old && random.nextInt(4) == 0;
         boolean external = !old && random.nextInt(6) == 0;
@@ -67,14 +67,14 @@ record Recipe(String options, int size, Below below) {
         if (external) {
             options.add("data_file_raw=" + (rawData ? "on" : "off"));
         }
-        Below below = Below.values()[random.nextInt(Below.values().length)];
-        below = rawData || random.nextInt(3) == 0 ? Below.NOTHING : below;
-        if (below == Below.NOTHING && random.nextInt(3) == 0) {
+        Backing below = Backing.values()[random.nextInt(Backing.values().length)];
+        below = rawData || random.nextInt(3) == 0 ? Backing.NOTHING : below;
+        if (below == Backing.NOTHING && random.nextInt(3) == 0) {
             options.add("preallocation=" + List.of("metadata", "falloc", "full").get(random.nextInt(3)));
         }
         int clusters = 3 + random.nextInt(bits > 16 ? 6 : 300);
         int size = Math.max(1 << 16, clusters << bits) - 512 * random.nextInt(2);
-        return new Recipe(String.join(",", options), Math.min(size, 12 << 20), below);
+        return new ImageSpec(String.join(",", options), Math.min(size, 12 << 20), below);
     }
 
     int clusterBytes() {
@@ -98,7 +98,7 @@ record Recipe(String options, int size, Below below) {
     }
 
     /// Whether `qemu-img map` queries the underlying file for the status of allocated clusters.
-    boolean mapLooksThrough() {
+    boolean mapQueriesFile() {
         return options.contains("preallocation=metadata") || external();
     }
 
@@ -113,15 +113,15 @@ record Recipe(String options, int size, Below below) {
     }
 
     /// Returns the recipe of the backing image.
-    Recipe backing() {
-        return Recipe.of("", Math.toIntExact(belowBytes()));
+    ImageSpec backing() {
+        return ImageSpec.of("", Math.toIntExact(belowBytes()));
     }
 
     /// Creates the image, and its backing file unless that already exists.
     void create(Path image) throws IOException, InterruptedException {
         List<String> command = new ArrayList<>(List.of("qemu-img", "create", "-q", "-f", "qcow2", "-o"));
         command.add(external() ? options + ",data_file=" + dataFile(image) : options);
-        if (below != Below.NOTHING) {
+        if (below != Backing.NOTHING) {
             Path backing = backingFile(image);
             if (!Files.exists(backing)) {
                 createBacking(backing);
@@ -148,7 +148,7 @@ record Recipe(String options, int size, Below below) {
             default -> "cluster_size=2048";
         };
         List<String> command = new ArrayList<>(List.of("qemu-img", "convert"));
-        if (below != Below.QCOW2 && below != Below.LONG_QCOW2) {
+        if (below != Backing.QCOW2 && below != Backing.LONG_QCOW2) {
             command.add("-c");
         }
         command.addAll(List.of("-f", "raw", "-O", "qcow2", "-o", options));
@@ -184,7 +184,7 @@ record Recipe(String options, int size, Below below) {
 
     /// Returns the guest-visible contents of the newly created image.
     byte[] contents() {
-        return below == Below.NOTHING ? new byte[size] : Arrays.copyOf(backingContents(), size);
+        return below == Backing.NOTHING ? new byte[size] : Arrays.copyOf(backingContents(), size);
     }
 
     /// Returns a range of the initial contents, padded with zeroes beyond the end.

@@ -25,10 +25,10 @@ import org.junit.jupiter.api.io.TempDir;
 /// Kills one or both nodes of a pair with automatic role selection at random times, including during a resync.
 /// `-Dlockstep.seed=N` repeats a history, and `-Dlockstep.rounds=N` makes it longer.
 @NeedsPeers
-class PairReturnIT {
+class PairRestartIT {
     private static final long SEED = Seeds.get();
     private static final int ROUNDS = Rounds.of("lockstep.rounds", 2);
-    private static final Duration SOON = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
     private static final int SIZE = 64 << 20;
 
     /// The guest writes below this offset.
@@ -38,16 +38,16 @@ class PairReturnIT {
     private static final int CANARY = 40 << 20;
 
     @TempDir
-    Path folder;
+    Path directory;
 
-    private final Map<String, Lockstep> sides = new HashMap<>();
+    private final Map<String, Lockstep> nodes = new HashMap<>();
     private final Random random = new Random(SEED);
     private final History history = new History();
     private String buffers = "ram";
 
     @AfterEach
     void endAll() {
-        sides.values().forEach(Lockstep::close);
+        nodes.values().forEach(Lockstep::close);
     }
 
     @Test
@@ -58,48 +58,48 @@ class PairReturnIT {
             disk.write(1);
         }
         for (int round = 0; round < ROUNDS; round++) {
-            try (Writers _ = new Writers(side("a").uri(), random, history, WRITTEN)) {
+            try (Writers _ = new Writers(node("a").uri(), random, history, WRITTEN)) {
                 int writes = history.size() + random.nextInt(2000);
-                await().atMost(SOON).until(() -> history.size() >= writes);
+                await().atMost(TIMEOUT).until(() -> history.size() >= writes);
                 kill();
             }
             awaitPair();
-            judge();
+            verify();
         }
     }
 
     /// One node is killed at a random point of the resize, and the command is then repeated.
     @Test
     void a_disk_grows_on_both_nodes_while_a_guest_writes_and_a_node_is_killed() throws Exception {
-        buffers = folder.resolve("SIDE.buffers") + " --durable";
+        buffers = directory.resolve("SIDE.buffers") + " --durable";
         startPair();
         long longer = SIZE + (10 << 20);
         String[] resize = {"colo", "resize", "--monitor", at("a.mon"), "" + longer};
-        try (Writers _ = new Writers(side("a").uri(), random, history, WRITTEN)) {
-            Process asked = Lockstep.launch(folder.resolve("asked"), resize);
+        try (Writers _ = new Writers(node("a").uri(), random, history, WRITTEN)) {
+            Process asked = Lockstep.launch(directory.resolve("asked"), resize);
             boolean _ = asked.waitFor(random.nextInt(2_000), TimeUnit.MILLISECONDS);
             String victim = random.nextBoolean() ? "a" : "b";
             System.out.println("kill " + victim);
-            side(victim).kill9();
+            node(victim).kill9();
             start(victim);
             int _ = asked.waitFor();
         }
-        await().atMost(SOON).until(() -> List.of(state("a"), state("b")).equals(List.of("running", "running")));
+        await().atMost(TIMEOUT).until(() -> List.of(state("a"), state("b")).equals(List.of("running", "running")));
         Lockstep.succeed(resize);
-        Guest.run(side("a").uri(), "write -P 7 %d 1M".formatted(SIZE + (5 << 20)));
+        Guest.run(node("a").uri(), "write -P 7 %d 1M".formatted(SIZE + (5 << 20)));
         Lockstep.succeed("colo", "verify", "--monitor", at("a.mon"));
-        for (String side : List.of("a", "b")) {
-            try (RandomAccessFile disk = disk(side)) {
-                assertEquals(longer, disk.length(), side);
+        for (String node : List.of("a", "b")) {
+            try (RandomAccessFile disk = disk(node)) {
+                assertEquals(longer, disk.length(), node);
                 disk.seek(SIZE + (5 << 20));
-                assertEquals(7, disk.read(), side);
+                assertEquals(7, disk.read(), node);
             }
         }
     }
 
     @Test
     void a_crashed_primary_restarts_with_the_same_command_and_a_partial_resync() throws Exception {
-        try (Pair pair = new Pair(folder, SIZE)) {
+        try (Pair pair = new Pair(directory, SIZE)) {
             pair.startSecondary();
             Lockstep first = pair.startPrimary("--auto-resync", "--sync", "full");
             Pair.awaitState(pair.primaryMonitor(), "running");
@@ -121,11 +121,11 @@ class PairReturnIT {
 
     private void startPair() throws IOException {
         System.out.printf("-Dlockstep.seed=%d%n", SEED);
-        for (String side : List.of("a", "b")) {
-            try (RandomAccessFile disk = disk(side)) {
+        for (String node : List.of("a", "b")) {
+            try (RandomAccessFile disk = disk(node)) {
                 disk.setLength(SIZE);
             }
-            start(side);
+            start(node);
         }
         Lockstep.succeed("colo", "failover", "--to", "latest", "--force", "--monitor", at("a.mon"));
         awaitPair();
@@ -137,69 +137,69 @@ class PairReturnIT {
         do {
             List<String> victims = choices.get(random.nextInt(choices.size()));
             System.out.println("kill " + victims);
-            victims.forEach(side -> side(side).kill9());
+            victims.forEach(node -> node(node).kill9());
             victims.forEach(this::start);
             if (random.nextBoolean()) {
                 return;
             }
             String state = random.nextBoolean() ? "syncing" : "degraded";
-            await().atMost(SOON)
+            await().atMost(TIMEOUT)
                     .pollInterval(Duration.ofMillis(5))
                     .until(() -> List.of(state, "running").contains(state("a")));
         } while (true);
     }
 
-    private void judge() throws IOException {
+    private void verify() throws IOException {
         Lockstep.succeed("colo", "checkpoint", "--monitor", at("a.mon"));
-        for (String side : List.of("a", "b")) {
+        for (String node : List.of("a", "b")) {
             byte[] written = new byte[WRITTEN];
-            try (RandomAccessFile disk = disk(side)) {
+            try (RandomAccessFile disk = disk(node)) {
                 disk.readFully(written);
                 disk.seek(CANARY);
-                assertEquals(side.equals("b") ? 1 : 0, disk.read(), "everything was copied");
+                assertEquals(node.equals("b") ? 1 : 0, disk.read(), "everything was copied");
             }
             List<String> findings =
-                    History.judge(ByteBuffer.wrap(written), history, new History(), History.Cut.AT_THE_END);
-            assertEquals(List.of(), findings.stream().limit(10).toList(), side);
+                    History.verify(ByteBuffer.wrap(written), history, new History(), History.Cut.AT_THE_END);
+            assertEquals(List.of(), findings.stream().limit(10).toList(), node);
         }
     }
 
     private void awaitPair() {
-        await().atMost(SOON).untilAsserted(() -> assertEquals("running", state("a"), () -> "" + sides));
+        await().atMost(TIMEOUT).untilAsserted(() -> assertEquals("running", state("a"), () -> "" + nodes));
     }
 
-    private String state(String side) {
-        return Pair.status(at(side + ".mon")).get("state").asText();
+    private String state(String node) {
+        return Pair.status(at(node + ".mon")).get("state").asText();
     }
 
-    private void start(String side) {
-        String peer = side.equals("a") ? "b" : "a";
-        sides.put(
-                side,
+    private void start(String node) {
+        String peer = node.equals("a") ? "b" : "a";
+        nodes.put(
+                node,
                 Lockstep.start(("colo node --name vm1 -f raw --checkpoint-every 5 --buffers %s"
                                 + " --disk %s --listen %s --monitor %s --export %s --peer %s --peer-monitor %s")
                         .formatted(
-                                buffers.replace("SIDE", side),
-                                folder.resolve(side),
-                                at(side + ".target"),
-                                at(side + ".mon"),
-                                at(side + ".sock"),
+                                buffers.replace("SIDE", node),
+                                directory.resolve(node),
+                                at(node + ".target"),
+                                at(node + ".mon"),
+                                at(node + ".sock"),
                                 at(peer + ".target"),
                                 at(peer + ".mon"))
                         .split(" ")));
     }
 
-    private Lockstep side(String name) {
-        return Objects.requireNonNull(sides.get(name));
+    private Lockstep node(String name) {
+        return Objects.requireNonNull(nodes.get(name));
     }
 
     private String at(String socket) {
-        return "unix:" + folder.resolve(socket);
+        return "unix:" + directory.resolve(socket);
     }
 
-    private RandomAccessFile disk(String side) {
+    private RandomAccessFile disk(String node) {
         try {
-            return new RandomAccessFile(folder.resolve(side).toFile(), "rw");
+            return new RandomAccessFile(directory.resolve(node).toFile(), "rw");
         } catch (IOException e) {
             throw new UncheckedIOException(e);
         }

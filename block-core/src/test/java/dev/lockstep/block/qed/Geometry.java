@@ -15,8 +15,8 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param size the virtual size in bytes
 /// @param backingBytes the size of the raw backing file, or 0 for none
-record Shape(int clusterSize, int tableSize, int size, int backingBytes) {
-    static Shape random(Random random) {
+record Geometry(int clusterSize, int tableSize, int size, int backingBytes) {
+    static Geometry random(Random random) {
         int clusterSize = 4096 << (random.nextInt(8) == 0 ? 8 : random.nextInt(5));
         int tableSize = clusterSize > 65536 ? 2 : 2 << random.nextInt(4);
         int most = Math.min(8 << 20, (3 + random.nextInt(200)) * clusterSize);
@@ -27,7 +27,7 @@ record Shape(int clusterSize, int tableSize, int size, int backingBytes) {
             case 2 -> size + (1 << 20);
             default -> size;
         };
-        return new Shape(clusterSize, tableSize, size, backing);
+        return new Geometry(clusterSize, tableSize, size, backing);
     }
 
     /// Returns the contents of the backing file: random data and zeroes.

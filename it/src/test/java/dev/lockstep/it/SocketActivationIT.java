@@ -16,17 +16,17 @@ import org.junit.jupiter.api.io.TempDir;
 
 /// Tests servers that inherit their sockets from a client or from systemd.
 @NeedsPeers
-class HandedInSocketsIT {
+class SocketActivationIT {
     private static final String SERVER = Lockstep.ROOT.resolve("lockstep").toString();
 
     @TempDir
-    Path folder;
+    Path directory;
 
     private Path disk;
 
     @BeforeEach
     void makeDisk() throws IOException {
-        disk = Files.write(folder.resolve("d.raw"), new byte[1 << 20]);
+        disk = Files.write(directory.resolve("d.raw"), new byte[1 << 20]);
     }
 
     @Test
@@ -78,8 +78,8 @@ class HandedInSocketsIT {
 
     @Test
     void systemd_can_pass_several_sockets_and_their_files_are_kept() throws Exception {
-        Path socket = folder.resolve("sock");
-        Path log = folder.resolve("log");
+        Path socket = directory.resolve("sock");
+        Path log = directory.resolve("log");
         Process systemd = Peer.start(
                 log,
                 "systemd-socket-activate",
@@ -88,7 +88,7 @@ class HandedInSocketsIT {
                 "-l",
                 socket.toString(),
                 "-l",
-                folder.resolve("second").toString(),
+                directory.resolve("second").toString(),
                 SERVER,
                 "nbd",
                 "-t",
@@ -96,9 +96,9 @@ class HandedInSocketsIT {
                 "raw",
                 disk.toString());
         try {
-            await().until(() -> Files.exists(folder.resolve("second")));
+            await().until(() -> Files.exists(directory.resolve("second")));
             Guest.run("nbd+unix:///?socket=" + socket, "write -P 3 0 4k");
-            Guest.run("nbd+unix:///?socket=" + folder.resolve("second"), "read -P 3 0 4k");
+            Guest.run("nbd+unix:///?socket=" + directory.resolve("second"), "read -P 3 0 4k");
             systemd.destroy();
             assertEquals(0, systemd.waitFor(), () -> read(log));
             assertTrue(Files.exists(socket));
@@ -109,7 +109,7 @@ class HandedInSocketsIT {
 
     @Test
     void a_socket_in_the_abstract_namespace_is_served() {
-        assertEquals("NBDMAGIC\n", handIn("""
+        assertEquals("NBDMAGIC\n", passSocket("""
             socket.socket(socket.AF_UNIX)
             s.bind("\\0" + sys.argv[-1])
             s.listen()
@@ -123,18 +123,18 @@ class HandedInSocketsIT {
 
     @Test
     void an_unusable_socket_gives_a_one_line_error() {
-        String vsock = handIn("""
+        String vsock = passSocket("""
             socket.socket(socket.AF_VSOCK)
             s.bind((socket.VMADDR_CID_ANY, socket.VMADDR_PORT_ANY))
             s.listen()
-            """, "").expectOneSentence();
+            """, "").expectErrorLine();
         assertTrue(vsock.contains("neither a TCP nor a Unix"), vsock);
-        String deaf = handIn("socket.socket()", "").expectOneSentence();
-        assertTrue(deaf.contains("not a listening socket"), deaf);
+        String notListening = passSocket("socket.socket()", "").expectErrorLine();
+        assertTrue(notListening.contains("not a listening socket"), notListening);
     }
 
     /// Hands the socket `s` to a server as systemd does, and exits with the server's status.
-    private Peer.Result handIn(String making, String using) {
+    private Peer.Result passSocket(String making, String using) {
         return Peer.run(
                 "/usr/bin/python3",
                 "-c",
@@ -173,8 +173,8 @@ class HandedInSocketsIT {
                     disk.toString());
             builder.environment().put("LOCKSTEP_NO_BUILD", "1");
             builder.command().addAll(extra);
-            String said = Peer.run(builder, Duration.ofMinutes(1)).expectOneSentence();
-            assertTrue(said.contains("socket activation"), said);
+            String output = Peer.run(builder, Duration.ofMinutes(1)).expectErrorLine();
+            assertTrue(output.contains("socket activation"), output);
         }
     }
 

@@ -8,7 +8,7 @@ import java.lang.annotation.Target;
 /// Names the NBD protocol requirements that a test verifies.
 @Retention(RetentionPolicy.RUNTIME)
 @Target(ElementType.METHOD)
-public @interface Shows {
+public @interface Covers {
     /// Keys of `requirements.txt`.
     String[] value();
 }

@@ -28,7 +28,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
 /// Tests inline writes, which the calling thread (such as an event loop) performs on both disks itself.
-class LoneWriteTest {
+class InlineWriteTest {
     private static final int SIZE = 1 << 20;
     private static final int LENGTH = 4096;
 

@@ -8,7 +8,7 @@ import org.junit.jupiter.api.extension.ExtensionContext;
 import org.junit.jupiter.api.io.TempDirFactory;
 
 /// Temporary directories in memory, for tests that create thousands of small files.
-public final class Folder implements TempDirFactory {
+public final class MemoryTempDir implements TempDirFactory {
     @Override
     public Path createTempDirectory(AnnotatedElementContext element, ExtensionContext context) throws IOException {
         return Files.createTempDirectory(Path.of("/dev/shm"), "lockstep-test-");

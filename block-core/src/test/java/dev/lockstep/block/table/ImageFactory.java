@@ -20,7 +20,8 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param settings creation options, as passed to `-o`
 /// @param below the backing image, or null
-record Made(String format, String settings, @Nullable Gate below) {
+record ImageFactory(
+        String format, String settings, @Nullable Gate below) {
     DiskFormat driver() {
         return Objects.requireNonNull(Formats.find(format));
     }
@@ -40,10 +41,10 @@ record Made(String format, String settings, @Nullable Gate below) {
     }
 
     Image open(Gate file, boolean readOnly) throws BlockException {
-        return driver().open(new One(file, readOnly, below));
+        return driver().open(new SingleFile(file, readOnly, below));
     }
 
-    private record One(
+    private record SingleFile(
             Gate file, boolean readOnly, @Nullable Gate below) implements Parts {
         @Override
         public String filename() {

@@ -42,7 +42,7 @@ import java.util.Optional;
 ///
 /// The primary's disk is filled with ones and the secondary's with twos, so that a copy can be detected. Buffers
 /// left by an earlier process hold a checkpoint filled with threes.
-final class Machines {
+final class NodeFixture {
     static final byte PRIMARY_BYTE = 1;
     static final byte SECONDARY_BYTE = 2;
     static final byte BUFFERED_BYTE = 3;
@@ -50,10 +50,10 @@ final class Machines {
     private static final int CLUSTER = 64 << 10;
     private static final int SAMPLE = 4096;
 
-    private final Path folder;
+    private final Path directory;
 
-    Machines(Path folder) throws IOException {
-        this.folder = folder;
+    NodeFixture(Path directory) throws IOException {
+        this.directory = directory;
         fill("P", PRIMARY_BYTE);
         fill("S", SECONDARY_BYTE);
     }
@@ -65,15 +65,15 @@ final class Machines {
     }
 
     private Path disk(String host) {
-        return folder.resolve(host + ".raw");
+        return directory.resolve(host + ".raw");
     }
 
     private Path state(String host) {
-        return folder.resolve(host + ".state");
+        return directory.resolve(host + ".state");
     }
 
     private Address socket(String name) {
-        return new Address.Unix(folder.resolve(name));
+        return new Address.Unix(directory.resolve(name));
     }
 
     /// Writes a state file beside a host's disk.
@@ -111,7 +111,7 @@ final class Machines {
     }
 
     private FileDevice create(String name) throws IOException {
-        Path buffers = Files.createDirectories(folder.resolve("buffers"));
+        Path buffers = Files.createDirectories(directory.resolve("buffers"));
         return FileDevice.create(FileOptions.of(buffers.resolve(name)), 0);
     }
 
@@ -139,7 +139,7 @@ final class Machines {
 
     /// Starts a secondary with durable buffers on a host.
     SecondaryNode durableSecondary(String host, boolean force) throws IOException {
-        return secondary(host, new SecondaryOptions.Buffers.Durable(folder.resolve("buffers")), force);
+        return secondary(host, new SecondaryOptions.Buffers.Durable(directory.resolve("buffers")), force);
     }
 
     private SecondaryNode secondary(String host, SecondaryOptions.Buffers buffers, boolean force) throws IOException {
@@ -185,9 +185,9 @@ final class Machines {
     }
 
     /// Returns the value at the start of a node's disk, as its guest reads it.
-    static byte guestReads(Side side) throws BlockException {
+    static byte guestReads(Side node) throws BlockException {
         try (RemoteDevice guest =
-                RemoteDevice.open(RemoteOptions.of(side.guestExports().getFirst()))) {
+                RemoteDevice.open(RemoteOptions.of(node.guestExports().getFirst()))) {
             ByteBuffer bytes = ByteBuffer.allocate(SAMPLE);
             guest.read(0, bytes);
             return bytes.get(0);

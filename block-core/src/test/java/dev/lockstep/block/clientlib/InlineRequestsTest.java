@@ -18,7 +18,7 @@ import org.junit.jupiter.api.Test;
 
 /// Tests requests that a platform thread, such as an event loop, awaits inline from a client library that may
 /// respond late.
-class LoneRequestsTest {
+class InlineRequestsTest {
     private static final int LENGTH = 4096;
 
     private final MemorySegment disk = MemorySegment.ofArray(new byte[2 * LENGTH]);

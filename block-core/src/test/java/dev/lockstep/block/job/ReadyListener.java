@@ -3,7 +3,7 @@ package dev.lockstep.block.job;
 import dev.lockstep.block.job.LiveJob.Status;
 
 /// A job listener that records only readiness, for tests that inspect the job directly.
-final class Silent implements LiveListener {
+final class ReadyListener implements LiveListener {
     /// Whether a job has reported that it is ready.
     volatile boolean ready;
 

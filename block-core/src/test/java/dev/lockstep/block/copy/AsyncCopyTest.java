@@ -23,7 +23,7 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import org.junit.jupiter.api.Test;
 
 /// Tests copies whose source or target supports asynchronous requests.
-class BegunCopyTest {
+class AsyncCopyTest {
     private static final int SIZE = 3 << 20;
 
     private final BlockDevice disk = new MemoryDevice(SIZE);
@@ -46,11 +46,11 @@ class BegunCopyTest {
     @Test
     void no_worker_waits_for_a_chunk_that_failed_to_start() throws Exception {
         write(0);
-        CountDownLatch nextIsThere = new CountDownLatch(1);
+        CountDownLatch nextArrived = new CountDownLatch(1);
         Gate source = new Gate(new Remote(disk) {
             @Override
             public Pending startRead(long offset, ByteBuffer target) {
-                awaitUninterruptibly(nextIsThere);
+                awaitUninterruptibly(nextArrived);
                 throw new OutOfMemoryError("no buffer");
             }
         });
@@ -62,7 +62,7 @@ class BegunCopyTest {
 
             @Override
             public Put beginZero(long offset, long length) throws IOException {
-                nextIsThere.countDown();
+                nextArrived.countDown();
                 return Sink.super.beginZero(offset, length);
             }
 
