@@ -69,14 +69,20 @@ def disks(parent, size, filled):
         yield directory
 
 
-def fio(pair, *options):
-    """Runs fio as the guest of a pair, and returns its write statistics."""
-    result = subprocess.run(
-        ["fio", "--name=guest", "--ioengine=nbd", f"--uri={pair.uri}", "--output-format=json", *options],
-        capture_output=True, text=True, check=False)
-    if result.returncode != 0:
-        sys.exit(f"fio failed: {result.stderr}")
-    return json.loads(result.stdout[result.stdout.index("{"):])["jobs"][0]["write"]
+def fio(pair, *options, during=None):
+    """Runs fio as the guest of a pair, and returns its write statistics. It is stopped when `during` returns."""
+    command = ["fio", "--name=guest", "--thread", "--ioengine=nbd", f"--uri={pair.uri}", "--output-format=json", *options]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as guest:
+        if during:
+            try:
+                during()
+            finally:
+                guest.terminate()
+        output, errors = guest.communicate()
+    job = json.loads(output[output.index("{"):])["jobs"][0] if "{" in output else None
+    if job is None or job["error"] or (guest.returncode != 0 and not during):
+        sys.exit(f"fio failed: {errors}")
+    return job["write"]
 
 
 class Monitor:
