@@ -61,9 +61,20 @@ final class StartCaches {
             "img compare image copied",
             "io -f qcow2 -c write_-q_0_64k -c read_-q_0_64k image");
 
-    private static final String SECONDARY =
-            "colo secondary --name vm1 --disk standby -f raw --buffers ram --listen unix:listen"
-                    + " --export unix:export --monitor unix:monitor";
+    /// The command line of the node `%1$s`, whose peer is `%2$s`.
+    private static final String NODE =
+            "colo node --name vm1 --disk %1$s -f raw --mode checkpoint --checkpoint-every 30 --buffers ram"
+                    + " --listen unix:%1$s.nbd --monitor unix:%1$s.qmp --export unix:%1$s.export"
+                    + " --peer unix:%2$s.nbd --peer-monitor unix:%2$s.qmp";
+
+    /// Takes a node through both roles, so that no client waits for class loading in a first switchover.
+    private static final List<String> ROLE_CHANGES = List.of(
+            "colo failover --monitor unix:a.qmp --to latest --force",
+            "colo switchover --monitor unix:a.qmp",
+            "io -f raw -c write_-q_0_4k -c read_-q_0_4k nbd+unix:///vm1?socket=a.export",
+            "colo switchover --monitor unix:b.qmp",
+            "io -f raw -c write_-q_0_4k -c read_-q_0_4k nbd+unix:///vm1?socket=b.export",
+            "io -f raw -c write_-q_0_4k -c read_-q_0_4k nbd+unix:///vm1?socket=a.export");
 
     private static final String DAEMON =
             "daemon --chardev socket,id=qmp,path=qmp,server=on,wait=off --monitor chardev=qmp"
@@ -76,8 +87,8 @@ final class StartCaches {
             "ctl --monitor unix:qmp blockdev-snapshot-sync node-name=mid snapshot-file=top snapshot-node-name=top",
             "ctl --monitor unix:qmp block-commit job-id=job device=top top-node=mid",
             "ctl --monitor unix:qmp query-named-block-nodes",
-            "colo status --monitor unix:monitor",
-            "colo status --json --monitor unix:monitor");
+            "colo status --monitor unix:a.qmp",
+            "colo status --json --monitor unix:a.qmp");
 
     /// The JVM that will run the program: this one, or `-Druntime=DIRECTORY`.
     private final String runtime = System.getProperty("runtime", System.getProperty("java.home"));
@@ -112,24 +123,29 @@ final class StartCaches {
     private void make() throws IOException, InterruptedException {
         dropOld();
         makeDisk("disk");
-        makeDisk("standby");
+        makeDisk("a");
+        makeDisk("b");
         makeDisk("base");
         Process daemon = start("daemon", List.of(DAEMON));
         Process server = start("nbd", List.of("nbd -f raw -t -e 0 -k socket disk"));
-        Process secondary = start("pair", List.of(SECONDARY));
+        Process node = start("pair", List.of(NODE.formatted("a", "b")));
+        Process peer = launch("peer", List.of(), List.of(NODE.formatted("b", "a")));
         if (listens(server, "socket")) {
             keep("tools", start("tools", TOOLS));
             keep("images", start("images", IMAGES));
         }
-        if (listens(secondary, "monitor") && listens(daemon, "qmp")) {
+        if (listens(node, "a.export") && listens(peer, "b.export") && listens(daemon, "qmp")) {
+            await(launch("roles", List.of("-XX:TieredStopAtLevel=1"), ROLE_CHANGES));
             keep("monitor", start("monitor", MONITOR));
         }
         server.destroy();
-        secondary.destroy();
+        node.destroy();
+        peer.destroy();
         daemon.destroy();
         keep("daemon", daemon);
         keep("nbd", server);
-        keep("pair", secondary);
+        keep("pair", node);
+        await(peer);
     }
 
     /// Removes the old caches first. The JVM does not detect a cache built from other jars of the
@@ -162,11 +178,16 @@ final class StartCaches {
         return false;
     }
 
+    /// Starts a training run, which writes a cache when it ends.
     private Process start(String name, List<String> commands) throws IOException {
+        return launch(name, List.of("-XX:AOTCacheOutput=" + target.resolve(name + ".new")), commands);
+    }
+
+    private Process launch(String name, List<String> moreOptions, List<String> commands) throws IOException {
         List<String> line = new ArrayList<>();
         line.add(Path.of(runtime, "bin", "java").toString());
         line.addAll(options);
-        line.add("-XX:AOTCacheOutput=" + target.resolve(name + ".new"));
+        line.addAll(moreOptions);
         line.add("dev.lockstep.cli.Rehearsal");
         line.addAll(commands);
         File log = target.resolve(name + ".log").toFile();
@@ -177,11 +198,19 @@ final class StartCaches {
                 .start();
     }
 
+    /// Waits for a process, and kills it after the time limit. Returns whether it ended by itself.
+    private static boolean await(Process process) throws InterruptedException {
+        boolean ended = process.waitFor(LIMIT_SECONDS, TimeUnit.SECONDS);
+        if (!ended) {
+            process.destroyForcibly().waitFor();
+        }
+        return ended;
+    }
+
     /// Replaces a cache atomically. Running processes keep the old file.
     private void keep(String name, Process rehearsal) throws IOException, InterruptedException {
         Path made = target.resolve(name + ".new");
-        if (!rehearsal.waitFor(LIMIT_SECONDS, TimeUnit.SECONDS)) {
-            rehearsal.destroyForcibly().waitFor();
+        if (!await(rehearsal)) {
             Files.deleteIfExists(made);
         }
         if (Files.exists(made)) {
