@@ -48,6 +48,9 @@ public final class LinkProtocol {
     /// The heartbeat command.
     public static final String TICK = "colo-tick";
 
+    /// The command that precedes a switchover. It changes no state.
+    public static final String PREPARE = "colo-prepare-take-over";
+
     private static final String QUERY = "colo-query-identity";
     private static final String JOIN = "colo-join";
     private static final String CHECKPOINT = "colo-checkpoint";
@@ -93,6 +96,11 @@ public final class LinkProtocol {
         ///
         /// @throws IOException if it is rejected
         Message.Reply call(Message.Request request) throws IOException, InterruptedException;
+
+        /// Opens the connections that this node needs as the primary.
+        ///
+        /// @throws IOException if it cannot reach its peer
+        default void prepareTakeOver() throws IOException, InterruptedException {}
 
         /// Records a heartbeat, and returns whether it belongs to the current session.
         ///
@@ -215,6 +223,10 @@ public final class LinkProtocol {
                         "Between nodes: reports that the sender has continued alone.",
                         PeerStale.class,
                         it -> call(node, new Message.PeerStale(it.identity().parse()))),
+                Command.query(PREPARE, "Between nodes: connects to the primary before a switchover.", _ -> {
+                    node.prepareTakeOver();
+                    return Json.object();
+                }),
                 new Command<>(
                         TAKE_OVER,
                         "Between nodes: hands the primary role to an up-to-date secondary.",

@@ -54,6 +54,10 @@ final class Heartbeat implements AutoCloseable {
         return session;
     }
 
+    boolean isOpen() {
+        return client.isOpen();
+    }
+
     /// Ends it without waiting.
     @Override
     public void close() {
@@ -105,7 +109,8 @@ final class Heartbeat implements AutoCloseable {
     }
 
     private void lose(IOException cause) {
-        if (!closed) {
+        // A connection that is lost before the session fails the first heartbeat.
+        if (!closed && session != null) {
             post.accept(new Event.LinkLost(String.valueOf(cause.getMessage())));
         }
     }

@@ -11,6 +11,8 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// Carries a node's requests to its peer, and sends the heartbeat while the node is the primary of a session.
 ///
@@ -30,6 +32,8 @@ public final class PeerConnection implements AutoCloseable {
         /// Marks a disk as out of sync from an offset to its end.
         void markOutOfSync(String disk, long offset) throws IOException;
     }
+
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 
     private final Duration ioTimeout;
     private final Host host;
@@ -67,6 +71,21 @@ public final class PeerConnection implements AutoCloseable {
         } catch (IOException | InterruptedException | RuntimeException | Error e) {
             return new Event.Unreachable(call, Objects.requireNonNullElse(e.getMessage(), e.toString()));
         }
+    }
+
+    /// Lets the peer connect to this node before a switchover, so that the clients do not wait for that. A failure
+    /// is ignored, because the switchover itself detects and handles it.
+    public void announceSwitchover() throws InterruptedException {
+        try {
+            link().announceSwitchover();
+        } catch (IOException e) {
+            LOG.debug("the peer has not prepared for the switchover: {}", e.getMessage());
+        }
+    }
+
+    /// Opens the connections for the next join.
+    public void connectAhead() throws IOException, InterruptedException {
+        link().connectAhead();
     }
 
     /// Returns the size of one of the peer's disks.

@@ -26,6 +26,8 @@ final class PeerLink implements AutoCloseable {
     /// A peer that has just started on a busy host needs seconds to answer, above all with TLS.
     private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(8);
 
+    private static final Duration PREPARE_TIMEOUT = Duration.ofSeconds(2);
+
     private static final long GROW_POLL_NANOS = TimeUnit.MILLISECONDS.toNanos(20);
 
     private final Peer peer;
@@ -36,6 +38,10 @@ final class PeerLink implements AutoCloseable {
     private final Semaphore connecting = new Semaphore(1);
 
     private final AtomicReference<@Nullable Heartbeat> heartbeat = new AtomicReference<>();
+
+    /// The connection for requests at the time of [#connectAhead]; null after the next join.
+    private final AtomicReference<@Nullable QmpClient> connectedAhead = new AtomicReference<>();
+
     private volatile @Nullable QmpClient client;
     private volatile boolean closed;
 
@@ -82,11 +88,36 @@ final class PeerLink implements AutoCloseable {
         Message.Known known = (Message.Known) LinkProtocol.decodeReply(query, value);
         if (query.joining()) {
             requireSizes(ours.disks(), theirs.disks());
-            peer.requireTarget(ioTimeout);
-            replaceHeartbeat(new Heartbeat(peer, CONNECT_TIMEOUT, host::post));
+            if (!isConnectedAhead()) {
+                openHeartbeat();
+            }
             host.merge(known);
         }
         return known;
+    }
+
+    private void openHeartbeat() throws IOException, InterruptedException {
+        peer.requireTarget(ioTimeout);
+        replaceHeartbeat(new Heartbeat(peer, CONNECT_TIMEOUT, host::post));
+    }
+
+    /// Checks the peer's target and opens both connections, so that the next join need not.
+    void connectAhead() throws IOException, InterruptedException {
+        QmpClient connection = connect();
+        openHeartbeat();
+        connectedAhead.set(connection);
+    }
+
+    /// Whether [#connectAhead] has run since the last join, and neither connection has been lost since.
+    private boolean isConnectedAhead() {
+        QmpClient then = connectedAhead.getAndSet(null);
+        Heartbeat unused = heartbeat.get();
+        return then != null && then.isOpen() && unused != null && unused.isOpen();
+    }
+
+    /// Asks the peer to call [#connectAhead].
+    void announceSwitchover() throws IOException, InterruptedException {
+        JsonNode _ = connect().execute(LinkProtocol.PREPARE, Json.object(), PREPARE_TIMEOUT);
     }
 
     /// Grows a disk that is smaller on the peer. A pair's only disk may be larger there; one of several

@@ -192,6 +192,7 @@ final class NodeExports {
             }
             current.update();
             volume.useRoute(current, node.durableIdentity().get(), node.owner(), System.nanoTime());
+            protocol.stateChanged();
         }
     }
 

@@ -53,6 +53,11 @@ final class PeerRequests implements LinkProtocol.Receiver {
     }
 
     @Override
+    public void prepareTakeOver() throws IOException, InterruptedException {
+        executor.peer().connectAhead();
+    }
+
+    @Override
     public boolean heard(Nonce session, @Nullable Caller caller) {
         // The end of the heartbeat's connection shows the loss of the primary before the time-out does.
         if (caller != null && heartbeats.add(caller)) {

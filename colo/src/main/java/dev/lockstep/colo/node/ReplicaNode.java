@@ -219,11 +219,20 @@ public final class ReplicaNode implements Side {
         if (fault != null && actor.node().role() == Role.PRIMARY) {
             throw new QmpException("the peer could not take over: " + fault);
         }
+        PrimaryExecutor primary = executor.path().primary();
         try {
+            if (primary != null && options.settings.negotiates() && actor.node().state() == State.RUNNING) {
+                executor.peer().announceSwitchover();
+                primary.flushAhead();
+            }
             actor.order(new Order.Switchover());
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();
             throw new QmpException("interrupted while waiting for the switchover");
+        } finally {
+            if (primary != null) {
+                primary.unthrottle();
+            }
         }
         boolean _ = actor.await(node -> node.state() == State.RUNNING, options.ioTimeout.toNanos());
     }

@@ -55,6 +55,9 @@ public final class PairDevice implements BlockDevice, Abortable {
     /// Limits the resync while the guest is active.
     final ResyncThrottle throttle = new ResyncThrottle();
 
+    /// Slows the guest before a switchover.
+    final WriteThrottle writeThrottle = new WriteThrottle();
+
     /// Creates a pair without a peer, which acknowledges requests from the local disk alone.
     public PairDevice(Gate local, OutOfSyncTracker lacking, PairListener listener) {
         this.local = local;
@@ -125,12 +128,16 @@ public final class PairDevice implements BlockDevice, Abortable {
             waits.ends();
         }
         acknowledge(attempt, Operation.WRITE, offset, length);
+        writeThrottle.pause();
     }
 
     /// Succeeds if there is no peer, or if a small write is the only request in flight.
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
         throttle.noteGuestRequest();
+        if (writeThrottle.isActive()) {
+            return false;
+        }
         Policy now = ackPolicy.policy();
         if (now.replica() != null && now.needed() == Acknowledgement.BOTH) {
             if (writeInline(now.replica(), offset, source) && ackPolicy.policy().equals(now)) {

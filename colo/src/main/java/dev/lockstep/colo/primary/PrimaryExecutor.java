@@ -110,6 +110,20 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
         return pauses.last();
     }
 
+    /// Flushes both disks while it slows the guest, until little is left for the flush of a drain. The guest stays
+    /// slowed until it is drained, or until [#unthrottle]. Failures are left to the state machine's own flush.
+    public void flushAhead() {
+        pair.writeThrottle.converge(() -> {
+            PairDevice.FlushOutcome outcome = pair.flushNow();
+            return outcome.localFailure() == null && outcome.peerFailure() == null;
+        });
+    }
+
+    /// Ends the slowing of the guest that [#flushAhead] began.
+    public void unthrottle() {
+        pair.writeThrottle.lift();
+    }
+
     /// Applies the acknowledgement rule of a state.
     public void installed(ReplicaState node) {
         pair.permit(Acknowledgement.of(node));
@@ -328,6 +342,7 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
             pauses.begin();
             guest.shut();
             guestShut = true;
+            unthrottle();
         }
     }
 

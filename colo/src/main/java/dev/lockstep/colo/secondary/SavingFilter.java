@@ -24,7 +24,10 @@ final class SavingFilter extends DrainingFilter {
             return;
         }
         awaitBeforeImages();
-        child.write(offset, source, flags);
+        // A blocking write of the disk takes a thread of its own.
+        if (!flags.isEmpty() || !child.writeNow(offset, source)) {
+            child.write(offset, source, flags);
+        }
     }
 
     @Override

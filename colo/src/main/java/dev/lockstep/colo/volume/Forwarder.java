@@ -15,6 +15,7 @@ import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.LockSupport;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.stream.Collectors;
@@ -26,18 +27,13 @@ import org.slf4j.LoggerFactory;
 ///
 /// One thread per candidate polls its monitor. The poll is also the heartbeat of the route: when the
 /// primary stops answering or serving, the route's connections are closed, so that its requests wait for
-/// the next route.
+/// the next route. Without a route, a candidate delays its reply until it serves.
 ///
 /// @hidden
 public final class Forwarder implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 
-    /// The poll interval while requests wait for a node that is reachable.
-    private static final long URGENT_NANOS = TimeUnit.MILLISECONDS.toNanos(2);
-
-    /// How long the urgent interval lasts. A switchover is shorter.
-    private static final long URGENT_FOR_NANOS = TimeUnit.MILLISECONDS.toNanos(500);
-
+    /// The shortest poll interval while there is no route.
     private static final long WAITING_NANOS = TimeUnit.MILLISECONDS.toNanos(50);
     private static final Duration POLL_TIMEOUT = Duration.ofSeconds(3);
 
@@ -56,8 +52,6 @@ public final class Forwarder implements AutoCloseable {
 
     /// Counts the reasons to poll at once.
     private final AtomicLong demands = new AtomicLong();
-
-    private volatile long routeEndedNanos = System.nanoTime();
 
     /// @param takesPrimaryRole whether the primary is asked to switch over when this host acquires the volume
     public Forwarder(Volume volume, List<Peer> peers, boolean takesPrimaryRole) {
@@ -105,6 +99,10 @@ public final class Forwarder implements AutoCloseable {
                 : candidates.stream().map(Candidate::describe).collect(Collectors.joining("; ", "a primary (", ")"));
     }
 
+    private boolean needsRoute() {
+        return enabled && route == null;
+    }
+
     private void pollSoon() {
         demands.incrementAndGet();
         wake.signal();
@@ -114,11 +112,11 @@ public final class Forwarder implements AutoCloseable {
     private void endRoute(@Nullable RemoteRoute ended) {
         lock.lock();
         try {
-            routeEndedNanos = System.nanoTime();
             if (ended != null && ended.equals(route)) {
                 route = null;
                 volume.endRoute(ended);
                 ended.close();
+                candidates.forEach(candidate -> candidate.polled.signal());
             }
         } finally {
             lock.unlock();
@@ -138,6 +136,10 @@ public final class Forwarder implements AutoCloseable {
         final Peer peer;
         private final Signal polled = new Signal();
         private volatile @Nullable QmpClient client;
+
+        /// A connection that was opened while there was no route, for the command that acquires the volume.
+        private final AtomicReference<@Nullable QmpClient> spare = new AtomicReference<>();
+
         private volatile String condition = "has not answered yet";
         private volatile boolean unsupported;
 
@@ -158,32 +160,38 @@ public final class Forwarder implements AutoCloseable {
             while (!closed) {
                 long seen = demands.get();
                 long begin = System.nanoTime();
-                Optional<VolumeProtocol.Offer> offer = poll();
+                boolean awaits = needsRoute();
+                Optional<VolumeProtocol.Offer> offer = poll(awaits);
                 route(offer, begin);
                 last = new Poll(begin, offer);
                 polled.signal();
-                if (client != null && enabled && route == null && volume.waiting() > 0) {
-                    LockSupport.parkNanos(
-                            System.nanoTime() - routeEndedNanos < URGENT_FOR_NANOS ? URGENT_NANOS : WAITING_NANOS);
+                if (client != null && needsRoute()) {
+                    LockSupport.parkNanos(awaits ? begin + WAITING_NANOS - System.nanoTime() : 0);
                 } else if (client == null) {
                     LockSupport.parkNanos(volume.waiting() > 0 ? WAITING_NANOS : Timing.TICK_NANOS);
-                } else {
-                    boolean _ = wake.await(() -> demands.get() != seen, Timing.TICK_NANOS);
+                } else if (!wake.await(() -> demands.get() != seen, Timing.TICK_NANOS)) {
+                    closeSpare();
                 }
             }
             disconnect();
         }
 
-        private Optional<VolumeProtocol.Offer> poll() {
+        /// @param awaits whether the node delays its reply until it serves, for at most one tick
+        private Optional<VolumeProtocol.Offer> poll(boolean awaits) {
             try {
                 QmpClient connection = client;
                 if (connection == null) {
-                    connection = peer.connect(POLL_TIMEOUT, new QmpClient.Listener() {});
+                    connection = connect();
                     client = connection;
+                }
+                if (awaits && !unsupported && volume.hasClients() && spare.get() == null) {
+                    spare.set(connect());
                 }
                 JsonNode reply = connection.execute(
                         VolumeProtocol.QUERY,
-                        Json.object().put("clients", enabled && volume.hasClients()),
+                        Json.object()
+                                .put("clients", enabled && volume.hasClients())
+                                .put("await", awaits),
                         POLL_TIMEOUT);
                 unsupported = false;
                 Optional<VolumeProtocol.Offer> offer = VolumeProtocol.decodeOffer(reply);
@@ -234,15 +242,30 @@ public final class Forwarder implements AutoCloseable {
             }
         }
 
-        /// Polls, and returns what the node offers; empty if it does not serve or answer.
-        Optional<VolumeProtocol.Offer> pollNow() {
+        /// Polls, and returns what the node offers; empty if it does not serve or answer, or if the route has ended.
+        Optional<VolumeProtocol.Offer> pollNow(RemoteRoute used) {
             long asked = System.nanoTime();
             pollSoon();
-            boolean fresh = polled.await(() -> closed || last.beginNanos() - asked > 0, POLL_TIMEOUT.toNanos());
-            return fresh && !closed ? last.offer() : Optional.empty();
+            boolean fresh =
+                    polled.await(() -> !used.equals(route) || last.beginNanos() - asked > 0, POLL_TIMEOUT.toNanos());
+            return fresh && used.equals(route) ? last.offer() : Optional.empty();
+        }
+
+        /// Returns a connection to the node's monitor, which the caller closes.
+        QmpClient connect() throws IOException, InterruptedException {
+            QmpClient open = spare.getAndSet(null);
+            return open != null && open.isOpen() ? open : peer.connect(POLL_TIMEOUT, new QmpClient.Listener() {});
+        }
+
+        private void closeSpare() {
+            QmpClient unused = spare.getAndSet(null);
+            if (unused != null) {
+                unused.close();
+            }
         }
 
         private void disconnect() {
+            closeSpare();
             QmpClient connection = client;
             client = null;
             if (connection != null) {

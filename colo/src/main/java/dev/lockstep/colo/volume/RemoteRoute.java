@@ -136,7 +136,7 @@ final class RemoteRoute implements Route, AutoCloseable {
     /// Runs a command on a connection of its own, which the end of the route closes.
     private JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException {
         requireOpen();
-        try (QmpClient client = peer().connect(CONNECT_TIMEOUT, new QmpClient.Listener() {})) {
+        try (QmpClient client = node.connect()) {
             commands.add(client);
             try {
                 requireOpen();
@@ -148,7 +148,7 @@ final class RemoteRoute implements Route, AutoCloseable {
     }
 
     private void requestSwitchover() {
-        try (QmpClient client = peer().connect(CONNECT_TIMEOUT, new QmpClient.Listener() {})) {
+        try (QmpClient client = node.connect()) {
             JsonNode _ = client.execute("colo-switchover", Json.object(), COMMAND_TIMEOUT);
         } catch (IOException | InterruptedException e) {
             LOG.warn(
@@ -186,7 +186,7 @@ final class RemoteRoute implements Route, AutoCloseable {
             return false;
         }
         Nonce writeToken = writers.get(connection);
-        return node.pollNow()
+        return node.pollNow(this)
                         .filter(now -> now.token().equals(offer.token()))
                         .filter(now -> writeToken == null || now.writeToken().equals(Optional.of(writeToken)))
                         .isPresent()

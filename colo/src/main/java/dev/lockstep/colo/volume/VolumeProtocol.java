@@ -5,9 +5,11 @@ import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.colo.LinkJson;
+import dev.lockstep.colo.Signal;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Ownership;
+import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.qmp.Json;
@@ -44,7 +46,10 @@ public final class VolumeProtocol {
 
     private record Query(
             @Argument("Whether the host that asks has clients.")
-            boolean clients) {}
+            boolean clients,
+
+            @Argument("Whether a node that does not serve waits up to 200 ms for that to change before it replies.")
+            boolean await) {}
 
     private record Acquire(
             @Argument("The `token` from `colo-query-volume`.")
@@ -58,6 +63,7 @@ public final class VolumeProtocol {
 
     private final String pair;
     private final Supplier<@Nullable PrimaryVolume> primary;
+    private final Signal changed = new Signal();
     private volatile long clientsSeenNanos = System.nanoTime() - CLIENTS_NANOS;
 
     /// @param primary supplies the node's volume, or null while the node is not a serving primary
@@ -69,6 +75,11 @@ public final class VolumeProtocol {
     /// Whether another host that has clients is watching this node.
     public boolean hasRemoteClients() {
         return System.nanoTime() - clientsSeenNanos < CLIENTS_NANOS;
+    }
+
+    /// Wakes the queries that wait for this node to serve.
+    public void stateChanged() {
+        changed.signal();
     }
 
     public List<Command<?>> commands() {
@@ -89,8 +100,10 @@ public final class VolumeProtocol {
         if (query.clients()) {
             clientsSeenNanos = System.nanoTime();
         }
-        PrimaryVolume volume = primary.get();
-        Offer offer = volume == null ? null : volume.offer();
+        if (query.await()) {
+            boolean _ = changed.await(() -> offer() != null, Timing.TICK_NANOS);
+        }
+        Offer offer = offer();
         ObjectNode json = Json.object().put("pair", pair).put("serving", offer != null);
         if (offer != null) {
             json.put("token", offer.token().toString()).set("identity", LinkJson.encode(offer.identity()));
@@ -104,6 +117,11 @@ public final class VolumeProtocol {
                             .put("block-size", disk.preferredBlockBytes()));
         }
         return json;
+    }
+
+    private @Nullable Offer offer() {
+        PrimaryVolume volume = primary.get();
+        return volume == null ? null : volume.offer();
     }
 
     private JsonNode acquire(Acquire request) throws IOException {
