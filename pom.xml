@@ -380,6 +380,13 @@
       </properties>
     </profile>
     <profile>
+      <!-- ./verify runs the static checks in a second Maven process, at the same time as the tests. -->
+      <id>checks</id>
+      <build>
+        <directory>${project.basedir}/target/checks</directory>
+      </build>
+    </profile>
+    <profile>
       <!-- The module "it" merges the results into one report. -->
       <id>coverage</id>
       <build>

@@ -9,6 +9,7 @@ import com.tngtech.archunit.core.domain.JavaClasses;
 import com.tngtech.archunit.core.domain.JavaModifier;
 import com.tngtech.archunit.core.importer.ClassFileImporter;
 import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -129,13 +130,25 @@ class ArchitectureTest {
         noClasses().should().callMethod(System.class, "currentTimeMillis").check(PRODUCT);
     }
 
+    private static Stream<Path> sources(Path module) {
+        Path directory = module.resolve("src");
+        if (!Files.isDirectory(directory)) {
+            return Stream.empty();
+        }
+        try (Stream<Path> files = Files.walk(directory)) {
+            return files.filter(file -> file.toString().endsWith(".java")).toList().stream();
+        } catch (IOException e) {
+            throw new UncheckedIOException(e);
+        }
+    }
+
     /// A warning only: a hard limit splits classes that belong together.
     @Test
     void long_files_are_reported() throws IOException {
         List<String> tooLong = new ArrayList<>();
-        try (Stream<Path> files =
-                Files.find(ROOT, 20, (file, _) -> file.toString().matches(".*/src/.*[.]java"))) {
-            for (Path file : (Iterable<Path>) files::iterator) {
+        // The build directories are left out, because the static checks may be changing them.
+        try (Stream<Path> modules = Files.list(ROOT)) {
+            for (Path file : modules.flatMap(ArchitectureTest::sources).toList()) {
                 try (Stream<String> lines = Files.lines(file)) {
                     long count = lines.count();
                     if (count > FILE_LINES_MAX) {
