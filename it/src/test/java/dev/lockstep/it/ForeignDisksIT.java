@@ -75,7 +75,7 @@ class ForeignDisksIT {
                 img("qemu-img", List.of("map", "-f", format), "disk")
                         .expectSuccess()
                         .output(),
-                Lockstep.runIn(directory, "img", "map", "-f", format, "disk")
+                Tool.runIn(directory, "img", "map", "-f", format, "disk")
                         .expectSuccess()
                         .output());
     }
@@ -163,7 +163,7 @@ class ForeignDisksIT {
         List<String> words = new ArrayList<>(List.of(command));
         words.addAll(arguments);
         words.add(last);
-        Peer.Result result = Lockstep.runIn(directory, words.toArray(new String[0]));
+        Peer.Result result = Tool.runIn(directory, words.toArray(new String[0]));
         assertEquals(0, result.exit(), Arrays.toString(new Object[] {words, result}));
     }
 }

@@ -122,7 +122,7 @@ class ImgChangeIT {
         qemuImg("snapshot -c s ours.qcow2");
         write("ours.qcow2", "write -P 2 1M 64k", "write -z 1536k 64k");
         Files.copy(directory.resolve("ours.qcow2"), directory.resolve("theirs.qcow2"));
-        Lockstep.succeed("img", "bitmap", "--add", directory + "/ours.qcow2", "b");
+        Tool.succeed("img", "bitmap", "--add", directory + "/ours.qcow2", "b");
         both("amend -f qcow2 -o compat=0.10 IMAGE");
         // It leaves wrong COPIED flags where a snapshot shares the place.
         qemuImg("check -q -r all theirs.qcow2");
@@ -171,7 +171,7 @@ class ImgChangeIT {
             io(format, "image", "write 2M 64k");
             assertEquals(
                     run("qemu-io", "-c map image").output(),
-                    Lockstep.runIn(directory, "io", "-c", "map", "image").output(),
+                    Tool.runIn(directory, "io", "-c", "map", "image").output(),
                     format);
         }
     }
@@ -235,8 +235,8 @@ class ImgChangeIT {
         write("top", "write -P 7 1M 64k");
         byte[] recorded = Files.readAllBytes(directory.resolve("recorded"));
         String top = "img commit -q --image-opts driver=qcow2,file.filename=top,backing";
-        Lockstep.runIn(directory, (top + "=null").split(" ")).expectErrorLine();
-        Lockstep.runIn(directory, (top + ".file.filename=other").split(" ")).expectSuccess();
+        Tool.runIn(directory, (top + "=null").split(" ")).expectErrorLine();
+        Tool.runIn(directory, (top + ".file.filename=other").split(" ")).expectSuccess();
         assertArrayEquals(recorded, Files.readAllBytes(directory.resolve("recorded")));
         write("other", "read -P 7 1M 64k", "read -P 0 0 1M");
     }
@@ -304,7 +304,7 @@ class ImgChangeIT {
     }
 
     private Peer.Result img(String arguments) {
-        return Lockstep.runIn(directory, ("img " + arguments).split(" +"));
+        return Tool.runIn(directory, ("img " + arguments).split(" +"));
     }
 
     private Peer.Result qemuImg(String arguments) {

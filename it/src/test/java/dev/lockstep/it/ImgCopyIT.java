@@ -262,6 +262,6 @@ class ImgCopyIT {
     }
 
     private Peer.Result run(String arguments) {
-        return Lockstep.runIn(directory, ("img " + arguments).split(" +"));
+        return Tool.runIn(directory, ("img " + arguments).split(" +"));
     }
 }

@@ -440,6 +440,6 @@ class ImgIT {
     private Peer.Result img(String... arguments) {
         List<String> words = new ArrayList<>(List.of("img"));
         words.addAll(List.of(arguments));
-        return Lockstep.runIn(directory, words.toArray(String[]::new));
+        return Tool.runIn(directory, words.toArray(String[]::new));
     }
 }

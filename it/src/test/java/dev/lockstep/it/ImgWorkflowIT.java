@@ -159,7 +159,7 @@ class ImgWorkflowIT {
     }
 
     private Peer.Result img(String arguments) {
-        return Lockstep.runIn(directory, words("img", arguments).toArray(String[]::new));
+        return Tool.runIn(directory, words("img", arguments).toArray(String[]::new));
     }
 
     private Peer.Result tool(String name, String arguments) {

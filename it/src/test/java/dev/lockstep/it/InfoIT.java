@@ -239,7 +239,7 @@ class InfoIT {
             String[] words = asked.split(" ", -1);
             assertEquals(
                     Debian13.run("nbdinfo", words[0], words[1], uri).exit(),
-                    Lockstep.run("info", words[0], words[1], uri).exit(),
+                    Tool.run("info", words[0], words[1], uri).exit(),
                     asked);
         }
     }
@@ -282,13 +282,13 @@ class InfoIT {
     private static String info(String... arguments) {
         List<String> command = new ArrayList<>(List.of("info"));
         command.addAll(List.of(arguments));
-        return Lockstep.succeed(command.toArray(String[]::new));
+        return Tool.succeed(command.toArray(String[]::new));
     }
 
     private static void assertRefused(String words, String... arguments) {
         List<String> command = new ArrayList<>(List.of("info"));
         command.addAll(List.of(arguments));
-        String output = Lockstep.run(command.toArray(String[]::new)).expectErrorLine();
+        String output = Tool.run(command.toArray(String[]::new)).expectErrorLine();
         assertTrue(output.contains(words), output);
     }
 }

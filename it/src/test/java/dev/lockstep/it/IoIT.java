@@ -170,10 +170,10 @@ class IoIT {
     void a_probed_format_causes_a_warning_and_snapshot_mode_leaves_the_disk_unchanged() throws IOException {
         makeDisks("raw");
         byte[] before = Files.readAllBytes(Path.of(ours()));
-        Peer.Result result = Lockstep.run("io", "-s", "-c", "write -P 9 4k 4k", "-c", "read -P 9 4k 4k", ours());
+        Peer.Result result = Tool.run("io", "-s", "-c", "write -P 9 4k 4k", "-c", "read -P 9 4k 4k", ours());
         assertEquals(0, result.exit(), result.output() + result.errors());
         assertArrayEquals(before, Files.readAllBytes(Path.of(ours())));
-        Peer.Result guessed = Lockstep.run("io", "-c", "length", ours()).expectSuccess();
+        Peer.Result guessed = Tool.run("io", "-c", "length", ours()).expectSuccess();
         assertTrue(guessed.errors().contains("probing guessed raw"), guessed.errors());
     }
 
@@ -183,7 +183,7 @@ class IoIT {
         for (String command : List.of("io -f raw -c length", "img bench -q -f raw -c 1")) {
             for (String mode : List.of("-i native", "-i threads -t none", "-i native -t none")) {
                 String[] words = (command + " " + mode + " " + ours()).split(" ");
-                Peer.Result result = Lockstep.run(words);
+                Peer.Result result = Tool.run(words);
                 if (mode.equals("-i native")) {
                     result.expectErrorLine();
                 } else {
@@ -237,8 +237,7 @@ class IoIT {
         commands.forEach(command -> arguments.addAll(List.of("-c", command)));
         arguments.addAll(List.of(rest));
         return program.isEmpty()
-                ? Lockstep.run(
-                        Stream.concat(Stream.of("io"), arguments.stream()).toArray(String[]::new))
+                ? Tool.run(Stream.concat(Stream.of("io"), arguments.stream()).toArray(String[]::new))
                 : Peer.run(Stream.concat(Stream.of(program), arguments.stream()).toArray(String[]::new));
     }
 

@@ -112,7 +112,7 @@ class JobCrashIT {
     /// Returns a file with the guest-visible contents of the chain.
     private Path seen() {
         Path seen = directory.resolve("seen.raw");
-        Lockstep.runIn(directory, "img", "check", "-r", "all", "top.qcow2");
+        Tool.runIn(directory, "img", "check", "-r", "all", "top.qcow2");
         Peer.run(
                         "qemu-img",
                         "convert",

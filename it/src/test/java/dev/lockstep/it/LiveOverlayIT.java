@@ -62,9 +62,8 @@ class LiveOverlayIT {
         run(guest, Integer.MAX_VALUE);
         guest.verify(seen());
         assertArrayEquals(left, Files.readAllBytes(directory.resolve("disk.raw")));
-        String output = Lockstep.runIn(directory, "img", "info", recorded)
-                .expectSuccess()
-                .output();
+        String output =
+                Tool.runIn(directory, "img", "info", recorded).expectSuccess().output();
         assertFalse(output.contains("backing file"), output);
         if (format.equals("overlay")) {
             guest.verify(directory.resolve("new.img.data"));
@@ -124,7 +123,7 @@ class LiveOverlayIT {
     /// Performs the steps in docs/backup.md, or the remaining ones after a crash.
     private void move(Monitor monitor) throws IOException {
         if (recorded.equals("disk.raw")) {
-            Lockstep.runIn(directory, "img", "create", "-q", "-f", format, "-b", "disk.raw", "-F", "raw", "new.img")
+            Tool.runIn(directory, "img", "create", "-q", "-f", format, "-b", "disk.raw", "-F", "raw", "new.img")
                     .expectSuccess();
             recorded = "new.img";
             monitor.execute("blockdev-snapshot-sync", """
@@ -140,7 +139,7 @@ class LiveOverlayIT {
 
     /// Returns a file with the guest-visible contents of the disk.
     private Path seen() {
-        Lockstep.runIn(directory, "img", "convert", "-O", "raw", recorded, "seen.raw")
+        Tool.runIn(directory, "img", "convert", "-O", "raw", recorded, "seen.raw")
                 .expectSuccess();
         return directory.resolve("seen.raw");
     }

@@ -13,6 +13,7 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Random;
+import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -20,6 +21,7 @@ import org.junit.jupiter.params.provider.CsvSource;
 
 /// Tests LUKS images that Lockstep and QEMU's tools create and write in turn.
 @NeedsPeers
+@Order(1)
 class LuksIT {
     private static final int DISK_BYTES = 5 << 20;
     private static final String SECRET = "secret,id=s,data=open sesame";
@@ -92,9 +94,9 @@ class LuksIT {
             String prefix = format.equals("qcow2") ? "encrypt.format=luks,encrypt." : "";
             String options = prefix + "key-secret=s," + prefix.replaceFirst(".*,", "") + "iter-time=10";
             String file = directory.resolve(format).toString();
-            Lockstep.succeed("img", "create", "--object", SECRET, "-f", format, "-o", options, file, "1M");
+            Tool.succeed("img", "create", "--object", SECRET, "-f", format, "-o", options, file, "1M");
             assertEquals(
-                    Peer.run("qemu-img", "info", file).expectSuccess().output(), Lockstep.succeed("img", "info", file));
+                    Peer.run("qemu-img", "info", file).expectSuccess().output(), Tool.succeed("img", "info", file));
         }
     }
 
@@ -120,7 +122,7 @@ class LuksIT {
             tool(true, "io", with(secrets, "-c", "read 0 4k", "--image-opts", fresh));
             String[] gone = words("qemu-io", with(secrets, "-c", "read 0 4k", "--image-opts", old));
             assertEquals(1, Peer.run(gone).exit());
-            String last = Lockstep.run(words("img", with(secrets, "amend", "-o", remove + "t", "--image-opts", fresh)))
+            String last = Tool.run(words("img", with(secrets, "amend", "-o", remove + "t", "--image-opts", fresh)))
                     .expectErrorLine();
             assertTrue(last.contains("last password"), last);
         }
@@ -142,7 +144,7 @@ class LuksIT {
     @Test
     void without_the_password_nothing_is_served() {
         String file = directory.resolve("disk").toString();
-        Lockstep.succeed(
+        Tool.succeed(
                 "img",
                 "create",
                 "--object",
@@ -194,7 +196,7 @@ class LuksIT {
 
     private static void tool(boolean qemu, String name, List<String> arguments) {
         String[] command = words(qemu ? "qemu-" + name : name, arguments);
-        Peer.Result result = qemu ? Peer.run(command) : Lockstep.run(command);
+        Peer.Result result = qemu ? Peer.run(command) : Tool.run(command);
         // qemu-img 7.2 occasionally fails to benchmark its hash function and exits.
         for (int again = 0; again < 20 && result.errors().contains("CPU usage"); again++) {
             result = Peer.run(command);

@@ -104,7 +104,7 @@ class NbdQcow2IT {
         String[] map = {"map", "--output=json", "-f", "qcow2", image};
         assertEquals(
                 Peer.run(command("qemu-img", map)).expectSuccess().output(),
-                Lockstep.run(command("img", map)).expectSuccess().output());
+                Tool.run(command("img", map)).expectSuccess().output());
     }
 
     /// Creates the layers and returns the name of the last one.

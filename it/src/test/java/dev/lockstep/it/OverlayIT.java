@@ -22,27 +22,27 @@ class OverlayIT {
         String map = path("top.map");
         tool("qemu-img", "create", "-q", "-f", "raw", base, "16M");
         tool("qemu-io", "-f", "raw", "-c", "write -q -P 7 0 2M", base);
-        Lockstep.succeed("img", "create", "-q", "-f", "overlay", "-b", "base.raw", "-F", "raw", map);
-        Lockstep.succeed("io", "-c", "write -P 1 1M 1M", "-c", "write -z 0 64k", map);
+        Tool.succeed("img", "create", "-q", "-f", "overlay", "-b", "base.raw", "-F", "raw", map);
+        Tool.succeed("io", "-c", "write -P 1 1M 1M", "-c", "write -z 0 64k", map);
         String uri = "nbd+unix:///?socket=" + path("s");
         try (Lockstep server = Lockstep.start("nbd", "-t", "-k", path("s"), map)) {
             tool("qemu-io", "-f", "raw", "-c", "write -q -P 9 8M 3k", "-c", "flush", uri);
             server.kill9();
         }
         assertHolds("overlay", map);
-        assertTrue(Lockstep.succeed("img", "info", map).contains("file format: overlay"));
-        assertTrue(Lockstep.succeed("img", "check", map).contains("18/256 = 7.03% allocated"));
-        assertTrue(Lockstep.succeed("img", "map", map).matches("(?s).*0x800000 [^\n]*top.map.data.*"));
+        assertTrue(Tool.succeed("img", "info", map).contains("file format: overlay"));
+        assertTrue(Tool.succeed("img", "check", map).contains("18/256 = 7.03% allocated"));
+        assertTrue(Tool.succeed("img", "map", map).matches("(?s).*0x800000 [^\n]*top.map.data.*"));
         tool("cp", base, path("before.raw"));
-        Lockstep.succeed("img", "commit", "-q", map);
+        Tool.succeed("img", "commit", "-q", map);
         assertHolds("raw", base);
-        Lockstep.succeed("img", "rebase", "-u", "-b", "before.raw", "-F", "raw", map);
+        Tool.succeed("img", "rebase", "-u", "-b", "before.raw", "-F", "raw", map);
         assertEquals(
                 -1,
                 Files.mismatch(Path.of(path("before.raw")), converted(map)),
                 "it holds nothing any more, and shows another image");
         damage(Path.of(map));
-        assertEquals(2, Lockstep.run("img", "check", map).exit());
+        assertEquals(2, Tool.run("img", "check", map).exit());
     }
 
     private static void damage(Path map) throws IOException {
@@ -52,7 +52,7 @@ class OverlayIT {
     }
 
     private static void assertHolds(String format, String image) {
-        Lockstep.succeed(
+        Tool.succeed(
                 "io",
                 "-r",
                 "-f",
@@ -69,7 +69,7 @@ class OverlayIT {
     }
 
     private Path converted(String image) {
-        Lockstep.succeed("img", "convert", "-O", "raw", image, path("out.raw"));
+        Tool.succeed("img", "convert", "-O", "raw", image, path("out.raw"));
         return Path.of(path("out.raw"));
     }
 

@@ -77,7 +77,7 @@ class QedIT {
     }
 
     private Peer.Result img(String arguments) {
-        return Lockstep.runIn(directory, words("img", arguments));
+        return Tool.runIn(directory, words("img", arguments));
     }
 
     private Peer.Result qemuImg(String arguments) throws IOException {
