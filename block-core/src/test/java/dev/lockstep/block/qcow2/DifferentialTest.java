@@ -23,6 +23,7 @@ import java.util.List;
 import java.util.Random;
 import java.util.function.IntPredicate;
 import java.util.stream.Stream;
+import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -31,6 +32,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 /// Applies the same operations with Lockstep and with qemu-io to two identical qcow2 images, and compares the
 /// results.
 @NeedsPeers
+@Order(1)
 class DifferentialTest {
 
     /// The timeout that fails a hanging round. A round normally takes a second.

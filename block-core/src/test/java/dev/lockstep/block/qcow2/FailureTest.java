@@ -30,11 +30,13 @@ import java.time.Instant;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Random;
+import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// Tests the state of a qcow2 image after its underlying file fails in the middle of a request.
 @NeedsPeers
+@Order(1)
 class FailureTest {
     private static final int SIZE = 1 << 20;
     private static final int CLUSTER = 512;

@@ -12,11 +12,13 @@ import java.nio.file.Path;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.Nested;
+import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.io.TempDir;
 
 /// Runs the block device contract on many variants of qcow2 images. `qemu-img` creates each image and checks
 /// it afterwards.
 @NeedsPeers
+@Order(1)
 class Qcow2ContractTest {
     /// The contract for images with a given set of creation options.
     abstract static class WithOptions extends BlockDeviceContract {

@@ -21,12 +21,17 @@ import java.util.List;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.Stream;
+import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Execution;
+import org.junit.jupiter.api.parallel.ExecutionMode;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Interrupts `run` and `prune` at each of their I/Os in turn, and restores every listed backup afterwards.
 @Slow
+@Order(1)
+@Execution(ExecutionMode.CONCURRENT)
 class BackupFaultTest {
     private static final int CLUSTER = 64 << 10;
 

@@ -21,6 +21,7 @@ import org.junit.jupiter.params.provider.EnumSource;
 ///
 /// `-Dlockstep.seed=N -Dlockstep.histories=1` replays one history and prints it;
 /// `-Dlockstep.histories=10000000` soaks.
+@org.junit.jupiter.api.Order(1)
 class SimulationTest {
     private static final int MOVES = 200;
     private static final long SEED = Seeds.get();

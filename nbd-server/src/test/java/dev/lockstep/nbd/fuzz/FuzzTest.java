@@ -2,10 +2,12 @@ package dev.lockstep.nbd.fuzz;
 
 import dev.lockstep.block.Fuzzing;
 import dev.lockstep.block.Slow;
+import org.junit.jupiter.api.Order;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 
 @Slow
+@Order(1)
 class FuzzTest {
     @ParameterizedTest
     @CsvSource({

@@ -43,10 +43,12 @@ import org.awaitility.core.ConditionFactory;
 import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// Tests a real agent and hub with faults of the disk and the connection.
+@Order(1)
 class ProtectionTest {
     private static final int CLUSTER = Protocol.CLUSTER_BYTES;
     private static final int BYTES = 64 * CLUSTER + 512;

@@ -13,10 +13,12 @@ import java.nio.ByteBuffer;
 import java.util.Random;
 import java.util.Set;
 import java.util.function.UnaryOperator;
+import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
 
 /// Checks the recovery points in the states that a power failure can leave.
 @Slow
+@Order(1)
 class ReplicaCrashTest {
     private static final int HISTORIES = Rounds.of(24);
     private static final int STEPS = 14;

@@ -30,10 +30,12 @@ import java.util.Random;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
+import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 @NeedsPeers
+@Order(1)
 class Qcow2CheckerTest {
     private static final int ROUNDS = Rounds.of("lockstep.check.rounds", 40);
 
