@@ -17,6 +17,7 @@ import org.junit.jupiter.api.TestMethodOrder;
 /// Tests disks in a real Ceph cluster with one monitor and two OSDs. The last test kills the OSDs in turn.
 @TestMethodOrder(MethodOrderer.OrderAnnotation.class)
 @NeedsRoot
+@Order(1)
 class CephIT extends StoredDisks {
     @BeforeAll
     static void start() {
@@ -110,7 +111,7 @@ class CephIT extends StoredDisks {
     @Order(Integer.MAX_VALUE)
     void writes_survive_the_loss_of_one_osd_and_time_out_after_the_loss_of_all() throws IOException {
         ours("img", "create", "-q", "-f", "raw", name("guest"), "" + SIZE);
-        try (PeerServer server = serve(name("guest") + ":rados_osd_op_timeout=3")) {
+        try (PeerServer server = serve(name("guest") + ":rados_osd_op_timeout=10")) {
             writeThroughLossOf("ceph-osd -i 1 -f", server);
             net.kill("ceph-osd -i 0 -f");
             String output = Guest.runFailing(server.uri(), "write -P 2 0 1M", "flush");

@@ -227,7 +227,7 @@ class GroupIT {
     }
 
     private String[] command(String role, String node, List<String> disks, String... more) {
-        List<String> command = new ArrayList<>(List.of("colo", role, "--name", "vm1"));
+        List<String> command = new ArrayList<>(List.of("colo", role, "--name", "vm1", Pair.HEARTBEAT_TIMEOUT));
         disks.forEach(disk -> command.addAll(List.of(disk.split(" ", -1))));
         command.addAll(List.of("--export", at(node + ".sock"), "--monitor", at(node + ".mon")));
         command.addAll(List.of(more));

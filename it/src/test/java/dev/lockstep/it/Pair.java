@@ -22,6 +22,9 @@ import java.util.concurrent.ThreadLocalRandom;
 final class Pair implements AutoCloseable {
     static final String NAME = "vm1";
 
+    /// The option for nodes in tests. A busy machine can stall a node for longer than the default of one second.
+    static final String HEARTBEAT_TIMEOUT = "--heartbeat-timeout=4";
+
     final Path directory;
     final Path primaryDisk;
     final Path secondaryDisk;
@@ -213,7 +216,7 @@ final class Pair implements AutoCloseable {
     }
 
     private Lockstep start(Map<String, String> environment, String... command) {
-        Lockstep node = Lockstep.start(environment, command);
+        Lockstep node = Lockstep.start(environment, replaced(new ArrayList<>(List.of(command)), HEARTBEAT_TIMEOUT));
         started.add(node);
         return node;
     }

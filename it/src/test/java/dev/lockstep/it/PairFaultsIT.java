@@ -145,7 +145,7 @@ class PairFaultsIT {
     }
 
     @Test
-    void a_link_outage_under_a_second_is_tolerated_and_a_longer_one_loses_the_peer() throws IOException {
+    void a_short_link_outage_is_tolerated_and_a_longer_one_loses_the_peer() throws IOException {
         pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "none");
         Guest.run(primary.uri(), "write -P 1 0 1M");
@@ -229,8 +229,10 @@ class PairFaultsIT {
         assertErrorContains(pair.resync(), "secondary");
         Guest.run(secondary.uri(), "read -P 7 0 1M", "read -P 0 1M 1M");
         assertEquals("primary", pair.secondaryStatus().get("role").asText());
-        String error = pair.primaryStatus().get("error").asText();
-        assertTrue(error.contains("the other side is a primary itself"), error);
+        await().atMost(TIMEOUT).untilAsserted(() -> {
+            String error = pair.primaryStatus().get("error").asText();
+            assertTrue(error.contains("the other side is a primary itself"), error);
+        });
         assertEquals(0, secondary.terminate(), secondary::errors);
         Guest.run(pair.secondaryDisk.toString(), "read -P 7 0 1M", "read -P 0 1M 1M");
     }

@@ -177,7 +177,8 @@ class PairRestartIT {
         nodes.put(
                 node,
                 Lockstep.start(("colo node --name vm1 -f raw --checkpoint-every 5 --buffers %s"
-                                + " --disk %s --listen %s --monitor %s --export %s --peer %s --peer-monitor %s")
+                                + " --disk %s --listen %s --monitor %s --export %s --peer %s --peer-monitor %s "
+                                + Pair.HEARTBEAT_TIMEOUT)
                         .formatted(
                                 buffers.replace("SIDE", node),
                                 directory.resolve(node),

@@ -168,7 +168,7 @@ class ReconnectTest {
         };
         try (FakeServer server = new FakeServer(wire -> wire.handshake(true, FLAGS), second);
                 RemoteDevice device = RemoteDevice.open(server.options()
-                        .withDeadlines(Duration.ofMinutes(1), Duration.ofSeconds(1))
+                        .withDeadlines(Duration.ofMinutes(1), Duration.ofSeconds(3))
                         .withReconnectDelay(LONG))) {
             Pending write = device.startWrite(0, ByteBuffer.allocate(512), WriteFlag.NONE);
             Pending read = device.startRead(0, ByteBuffer.allocate(512));

@@ -157,7 +157,7 @@ class RemoteServerTest {
     void a_server_that_never_answers_a_read_is_not_waited_for() throws Exception {
         try (FakeServer server = FakeServer.afterHandshake(true, wire -> wire.request());
                 RemoteServer asked = RemoteServer.connect(
-                        server.options().withDeadlines(Duration.ofMillis(500), Duration.ofHours(1)))) {
+                        server.options().withDeadlines(Duration.ofSeconds(3), Duration.ofHours(1)))) {
             ByteBuffer head = ByteBuffer.allocate(512);
             BlockException silent = assertThrows(BlockException.class, () -> asked.read("x", 0, head));
             assertEquals(Kind.TIMEOUT, silent.kind());

@@ -19,15 +19,20 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Future;
 import javax.net.ssl.SSLEngine;
+import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Tests the server under load from many TLS clients, or from one that floods it.
+@Order(1)
 class TlsLoadTest extends TlsServing {
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
     void hundreds_of_half_open_handshakes_block_no_client_and_time_out(boolean withKeys) throws IOException {
+        // The first handshake of a process takes longer.
+        serve(withKeys, LONG);
+        assertServes(withKeys);
         serve(withKeys, Duration.ofSeconds(5));
         List<RawClient> halfOpen = new ArrayList<>();
         try (RawClient before = encrypted(withKeys)) {

@@ -101,7 +101,7 @@ class SnapshotAccessTest {
     @Test
     void a_copy_that_times_out_counts_as_failed_and_completes_before_close() throws Exception {
         String slow =
-                "file.cbw-timeout=1,file.target.driver=delay,file.target.write-latency=1300,file.target.file.driver=file,file.target.file.filename=%s/target"
+                "file.cbw-timeout=1,file.target.driver=delay,file.target.write-latency=3000,file.target.file.driver=file,file.target.file.filename=%s/target"
                         .formatted(directory);
         try (Tree tree = Tree.of(options(slow))) {
             Gate guest = tree.connect("guest");

@@ -55,8 +55,8 @@ class ThrottleTest {
     @Test
     void the_bandwidth_limit_is_enforced_and_reads_do_not_wait_for_writes() throws Exception {
         Split bytes = new Split(Rate.UNLIMITED, Rate.UNLIMITED, new Rate(1 << 20, 0, 1));
-        BlockDevice device =
-                new ThrottleDevice(new MemoryDevice(1 << 20), new ThrottleGroup(new Limits(Split.UNLIMITED, bytes, 0)));
+        BlockDevice device = new ThrottleDevice(
+                new MemoryDevice(32 << 20), new ThrottleGroup(new Limits(Split.UNLIMITED, bytes, 0)));
         double writing = seconds(() -> {
             for (int count = 0; count < 10; count++) {
                 ByteBuffer data = ByteBuffer.allocate(64 << 10);
@@ -64,6 +64,8 @@ class ThrottleTest {
             }
         });
         assertTrue(writing >= 0.4, "%f s for 640 KiB at 1 MiB/s".formatted(writing));
+        // A request does not wait for its own cost. This one blocks further writes for 32 s.
+        device.write(0, ByteBuffer.allocate(32 << 20), WriteFlag.NONE);
         assertTrue(device.readNow(0, ByteBuffer.allocate(4096)), "reads are not limited");
         assertFalse(device.writeNow(0, ByteBuffer.allocate(4096)));
     }
