@@ -24,6 +24,7 @@ import java.time.Instant;
 import java.time.InstantSource;
 import java.util.Comparator;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.Callable;
@@ -64,6 +65,7 @@ public final class QmpServer implements AutoCloseable {
 
     /// Built before the first client connects. Loading the JSON classes can take half a second on a
     /// busy host, which would count against a primary's time-out.
+    private final Map<String, QmpTunnel.Acceptor> tunnels = new ConcurrentHashMap<>();
     private final byte[] greeting;
 
     private final Set<ServerConnection> connections = ConcurrentHashMap.newKeySet();
@@ -113,6 +115,17 @@ public final class QmpServer implements AutoCloseable {
     /// Lists an event in the schema.
     public void announce(String event) {
         events.add(event);
+    }
+
+    /// Offers a [QmpTunnel] under a name.
+    ///
+    /// @hidden
+    public void offerTunnel(String name, QmpTunnel.Acceptor acceptor) {
+        tunnels.put(name, acceptor);
+    }
+
+    QmpTunnel.@Nullable Acceptor tunnel(String name) {
+        return tunnels.get(name);
     }
 
     /// Returns all commands, sorted by name.

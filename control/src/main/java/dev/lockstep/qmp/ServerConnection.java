@@ -35,6 +35,9 @@ final class ServerConnection implements Caller {
     private boolean gone;
     private volatile boolean negotiated;
 
+    /// Takes over the connection after the current reply. Used only by the reading thread.
+    private QmpTunnel.@Nullable Receiver tunnel;
+
     ServerConnection(QmpServer server, ByteChannel channel, long number, String description) {
         this.server = server;
         this.channel = channel;
@@ -136,13 +139,27 @@ final class ServerConnection implements Caller {
         try {
             JsonStream stream = new JsonStream(channel, COMMAND_BYTES_MAX);
             boolean open = outbox.offer(server.greeting());
-            while (open) {
+            while (open && tunnel == null) {
                 open = answer(stream.next());
+            }
+            if (tunnel != null) {
+                outbox.awaitEmpty(REPLY_TIMEOUT);
             }
         } catch (IOException e) {
             LOG.debug("{}: {}", description, e.getMessage());
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
+        } finally {
+            end();
+        }
+    }
+
+    /// A receiver gets even a connection that has failed, because it has to release its resources.
+    private void end() {
+        try {
+            if (tunnel != null) {
+                tunnel.receive(channel);
+            }
         } finally {
             disconnect();
         }
@@ -196,6 +213,11 @@ final class ServerConnection implements Caller {
     private ObjectNode outcome(JsonNode document) throws InterruptedException {
         try {
             Commands.Request request = Commands.request(document);
+            QmpTunnel.Acceptor acceptor = negotiated ? null : server.tunnel(request.command());
+            if (acceptor != null) {
+                tunnel = acceptor.accept(request.arguments());
+                return Json.object().set("return", Json.object());
+            }
             boolean negotiation = request.command().equals(QmpServer.NEGOTIATE);
             if (negotiated == negotiation) {
                 throw Commands.notFound(
