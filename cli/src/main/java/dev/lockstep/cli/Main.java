@@ -24,6 +24,7 @@ import dev.lockstep.cli.io.IoCommand;
 import dev.lockstep.cli.nbd.NbdCommand;
 import dev.lockstep.cli.server.EarlyEnd;
 import dev.lockstep.cli.server.StandardStreams;
+import dev.lockstep.cli.vm.VmCommand;
 import java.util.List;
 import java.util.concurrent.Callable;
 import picocli.AutoComplete;
@@ -68,7 +69,8 @@ public final class Main implements Callable<Integer> {
 
     /// The commands, in the order in which the help lists them.
     private static final List<String> COMMANDS = List.of(
-            "nbd", "info", "copy", "img", "io", "daemon", "ctl", "top", "backup", "colo", "hub", "agent", "demo", HELP);
+            "nbd", "info", "copy", "img", "io", "daemon", "ctl", "top", "backup", "colo", "vm", "hub", "agent", "demo",
+            HELP);
 
     /// The commands that replace tools of QEMU and libnbd.
     private static final List<String> DROP_IN_COMMANDS =
@@ -94,7 +96,7 @@ public final class Main implements Callable<Integer> {
     /// Runs one command and exits with its status.
     public static void main(String[] typed) {
         StandardStreams.occupy();
-        String[] arguments = CalledAs.PROCESS.commandLine(typed);
+        String[] arguments = VmCommand.withDefaultCommand(CalledAs.PROCESS.commandLine(typed));
         CalledAs.PROCESS.speak();
         EarlyEnd.expect(arguments);
         if (arguments.length > 0 && arguments[0].equals("img")) {
@@ -183,6 +185,7 @@ public final class Main implements Callable<Integer> {
             case "top" -> new TopCommand();
             case "backup" -> new BackupCommand();
             case "colo" -> new ColoCommand();
+            case "vm" -> new VmCommand();
             case "hub" -> new HubCommand();
             case "agent" -> new AgentCommand();
             case "demo" -> new DemoCommand();

@@ -68,6 +68,13 @@ public final class ColoMonitor implements AutoCloseable {
         register(LinkProtocol.commands(node));
     }
 
+    /// Returns the server, for further commands and events.
+    ///
+    /// @hidden
+    public QmpServer server() {
+        return server;
+    }
+
     /// Adds commands.
     ///
     /// @hidden

@@ -163,6 +163,16 @@ public final class LinkProtocol {
             @Argument("The current generation.") String generation,
             @Argument("The number of the new checkpoint.") long epoch) {}
 
+    private record Checkpoint(
+            @Argument("The session that the primary has joined.")
+            String session,
+
+            @Argument("The current generation.") String generation,
+            @Argument("The number of the new checkpoint.") long epoch,
+
+            @Argument(value = "Commit only together with the memory of the standby guest.", otherwise = "false")
+            boolean withMemory) {}
+
     private record PeerStale(
             @Argument("The history that the sender continues with.")
             WireIdentity identity) {}
@@ -205,11 +215,14 @@ public final class LinkProtocol {
                 new Command<>(
                         CHECKPOINT,
                         "Between nodes: commits a checkpoint.",
-                        InSession.class,
+                        Checkpoint.class,
                         it -> call(
                                 node,
                                 new Message.Checkpoint(
-                                        Nonce.parse(it.session()), Nonce.parse(it.generation()), it.epoch()))),
+                                        Nonce.parse(it.session()),
+                                        Nonce.parse(it.generation()),
+                                        it.epoch(),
+                                        it.withMemory()))),
                 new Command<>(
                         LEAVE,
                         "Between nodes: ends a session with a last checkpoint.",
@@ -281,8 +294,11 @@ public final class LinkProtocol {
         return switch (request) {
             case Message.Query _ -> new Call(QUERY, Json.object());
             case Message.Join join -> new Call(JOIN, encode(join));
-            case Message.Checkpoint(Nonce session, Nonce generation, long epoch) ->
-                new Call(CHECKPOINT, inSession(session, generation, epoch));
+            case Message.Checkpoint(Nonce session, Nonce generation, long epoch, boolean withMemory) -> {
+                // Earlier releases reject the argument.
+                ObjectNode arguments = inSession(session, generation, epoch);
+                yield new Call(CHECKPOINT, withMemory ? arguments.put("with-memory", true) : arguments);
+            }
             case Message.Leave(Nonce session, Nonce generation, long epoch) ->
                 new Call(LEAVE, inSession(session, generation, epoch));
             case Message.PeerStale(Identity identity) ->

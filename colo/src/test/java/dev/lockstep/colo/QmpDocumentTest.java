@@ -2,7 +2,10 @@ package dev.lockstep.colo;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import dev.lockstep.colo.vm.Supervisor;
+import dev.lockstep.colo.vm.VmCommands;
 import dev.lockstep.control.Daemon;
+import dev.lockstep.control.command.Command;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.ArgumentType.ListOf;
 import dev.lockstep.qmp.ArgumentType.Structure;
@@ -21,6 +24,7 @@ import java.time.Duration;
 import java.time.InstantSource;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -35,7 +39,7 @@ class QmpDocumentTest {
         StringBuilder document = new StringBuilder("""
             # QMP commands
 
-            This page lists the monitor commands of the [daemon](#daemon), a [pair's node](#pair), the [hub](#hub) and the
+            This page lists the monitor commands of the [daemon](#daemon), a [pair's node](#pair), a [virtual machine](#virtual-machine), the [hub](#hub) and the
             [agent](#agent). `QmpDocumentTest` generates it from their declarations. A type in brackets is a list.
             """);
         try (QmpServer monitor = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system())) {
@@ -51,6 +55,11 @@ class QmpDocumentTest {
                     "Pair",
                     "A node of a [pair](replication.md) has these commands in addition to the daemon's.",
                     pairCommands(),
+                    document);
+            section(
+                    "Virtual machine",
+                    "[`lockstep vm`](ft-vm.md) has these commands in addition to those of a pair's node.",
+                    vmCommands(),
                     document);
             section(
                     "Hub",
@@ -70,13 +79,17 @@ class QmpDocumentTest {
     }
 
     private static List<CommandType> pairCommands() {
+        return types(new PairCommands(Optional.<Side>empty()::orElseThrow).commands());
+    }
+
+    private static List<CommandType> vmCommands() {
+        return types(new VmCommands(Optional.<Supervisor>empty()::orElseThrow).commands());
+    }
+
+    private static List<CommandType> types(List<Command<?>> commands) {
         try (QmpServer monitor = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system())) {
             List<CommandType> common = monitor.commands();
-            new PairCommands(() -> {
-                        throw new IllegalStateException("no command is run");
-                    })
-                    .commands()
-                    .forEach(command -> command.register(monitor));
+            commands.forEach(command -> command.register(monitor));
             return without(common, monitor.commands());
         }
     }

@@ -56,6 +56,9 @@ record MonitorMetrics(ServerState server) {
         for (JsonNode pair : server.list("colo-status")) {
             families.gauges("lockstep_pair", labels("pair", pair, "name"), pair);
         }
+        for (JsonNode vm : server.list("vm-status")) {
+            families.gauges("lockstep_vm", labels("pair", vm, "name"), vm);
+        }
         for (JsonNode agent : server.list("query-agent")) {
             families.gauges("lockstep_agent", labels("machine", agent, "machine"), agent);
         }

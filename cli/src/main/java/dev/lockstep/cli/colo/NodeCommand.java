@@ -1,12 +1,7 @@
 package dev.lockstep.cli.colo;
 
-import dev.lockstep.colo.node.NodeOptions;
-import dev.lockstep.nbd.Address;
 import java.io.IOException;
-import java.time.Duration;
-import java.util.Optional;
 import java.util.concurrent.Callable;
-import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Model.CommandSpec;
@@ -42,36 +37,7 @@ import picocli.CommandLine.Spec;
         })
 final class NodeCommand implements Callable<Integer> {
     @Mixin
-    private ReplicaOptions replica = new ReplicaOptions();
-
-    @Mixin
-    private SecondaryRoleOptions secondary = new SecondaryRoleOptions();
-
-    @Option(names = "--peer", required = true, paramLabel = "ADDRESS", description = "The other node's --listen.")
-    @SuppressWarnings("NullAway.Init")
-    private Address peer;
-
-    @Option(
-            names = "--peer-monitor",
-            required = true,
-            paramLabel = "ADDRESS",
-            description = "The other node's --monitor.")
-    @SuppressWarnings("NullAway.Init")
-    private Address peerMonitor;
-
-    @Option(
-            names = "--on-demote",
-            paramLabel = "COMMAND",
-            description =
-                    "A shell command that runs after this node has become the secondary, with the variables of --on-promote.")
-    private @Nullable String onDemote;
-
-    @Option(
-            names = "--client-timeout",
-            paramLabel = "SECONDS",
-            description = "How long requests wait while no node can serve them, before they fail with EIO."
-                    + " Default: 120, and no limit with --on-peer-loss stop.")
-    private @Nullable Duration clientTimeout;
+    private NodeArguments node = new NodeArguments();
 
     @Option(
             names = "--primary-follows-writer",
@@ -84,14 +50,9 @@ final class NodeCommand implements Callable<Integer> {
 
     @Override
     public Integer call() throws IOException, InterruptedException {
-        return replica.run(
-                spec.qualifiedName(), this::addOptions, node -> secondary.reportPort(spec.qualifiedName(), node));
-    }
-
-    private void addOptions(NodeOptions.Builder builder) {
-        secondary.addTo(builder);
-        builder.peer(peer.absolute(), peerMonitor.absolute()).primaryFollowsWriter(primaryFollowsWriter);
-        Optional.ofNullable(onDemote).ifPresent(builder::onDemote);
-        Optional.ofNullable(clientTimeout).ifPresent(builder::clientTimeout);
+        return node.run(
+                spec.qualifiedName(),
+                builder -> builder.primaryFollowsWriter(primaryFollowsWriter),
+                NodeArguments.Started::nodeOnly);
     }
 }

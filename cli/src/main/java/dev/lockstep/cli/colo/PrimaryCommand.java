@@ -65,6 +65,7 @@ final class PrimaryCommand implements Callable<Integer> {
                         .peer(peer.secondary, peer.monitor)
                         .sync(sync)
                         .autoResync(autoResync),
+                NodeArguments.Started::nodeOnly,
                 node -> {
                     if (sync == SyncMode.FULL) {
                         Sides.showProgress(spec.qualifiedName(), node);

@@ -14,7 +14,6 @@ import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.OnFullBuffers;
 import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.colo.node.NodeOptions;
-import dev.lockstep.colo.node.ReplicaNode;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.nio.file.Path;
@@ -174,11 +173,15 @@ final class ReplicaOptions {
     @Mixin
     private MetricsOption metrics = new MetricsOption();
 
+    Address export() {
+        return export;
+    }
+
     /// Runs a node until its process ends.
     ///
     /// @param more adds the options of one command
     /// @param started runs when the node serves
-    int run(String command, Consumer<NodeOptions.Builder> more, Consumer<Side> started)
+    int run(String command, Consumer<NodeOptions.Builder> more, NodeArguments.Starter starter, Consumer<Side> started)
             throws IOException, InterruptedException {
         NodeOptions options;
         try {
@@ -189,11 +192,12 @@ final class ReplicaOptions {
             throw new UsageError(String.valueOf(e.getMessage()));
         }
         return ServerProcess.run(command, () -> {
-            Side node = ReplicaNode.start(options);
+            NodeArguments.Started server = starter.start(options);
+            Side node = server.node();
             started.accept(node);
             Sides.tellPort(command, "--monitor", monitor, node.status().monitor());
-            metrics.serve(node::execute, node::close);
-            return new ServerProcess.Server(Sides.readyLine(node.guestExports()), node::awaitQuit, node::close);
+            metrics.serve(node::execute, server.closing());
+            return new ServerProcess.Server(Sides.readyLine(node.guestExports()), server.ending(), server.closing());
         });
     }
 

@@ -51,6 +51,7 @@ final class SecondaryCommand implements Callable<Integer> {
         return replica.run(
                 spec.qualifiedName(),
                 builder -> secondary.addTo(builder.role(Role.SECONDARY)),
+                NodeArguments.Started::nodeOnly,
                 node -> secondary.reportPort(spec.qualifiedName(), node));
     }
 }

@@ -19,7 +19,7 @@ public final class MonitorOption extends MonitorClientOptions {
             names = PAIR,
             paramLabel = "NAME",
             description = "Use the configuration of this pair in /etc/lockstep, or in $LOCKSTEP_CONFIG_DIR."
-                    + " 'lockstep colo' and 'lockstep top' also accept NAME as an argument.")
+                    + " 'lockstep colo', 'lockstep vm' and 'lockstep top' also accept NAME as an argument.")
     private @Nullable String pair;
 
     /// Returns the options for the server that a configuration file describes.

@@ -28,6 +28,7 @@ public final class EarlyEnd {
                 || command.equals("daemon")
                 || command.equals("agent")
                 || command.equals("storage-daemon")
+                || (command.equals("vm") && role.equals("run"))
                 || (command.equals("hub") && role.equals("serve"))
                 || (command.equals("colo")
                         && (role.equals("primary")

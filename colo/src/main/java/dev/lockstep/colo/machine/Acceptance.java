@@ -21,6 +21,7 @@ final class Acceptance {
             t.reject(requester, refusal.get());
             return;
         }
+        StandbyGuest.discard(t, "a new session begins");
         boolean full = join.sync() == SyncMode.FULL;
         boolean hasCheckpoint = t.node.hasCheckpoint();
         boolean snapshot =

@@ -70,9 +70,19 @@ final class Checkpoint {
 
     private static void begin(Transition t, Requester requester) {
         t.node.checkpointNanos = t.nanos;
-        Checkpointing operation = new Checkpointing(Stage.DOUBTING, 0, requester, t.nanos, t.nanos);
+        Checkpointing operation = new Checkpointing(Stage.DOUBTING, 0, requester, false, t.nanos, t.nanos);
         t.node.operation = t.record().standing() == Standing.ALONE
                 ? operation.at(Stage.FLUSHING, t.start(Action.Flush::new))
+                : operation.at(Stage.DOUBTING, t.store(t.record().as(Standing.CHECKPOINTING)));
+    }
+
+    /// Begins a checkpoint of a stopped guest. The record stays in doubt from one such checkpoint to the
+    /// next, so only the first makes the guest wait for a store.
+    static void beginWithMemory(Transition t, Requester requester) {
+        t.node.checkpointNanos = t.nanos;
+        Checkpointing operation = new Checkpointing(Stage.DOUBTING, 0, requester, true, t.nanos, t.nanos);
+        t.node.operation = t.record().standing() == Standing.CHECKPOINTING
+                ? operation.at(Stage.DRAINING, t.drain(Optional.empty()))
                 : operation.at(Stage.DOUBTING, t.store(t.record().as(Standing.CHECKPOINTING)));
     }
 
@@ -122,9 +132,13 @@ final class Checkpoint {
     private static void send(Transition t, Checkpointing operation) {
         DurableRecord record = t.record();
         long call = t.send(new Message.Checkpoint(
-                t.peer.session.orElseThrow(), record.identity().generation(), record.epoch() + 1));
+                t.peer.session.orElseThrow(),
+                record.identity().generation(),
+                record.epoch() + 1,
+                operation.withMemory()));
         long first = operation.stage() == Stage.SENT ? operation.firstSentNanos() : t.nanos;
-        t.node.operation = new Checkpointing(Stage.SENT, call, operation.requester(), first, t.nanos);
+        t.node.operation =
+                new Checkpointing(Stage.SENT, call, operation.requester(), operation.withMemory(), first, t.nanos);
     }
 
     private static void replied(Transition t, Checkpointing operation, Message.Reply reply) {
@@ -138,8 +152,9 @@ final class Checkpoint {
             t.act(new Action.OpenGuest());
         }
         t.peer.buffers = t.peer.buffers.map(BufferUse::emptied);
+        Standing standing = operation.withMemory() ? Standing.CHECKPOINTING : Standing.PAIRED;
         t.node.operation =
-                operation.at(Stage.STORING, t.storeInSync(t.record().at(epoch).as(Standing.PAIRED)));
+                operation.at(Stage.STORING, t.storeInSync(t.record().at(epoch).as(standing)));
     }
 
     /// Repeats an unanswered request, and gives the secondary up after the I/O time-out.

@@ -77,6 +77,13 @@ final class Demotion {
         requestTakeOver(t, requester, true);
     }
 
+    /// Gives up the role because the guest has ended, so that the standby guest continues from the last
+    /// checkpoint. This disk stays eligible, in case the peer does not take over.
+    static void yieldToStandby(Transition t, Requester requester) {
+        demote(t, RoleChange.FAILOVER, "the guest moves to the peer", false);
+        requestTakeOver(t, requester, false);
+    }
+
     /// Gives up the role because the peer has been promoted.
     static void depose(Transition t, String reason) {
         if (t.settings.negotiates()) {

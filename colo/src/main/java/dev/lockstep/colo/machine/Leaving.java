@@ -24,6 +24,8 @@ final class Leaving {
             t.reject(
                     requester,
                     "only nodes started with `lockstep colo node` can switch over; stop this node, and then fail over to the other");
+        } else if (t.settings.supervised()) {
+            t.reject(requester, "this pair runs a virtual machine; use `lockstep vm switchover`");
         } else if (t.node.state != State.RUNNING) {
             t.reject(requester, "a switchover needs a running pair, and this node is " + t.node.state.label());
         } else {
@@ -32,7 +34,11 @@ final class Leaving {
     }
 
     static void resize(Transition t, Requester requester, Order.Resize order) {
-        if (t.node.state == State.RUNNING) {
+        if (t.settings.supervised()) {
+            t.reject(
+                    requester,
+                    "a resize would disconnect the guest; stop `lockstep vm`, and resize the pair under `lockstep colo node`");
+        } else if (t.node.state == State.RUNNING) {
             flush(t, requester, order);
         } else if (t.node.state == State.DEGRADED && !t.node.holdsWrites()) {
             drain(t, new Operation.Leaving(Stage.DRAINING, 0, requester, order, t.nanos));
@@ -91,7 +97,9 @@ final class Leaving {
                     PrimarySide.endSession(t, "the session has ended");
                     t.become(State.WAITING, "the session has ended cleanly");
                     t.node.operation = operation.at(
-                            Stage.STORING, t.store(t.record().at(epoch).closed()), t.nanos);
+                            Stage.STORING,
+                            t.store(t.record().at(epoch).as(Standing.PAIRED).closed()),
+                            t.nanos);
                 } else {
                     failed(t, operation, "the secondary sent an unexpected reply", false);
                 }

@@ -77,6 +77,7 @@ final class LocalFailure {
             t.act(new Action.Ready());
         }
         t.abort(reason);
+        StandbyGuest.discard(t, reason);
         t.peer.handover.ifPresent(handover -> t.reject(handover.requester(), reason));
         t.peer.handover = Optional.empty();
         t.node.error = Optional.of(reason);

@@ -98,6 +98,7 @@ public final class Machine {
             LocalFailure.stateFileFailed(t, failed.reason());
         } else if (!LocalFailure.handle(t, event)
                 && !VolumeOwnership.handle(t, event)
+                && !StandbyGuest.handle(t, event)
                 && !RoleNegotiation.handle(t, event)
                 && !Demotion.handle(t, event)
                 && !Promotion.handle(t, event)

@@ -65,7 +65,14 @@ public sealed interface Message {
     record Joined(Nonce session) implements Reply {}
 
     /// Makes everything written so far the checkpoint `epoch`, and ends a resync. Answered by [Checkpointed].
-    record Checkpoint(Nonce session, Nonce generation, long epoch) implements Request {}
+    ///
+    /// @param withMemory whether it commits only together with the memory of the standby guest
+    record Checkpoint(Nonce session, Nonce generation, long epoch, boolean withMemory) implements Request {
+        /// Creates the request for a checkpoint of the disks alone.
+        public Checkpoint(Nonce session, Nonce generation, long epoch) {
+            this(session, generation, epoch, false);
+        }
+    }
 
     /// The checkpoint is durable.
     record Checkpointed(long epoch) implements Reply {}

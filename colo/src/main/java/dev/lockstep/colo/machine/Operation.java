@@ -79,8 +79,15 @@ sealed interface Operation {
     }
 
     /// Primary: takes a checkpoint, or ends a resync with one.
+    ///
+    /// @param withMemory whether the checkpoint includes the guest's memory
     record Checkpointing(
-            Checkpointing.Stage stage, long ticket, Requester requester, long firstSentNanos, long sentNanos)
+            Checkpointing.Stage stage,
+            long ticket,
+            Requester requester,
+            boolean withMemory,
+            long firstSentNanos,
+            long sentNanos)
             implements Operation {
         enum Stage {
             /// Stores that the outcome is in doubt, while the guest still writes.
@@ -98,7 +105,7 @@ sealed interface Operation {
         }
 
         Checkpointing at(Checkpointing.Stage next, long nextTicket) {
-            return new Checkpointing(next, nextTicket, requester, firstSentNanos, sentNanos);
+            return new Checkpointing(next, nextTicket, requester, withMemory, firstSentNanos, sentNanos);
         }
     }
 
@@ -193,6 +200,8 @@ sealed interface Operation {
         enum Kind {
             /// The primary's manager, or the timer that its operator set, ordered it.
             ORDERED,
+            /// The primary's supervisor ordered it, and it includes the memory of the standby guest.
+            WITH_MEMORY,
             /// It ends a resync.
             END_OF_RESYNC,
             /// It ends the session.
@@ -206,6 +215,8 @@ sealed interface Operation {
             FENCING,
             /// Drains the guest and the target.
             DRAINING,
+            /// Waits for the memory of the standby guest.
+            WAITING_FOR_MEMORY,
             /// Stores the epoch. This is the commit point of the whole pair's checkpoint.
             STORING
         }

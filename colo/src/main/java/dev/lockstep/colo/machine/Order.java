@@ -30,6 +30,22 @@ public sealed interface Order {
     /// @param heldTerm the term in which the group has been the owner; 0 if it never was
     record Acquire(Nonce group, long heldTerm) implements Order {}
 
+    /// An order of the supervisor of a virtual machine. See [StandbyGuest].
+    enum Supervise implements Order {
+        /// Secondary: a standby guest is about to start.
+        START_STANDBY,
+        /// Primary: both guests are stopped; takes a checkpoint that commits together with their memory.
+        CHECKPOINT_WITH_MEMORY,
+        /// Secondary: the whole memory of a checkpoint has arrived. Success is the commit point.
+        COMMIT_MEMORY,
+        /// Secondary: the standby guest is not to take over.
+        DISCARD_STANDBY,
+        /// The guest process has ended, and has no request in flight.
+        GUEST_ENDED,
+        /// Primary: its guest has ended; gives the role to the secondary without a last checkpoint.
+        HAND_OVER
+    }
+
     /// Stops the node cleanly.
     ///
     /// @param latestNanos until when the secondary of a running pair waits for its primary to stop too,

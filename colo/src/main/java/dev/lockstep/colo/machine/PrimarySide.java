@@ -272,7 +272,7 @@ final class PrimarySide {
             case Order.Switchover order -> Leaving.switchOver(t, requester, order);
             case Order.Resize order -> Leaving.resize(t, requester, order);
             case Order.Quit order -> Leaving.stop(t, requester, order);
-            case Order.Acquire _ -> throw new IllegalStateException("ownership is handled in every role");
+            case Order.Acquire _, Order.Supervise _ -> throw new IllegalStateException("handled in every role");
         }
     }
 

@@ -108,7 +108,9 @@ final class Promotion {
 
     private static Plan automatic(Transition t, Trigger trigger) {
         // After a clean end of the session the checkpoint is the latest write.
-        FailoverTo to = t.record().open() || t.node.guestWrote ? t.node.automaticTarget() : FailoverTo.LATEST;
+        FailoverTo to = t.record().open() || t.node.guestWrote || t.settings.supervised()
+                ? t.node.automaticTarget()
+                : FailoverTo.LATEST;
         Trigger actual = trigger == Trigger.SWITCHOVER && to == FailoverTo.CHECKPOINT ? Trigger.HANDOVER : trigger;
         return new Plan(to, actual, false, to == FailoverTo.CHECKPOINT);
     }
@@ -191,7 +193,8 @@ final class Promotion {
     }
 
     private static void drained(Transition t, Promoting operation) {
-        if (t.node.guestWrote && !operation.plan().force()) {
+        // A supervised node has no guest by now, so nothing depends on those writes.
+        if (t.node.guestWrote && !operation.plan().force() && !t.settings.supervised()) {
             t.act(new Action.OpenGuest());
             t.abort("this node's guest has written since the checkpoint, and a failover to the latest write would drop"
                     + " those writes; fail over to the checkpoint, or pass --force");
@@ -311,7 +314,7 @@ final class Promotion {
 
     private static Optional<String> checkpointObstacle(ReplicaState node, FailoverTo to) {
         if (to == FailoverTo.LATEST || node.hasCheckpoint()) {
-            return Optional.empty();
+            return StandbyGuest.obstacle(node, to);
         }
         return Optional.of(
                 node.mode == Mode.SYNC
@@ -328,6 +331,10 @@ final class Promotion {
             return Optional.of("this node's disk was replaced or modified since it was last in sync");
         }
         boolean latest = to == FailoverTo.LATEST;
+        if (!latest && node.settings.supervised() && node.standby == Standby.NONE) {
+            return Optional.of(
+                    "there is no standby guest at the checkpoint, and `lockstep vm failover` keeps the later writes");
+        }
         if (node.diskFailure.isPresent() && (latest || node.settings.arbitrated())) {
             return Optional.of("this node's disk has failed");
         }

@@ -59,6 +59,11 @@ public final class ReplicaState implements Cloneable {
     /// would reconnect remember another disk.
     boolean guestsBarred;
 
+    Standby standby = Standby.NONE;
+
+    /// Secondary: the [Order.Supervise#COMMIT_MEMORY] that waits for the primary's request.
+    Optional<Requester> memoryRequest = Optional.empty();
+
     Optional<Ownership> owner = Optional.empty();
 
     /// Primary: the ownership that the secondary of this session has confirmed.
@@ -185,6 +190,10 @@ public final class ReplicaState implements Cloneable {
         return peer.everHeard ? Optional.of(peer.heardNanos) : Optional.empty();
     }
 
+    public Standby standby() {
+        return standby;
+    }
+
     public boolean hasClients() {
         return hasClients;
     }
@@ -301,6 +310,11 @@ public final class ReplicaState implements Cloneable {
         if (role == Role.PRIMARY || forwardsClients()) {
             return Optional.empty();
         }
+        if (settings.supervised()) {
+            return StandbyGuest.isAlive(this)
+                    ? Optional.empty()
+                    : Optional.of("this node is the secondary, and has no standby guest");
+        }
         if (guestsBarred && runsGuestsAhead()) {
             return Optional.of(
                     "this node is the secondary, and its disk has changed since its last clients were disconnected;"
@@ -315,7 +329,10 @@ public final class ReplicaState implements Cloneable {
     ///
     /// A `colo` mode that was only inferred may belong to a pair without a VM manager. It goes back to
     /// the checkpoint only for a guest whose memory is there.
-    FailoverTo automaticTarget() {
+    public FailoverTo automaticTarget() {
+        if (settings.supervised()) {
+            return standby == Standby.READY ? FailoverTo.CHECKPOINT : FailoverTo.LATEST;
+        }
         boolean managed = mode == Mode.COLO && settings.mode().source() == ModeChoice.Source.EXPLICIT;
         return managed || guestWrote || (mode == Mode.COLO && hadGuest) ? FailoverTo.CHECKPOINT : FailoverTo.LATEST;
     }

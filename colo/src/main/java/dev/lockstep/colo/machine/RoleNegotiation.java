@@ -43,6 +43,7 @@ final class RoleNegotiation {
                 && t.node.isIdle()
                 && t.peer.session.isEmpty()
                 && t.peer.handover.isEmpty()
+                && t.node.standby == Standby.NONE
                 && t.node.record
                         .filter(it -> it.role() == Role.PRIMARY || it.standing() == Standing.STALE)
                         .isPresent();

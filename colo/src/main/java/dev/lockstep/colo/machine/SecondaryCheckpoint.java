@@ -12,7 +12,8 @@ final class SecondaryCheckpoint {
     static void begin(Transition t, Requester requester, Message.Checkpoint message) {
         if (isNext(t, requester, message.session(), message.generation(), message.epoch())) {
             t.heard();
-            Kind kind = t.record().standing() == Standing.INCONSISTENT ? Kind.END_OF_RESYNC : Kind.ORDERED;
+            Kind ordered = message.withMemory() ? Kind.WITH_MEMORY : Kind.ORDERED;
+            Kind kind = t.record().standing() == Standing.INCONSISTENT ? Kind.END_OF_RESYNC : ordered;
             drain(t, new Swapping(Stage.DRAINING, 0, requester, kind, message.epoch()));
         }
     }
@@ -64,14 +65,42 @@ final class SecondaryCheckpoint {
     static void advance(Transition t, Swapping operation) {
         switch (operation.stage()) {
             case FENCING -> drain(t, operation);
-            case DRAINING -> store(t, operation);
+            case DRAINING, WAITING_FOR_MEMORY -> drained(t, operation);
             case STORING -> swap(t, operation);
+        }
+    }
+
+    /// Continues a checkpoint that waits for memory, after the standby guest or the connection has changed.
+    static void resume(Transition t) {
+        if (t.node.operation instanceof Swapping operation && operation.stage() == Stage.WAITING_FOR_MEMORY) {
+            drained(t, operation);
+        }
+    }
+
+    /// Without a standby guest, a checkpoint with memory is one of the disks alone.
+    private static void drained(Transition t, Swapping operation) {
+        if (operation.kind() != Kind.WITH_MEMORY || !StandbyGuest.isAlive(t.node)) {
+            store(t, operation);
+        } else if (t.node.memoryRequest.isPresent()) {
+            StandbyGuest.commit(t);
+            store(t, operation);
+        } else if (t.peer.connected) {
+            t.node.operation = operation.at(Stage.WAITING_FOR_MEMORY, 0);
+        } else {
+            t.act(new Action.OpenGuest());
+            t.abort("the primary was lost before the guest's memory had arrived");
         }
     }
 
     private static void store(Transition t, Swapping operation) {
         switch (operation.kind()) {
-            case ORDERED, LOCAL -> t.node.guestsBarred = false;
+            case WITH_MEMORY -> {}
+            case ORDERED, LOCAL -> {
+                t.node.guestsBarred = false;
+                if (t.node.standby == Standby.READY) {
+                    StandbyGuest.discard(t, "a checkpoint without memory has changed the disk");
+                }
+            }
             case END_OF_RESYNC -> SecondarySide.evictGuests(t, "the end of a resync");
             case LAST -> SecondarySide.evictGuests(t, "the primary's last checkpoint");
         }
@@ -91,7 +120,7 @@ final class SecondaryCheckpoint {
         t.node.hasPreSyncSnapshot = false;
         t.idle();
         switch (operation.kind()) {
-            case ORDERED, END_OF_RESYNC -> SecondarySide.updateState(t, "the resync is complete");
+            case ORDERED, WITH_MEMORY, END_OF_RESYNC -> SecondarySide.updateState(t, "the resync is complete");
             case LAST -> t.become(State.WAITING, "the session has ended cleanly");
             case LOCAL -> {}
         }

@@ -46,12 +46,15 @@ final class SecondarySide {
         withoutPrimary(t).ifPresent(next -> t.become(next, reason));
         t.peer.connected = false;
         t.peer.session = Optional.empty();
+        StandbyGuest.rejectMemory(t, reason);
         return t.start(Action.Fence::new);
     }
 
     private static void disconnect(Transition t, String reason) {
         withoutPrimary(t).ifPresent(next -> t.degradeTo(next, reason));
         t.peer.connected = false;
+        StandbyGuest.rejectMemory(t, reason);
+        SecondaryCheckpoint.resume(t);
     }
 
     private static Optional<State> withoutPrimary(Transition t) {
@@ -75,7 +78,9 @@ final class SecondarySide {
     /// Disconnects the guests of `colo` mode before a checkpoint that their manager did not order. Their
     /// memory would not match the disk, so they may not reconnect either.
     static void evictGuests(Transition t, String cause) {
-        if (t.node.mode == Mode.COLO && t.node.hasClients && t.node.hasCheckpoint()) {
+        if (t.settings.supervised()) {
+            StandbyGuest.discard(t, cause + " changes the disk under the standby guest");
+        } else if (t.node.mode == Mode.COLO && t.node.hasClients && t.node.hasCheckpoint()) {
             t.node.guestsBarred = true;
             t.node.hadGuest = false;
             t.act(new Action.DisconnectClients(cause + " changes the disk under the secondary guest"));
@@ -143,8 +148,7 @@ final class SecondarySide {
 
     private static Message.Known known(Transition t) {
         ReplicaState node = t.node;
-        boolean wantsRole = node.hasClients
-                && node.forwardsClients()
+        boolean wantsRole = (node.standby == Standby.READY || (node.hasClients && node.forwardsClients()))
                 && Promotion.dataObstacle(node, FailoverTo.LATEST).isEmpty();
         Message.Details details =
                 new Message.Details(t.settings.mode(), t.settings.heartbeatTimeoutNanos(), node.owner, wantsRole);
@@ -159,6 +163,7 @@ final class SecondarySide {
 
     /// Begins to store that the primary has continued alone.
     static void outdate(Transition t, Requester requester) {
+        StandbyGuest.discard(t, "the primary has continued alone");
         t.node.operation = new Operation.Outdating(fence(t, "the primary has continued alone"), requester, false);
     }
 
@@ -245,7 +250,7 @@ final class SecondarySide {
                 t.act(new Action.ShutGuest());
                 t.node.operation = new Operation.Stopping(fence(t, "the node was asked to stop"), requester);
             }
-            case Order.Acquire _ -> throw new IllegalStateException("ownership is handled in every role");
+            case Order.Acquire _, Order.Supervise _ -> throw new IllegalStateException("handled in every role");
         }
     }
 

@@ -7,6 +7,7 @@ package dev.lockstep.colo.machine;
 /// @param ioTimeoutNanos how long a request may stay unanswered by a peer that is alive
 /// @param heartbeatTimeoutNanos how long the peer may be silent before it counts as lost
 /// @param arbitrated whether an arbiter decides which node continues without the other
+/// @param supervised whether a supervisor runs the pair's virtual machine (`lockstep vm`)
 /// @hidden
 public record Settings(
         ModeChoice mode,
@@ -17,7 +18,8 @@ public record Settings(
         long heartbeatTimeoutNanos,
         Buffers buffers,
         Checkpoints checkpoints,
-        boolean arbitrated) {
+        boolean arbitrated,
+        boolean supervised) {
     /// The checkpoint buffers that the node has as a secondary.
     public enum Buffers {
         /// There are none.

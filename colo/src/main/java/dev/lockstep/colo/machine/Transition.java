@@ -129,6 +129,8 @@ final class Transition {
         node.role = role;
         node.allowOverwrite = false;
         node.guestsBarred = false;
+        // The guest of a former primary may still be running.
+        node.standby = role == Role.SECONDARY && settings.supervised() ? Standby.DISCARDED : Standby.NONE;
         node.hadGuest = false;
         node.guestWrote = false;
         node.hasPreSyncSnapshot = false;

@@ -204,6 +204,12 @@ final class NodeExports {
         return clients.count() > 0 || protocol.hasRemoteClients();
     }
 
+    /// Whether a request has entered the edge that the clients use, and has not completed.
+    boolean hasRequests() {
+        Gate current = edge;
+        return current != null && current.inFlight() > 0;
+    }
+
     void disconnectClients(String reason) {
         if (clients.count() > 0) {
             LOG.warn("disconnecting the clients of {}: {}", options.export, reason);

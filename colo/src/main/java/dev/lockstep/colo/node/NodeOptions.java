@@ -25,6 +25,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.EnumMap;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
@@ -154,7 +155,8 @@ public final class NodeOptions {
                 given.heartbeatTimeout.toNanos(),
                 kind,
                 checkpoints,
-                arbiter != null);
+                arbiter != null,
+                given.supervised);
     }
 
     private void checkAddresses(boolean protectedOrAllowed) {
@@ -235,6 +237,7 @@ public final class NodeOptions {
         private @Nullable ArbiterOptions arbiter;
         private @Nullable Path keepDiverged;
         private boolean force;
+        private boolean supervised;
         private boolean insecure;
         private PairTls tls = PairTls.NONE;
         private UnaryOperator<Gate> diskDecorator = UnaryOperator.identity();
@@ -424,6 +427,22 @@ public final class NodeOptions {
         public Builder checkpoints(Checkpoints checkpoints) {
             checkpointEvery = checkpoints.every();
             onFullBuffers = Optional.of(checkpoints.onFullBuffers());
+            return this;
+        }
+
+        /// Makes the node the storage of a supervised virtual machine. That implies `colo` mode and, unless
+        /// others were set, buffers in memory. The export must be a Unix socket.
+        ///
+        /// @hidden
+        public Builder supervised() {
+            check(mode == null || mode == Mode.COLO, "a virtual machine needs --mode colo; remove --mode");
+            check(
+                    checkpointEvery.isEmpty(),
+                    "a virtual machine takes --checkpoint-interval instead of --checkpoint-every");
+
+            supervised = true;
+            mode = Mode.COLO;
+            buffers = Objects.requireNonNullElseGet(buffers, SecondaryOptions.Buffers.Ram::new);
             return this;
         }
 

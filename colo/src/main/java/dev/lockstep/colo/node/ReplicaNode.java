@@ -141,6 +141,17 @@ public final class ReplicaNode implements Side {
         return uri;
     }
 
+    /// Returns the node as the supervisor of a virtual machine uses it.
+    ///
+    /// @throws IllegalStateException if it was not configured with [NodeOptions.Builder#supervised]
+    /// @hidden
+    public SupervisedNode supervised() {
+        if (!options.settings.supervised()) {
+            throw new IllegalStateException("the node was not configured for a supervisor");
+        }
+        return new SupervisedNode(options, executor, monitor);
+    }
+
     @Override
     public List<NbdUri> guestExports() {
         return executor.exports().clients().uris();

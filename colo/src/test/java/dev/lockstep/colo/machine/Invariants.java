@@ -106,6 +106,12 @@ final class Invariants {
                 && (host.historyDiscarded
                         || (host.up().operation instanceof Operation.Accepting job
                                 && job.join().force()));
+        // A resync also takes back the writes that a failover to the checkpoint has dropped.
+        if (host.inconsistent
+                && record.isShared()
+                && isInGeneration(world.peer(host), record.identity().generation())) {
+            System.arraycopy(world.peer(host).acknowledgedValues, 0, host.acknowledgedValues, 0, Host.BLOCKS);
+        }
         host.stored = Optional.of(record);
         if (record.role() == Role.SECONDARY && !record.open()) {
             host.inSession = false;
@@ -186,6 +192,7 @@ final class Invariants {
         if (request instanceof Message.Checkpoint) {
             host.snapshotDisk();
             boolean wanted = host.copied
+                    || world.supervised
                     || host.orders.containsValue(new Order.Checkpoint())
                     || !world.checkpoints.equals(Checkpoints.WHEN_ASKED);
             require(wanted, "no automatic checkpoint is taken when a manager orders the checkpoints");
@@ -334,7 +341,7 @@ final class Invariants {
                                 || host.is(Role.SECONDARY)
                                 || world.peer(host).stored.isPresent(),
                         "a switchover that succeeds has demoted the node");
-            case Order.Resync _, Order.Quit _, Order.Resize _, Order.Acquire _ -> {}
+            case Order.Resync _, Order.Quit _, Order.Resize _, Order.Acquire _, Order.Supervise _ -> {}
         }
     }
 

@@ -119,7 +119,8 @@ enum Mutant implements Mutation {
                     original.heartbeatTimeoutNanos(),
                     original.buffers(),
                     World.AUTOMATIC_CHECKPOINTS,
-                    original.arbitrated());
+                    original.arbitrated(),
+                    original.supervised());
         }
     },
     DEGRADES_WITHOUT_A_GRANT {

@@ -1,5 +1,8 @@
 package dev.lockstep.colo.machine;
 
+import dev.lockstep.colo.vm.Policy;
+import dev.lockstep.colo.vm.Situation;
+
 /// Mutation testing hooks that make a simulated daemon deviate from the real one. The defaults change nothing.
 interface Mutation {
     /// The unmodified daemon.
@@ -23,6 +26,16 @@ interface Mutation {
     /// Returns the rule for acknowledging writes.
     default Acknowledgement rule(ReplicaState node) {
         return Acknowledgement.of(node);
+    }
+
+    /// Returns a supervisor's next step.
+    default Policy.Decision decide(Situation now) {
+        return Policy.decide(now);
+    }
+
+    /// Whether the relay waits for the whole memory before it commits a checkpoint.
+    default boolean waitsForMemory() {
+        return true;
     }
 
     /// Whether writes of an ended session are rejected.

@@ -96,6 +96,7 @@ final class SimulatedRuntime {
             case Action.Answer it -> {
                 world.invariants.answered(host, it);
                 world.clients.answered(host, it);
+                world.supervisor(host).answered(it);
             }
             case Action.Ready it -> {}
             case Action.Changed it -> world.invariants.changed(host, it);

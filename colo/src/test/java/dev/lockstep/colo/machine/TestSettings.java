@@ -20,6 +20,7 @@ public final class TestSettings {
                 Timing.HEARTBEAT_TIMEOUT_NANOS,
                 buffers,
                 Checkpoints.WHEN_ASKED,
+                false,
                 false);
     }
 }

@@ -10,6 +10,8 @@ import java.util.stream.Stream;
 record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler) {
     private static final int TICK_MILLIS = 200;
 
+    private static final int SUPERVISOR_MOVES_PER_TICK = 3;
+
     /// One minute.
     private static final int TICKS_MAX = 300;
 
@@ -32,6 +34,25 @@ record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler
             }
         }
         world.clients.check();
+    }
+
+    void runVirtualMachine(int moves) {
+        startPair();
+        for (int move = 0; move < moves; move++) {
+            Host host = world.chance(50) ? world.a : world.b;
+            if (world.chance(2)) {
+                // Faults are frequent, and most of the protocol is reached only between them.
+                world.faultFree = true;
+                tick();
+                world.faultFree = false;
+            } else if (world.chance(60)) {
+                world.supervisor(host).move(scheduler.workload);
+            } else {
+                scheduler.randomMove();
+            }
+            world.invariants.check();
+        }
+        recover();
     }
 
     private void startPair() {
@@ -69,7 +90,10 @@ record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler
                 promoteByAdvice(tick > TICKS_MAX / 2);
             }
             tick();
-            inSync = world.a.isUp() && world.b.isUp() && scheduler.bothAre(State.RUNNING) ? inSync + 1 : 0;
+            boolean running = world.a.isUp() && world.b.isUp() && scheduler.bothAre(State.RUNNING);
+            boolean guarded = world.supervisor(world.a).isProtected()
+                    || world.supervisor(world.b).isProtected();
+            inSync = running && (guarded || !world.supervised) ? inSync + 1 : 0;
         }
         Invariants.require(Arrays.equals(world.a.disk, world.b.disk), "the disks of a running pair are equal");
     }
@@ -88,6 +112,7 @@ record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler
                 .ifPresent(host -> {
                     Advice advice = Advice.of(host.up()).orElseThrow();
                     if (force && advice.order().orElseThrow() instanceof Order.Failover failover) {
+                        world.outside.forced = true;
                         advice = new Advice(advice.text(), Optional.of(new Order.Failover(failover.to(), true)), true);
                     }
                     scheduler.operator.applyAdvice(host, advice);
@@ -109,6 +134,10 @@ record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler
             }
         }
         scheduler.runWithoutFaults();
+        for (int move = 0; move < SUPERVISOR_MOVES_PER_TICK && world.supervised; move++) {
+            world.supervisor(world.a).progress();
+            world.supervisor(world.b).progress();
+        }
     }
 
     private void restartIfDown(Host host) {

@@ -8,7 +8,8 @@ record Workload(World world, SimulatedRuntime runtime) {
         if (!host.is(Role.PRIMARY)
                 || !host.admitsWrites()
                 || host.up().state() == State.FAILED
-                || world.clients.areActive()) {
+                || world.clients.areActive()
+                || (world.supervised && !world.supervisor(host).isGuestRunning())) {
             return;
         }
         int block = world.random.nextInt(Host.BLOCKS);
@@ -60,6 +61,7 @@ record Workload(World world, SimulatedRuntime runtime) {
             host.writes.remove(write);
             world.invariants.acknowledged(host, write);
             world.clients.acknowledged(write);
+            world.supervisor(host).acknowledged(write);
         } else if (rule == Acknowledgement.HOLD) {
             boolean storing = host.up().operation instanceof Operation.Degrading;
             world.hit(storing ? Probe.WRITE_SUSPENDED_UNTIL_STALE_STORED : Probe.WRITE_SUSPENDED_WITHOUT_PEER);
@@ -87,15 +89,18 @@ record Workload(World world, SimulatedRuntime runtime) {
             if (world.chance(30)) {
                 return;
             }
-            int block = world.random.nextInt(Host.BLOCKS);
-            int value = world.value();
-            world.trace(() -> host.name + "'s own guest writes " + value + " to " + block);
-            host.active[block] = value;
-            host.expected[block] = value;
-            if (!host.guestWrote) {
-                host.guestWrote = true;
-                runtime.step(host, new Event.GuestWrote());
-            }
+            writeAhead(host, world.random.nextInt(Host.BLOCKS), world.value());
+        }
+    }
+
+    /// Writes to a secondary's active disk.
+    void writeAhead(Host host, int block, int value) {
+        world.trace(() -> host.name + "'s own guest writes " + value + " to " + block);
+        host.active[block] = value;
+        host.expected[block] = value;
+        if (!host.guestWrote) {
+            host.guestWrote = true;
+            runtime.step(host, new Event.GuestWrote());
         }
     }
 

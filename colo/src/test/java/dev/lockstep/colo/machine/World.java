@@ -40,6 +40,9 @@ final class World {
     final Clients clients = new Clients(this);
     final Host a = new Host("A");
     final Host b = new Host("B");
+    final SimulatedSupervisor.Outside outside = new SimulatedSupervisor.Outside();
+    private final SimulatedSupervisor supervisorA = new SimulatedSupervisor(this, a);
+    private final SimulatedSupervisor supervisorB = new SimulatedSupervisor(this, b);
     final List<Envelope> envelopes = new ArrayList<>();
     final List<InFlightWrite> sent = new ArrayList<>();
     final Map<Long, Caller> callers = new HashMap<>();
@@ -76,6 +79,9 @@ final class World {
     /// Whether a disk has failed in this history.
     boolean hadDiskFailure;
 
+    /// Whether a supervisor on each host runs the guest.
+    boolean supervised;
+
     Mode mode = Mode.COLO;
 
     int connection = 1;
@@ -103,7 +109,8 @@ final class World {
                 Timing.HEARTBEAT_TIMEOUT_NANOS,
                 buffers,
                 checkpoints,
-                arbitrated);
+                arbitrated,
+                supervised);
     }
 
     /// Returns the settings of a pair in one of some modes, with any buffers and any reaction to a lost peer.
@@ -148,6 +155,20 @@ final class World {
         new UnattendedPair(
                         this, runtime, new Scheduler(this, runtime, randomSettings(true, Mode.SYNC, Mode.CHECKPOINT)))
                 .serveClients(moves);
+    }
+
+    /// Runs a virtual machine with an arbiter through faults, and then until it is protected again.
+    void runVirtualMachine(int moves) {
+        arbitrated = true;
+        negotiates = true;
+        supervised = true;
+        Settings settings = settings(
+                Mode.COLO, chance(20) ? OnPeerLoss.STOP : OnPeerLoss.CONTINUE, true, 3_000, Settings.Buffers.DURABLE);
+        new UnattendedPair(this, runtime, new Scheduler(this, runtime, settings)).runVirtualMachine(moves);
+    }
+
+    SimulatedSupervisor supervisor(Host host) {
+        return host == a ? supervisorA : supervisorB;
     }
 
     /// Runs a pair without faults until both nodes are stopped.
@@ -389,7 +410,8 @@ final class World {
     void crash(Host host, boolean power) {
         trace(() -> host.name + (power ? " loses its power" : " crashes"));
         // A power failure may lose unflushed writes, so the disk is not linearizable across one.
-        host.crash(power && !clients.areActive(), random.nextLong());
+        host.crash(power && !clients.areActive() && !supervised, random.nextLong());
+        supervisor(host).crash();
         envelopes.removeIf(envelope -> envelope.to() == host);
         breakConnection();
     }

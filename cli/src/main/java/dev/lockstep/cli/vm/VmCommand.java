@@ -1,0 +1,51 @@
+package dev.lockstep.cli.vm;
+
+import dev.lockstep.cli.common.UsageError;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.Callable;
+import picocli.CommandLine.Command;
+
+/// `lockstep vm`: the commands for a fault-tolerant virtual machine.
+@Command(
+        name = "vm",
+        customSynopsis = {"lockstep vm [run] --config FILE -- QEMU [ARGUMENT...]", "       lockstep vm COMMAND [NAME]"},
+        description = "Run a virtual machine that continues, with its memory, when its host dies.",
+        subcommands = {
+            VmRunCommand.class,
+            VmStatusCommand.class,
+            VmFailoverCommand.class,
+            VmSwitchoverCommand.class,
+            VmStartCommand.class
+        },
+        footer = {
+            "",
+            "Examples:",
+            "  lockstep vm --config vm1.pair -- qemu-system-x86_64 -m 2G   on both hosts",
+            "  lockstep vm failover vm1     once, on the host whose disks have the data",
+            "  lockstep vm status vm1       show whether the guest is protected",
+            "  lockstep vm switchover vm1   move the guest to the other host",
+            "  lockstep demo vm             demonstrate a failover on this host"
+        })
+public final class VmCommand implements Callable<Integer> {
+    private static final Set<String> OWN_OPTIONS = Set.of("-h", "--help", "-V", "--version");
+
+    /// Inserts the command `run` into a command line in which options follow `vm`.
+    public static String[] withDefaultCommand(String... arguments) {
+        if (arguments.length < 2
+                || !arguments[0].equals("vm")
+                || !arguments[1].startsWith("-")
+                || OWN_OPTIONS.contains(arguments[1])) {
+            return arguments;
+        }
+        List<String> whole = new ArrayList<>(List.of(arguments));
+        whole.add(1, "run");
+        return whole.toArray(String[]::new);
+    }
+
+    @Override
+    public Integer call() {
+        throw new UsageError("a command is required: run, status, failover, switchover or start");
+    }
+}

@@ -1,0 +1,46 @@
+package dev.lockstep.cli.vm;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.cli.common.MonitorOption;
+import dev.lockstep.colo.vm.VmStatus;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.util.concurrent.Callable;
+import picocli.CommandLine.Command;
+import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Option;
+
+/// `lockstep vm failover`.
+@Command(
+        name = "failover",
+        description = {
+            "Run the guest on this host in place of a lost primary.",
+            "",
+            "Without an arbiter, you confirm with this command that the old primary is switched off. A standby guest"
+                    + " continues from its last checkpoint. Without one, the guest is booted from the disks, which have every"
+                    + " write that was replicated.",
+            "",
+            "It also makes the first primary of two new nodes. The other node's disks are then overwritten."
+        },
+        footer = {"", "Example:", "  lockstep vm failover vm1"})
+final class VmFailoverCommand implements Callable<Integer> {
+    @Mixin
+    private MonitorOption monitor = new MonitorOption();
+
+    @Option(names = "--force", description = "Promote the node even if data may be lost.")
+    private boolean force;
+
+    @Override
+    public Integer call() throws IOException, InterruptedException {
+        JsonNode status = monitor.execute("vm-failover", Json.object().put("force", force));
+        String outcome = switch (status.path("origin").asText()) {
+            case VmStatus.TAKEOVER -> "continues from its last checkpoint";
+            case VmStatus.BOOT -> "is booting from its disks";
+            default -> "is not running: " + status.path("cause").asText();
+        };
+        System.out.printf(
+                "%s: this node is the primary, and the guest %s%n",
+                status.path("name").asText(), outcome);
+        return 0;
+    }
+}

@@ -1,0 +1,26 @@
+package dev.lockstep.cli.vm;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.cli.common.MonitorOption;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.util.concurrent.Callable;
+import picocli.CommandLine.Command;
+import picocli.CommandLine.Mixin;
+
+/// `lockstep vm start`.
+@Command(
+        name = "start",
+        description = "Boot a guest that has powered itself off. Run it on the primary.",
+        footer = {"", "Example:", "  lockstep vm start vm1"})
+final class VmStartCommand implements Callable<Integer> {
+    @Mixin
+    private MonitorOption monitor = new MonitorOption();
+
+    @Override
+    public Integer call() throws IOException, InterruptedException {
+        JsonNode _ = monitor.execute("vm-start", Json.object());
+        System.out.println("the guest is booting");
+        return 0;
+    }
+}

@@ -1,0 +1,75 @@
+package dev.lockstep.colo.vm;
+
+import java.io.EOFException;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.channels.ReadableByteChannel;
+import java.nio.channels.WritableByteChannel;
+
+/// Reads a stream field by field, and copies what it has read to another stream.
+///
+/// Consumed bytes are passed on when the cursor has to wait for input, and by [#flush]. A byte that has
+/// not been consumed is never passed on. Not thread-safe.
+final class StreamCursor {
+    private static final int BUFFER_BYTES = 256 << 10;
+
+    private final ReadableByteChannel source;
+    private final WritableByteChannel sink;
+
+    /// Holds consumed bytes from [#passed] to its position, and unread ones up to its limit.
+    private final ByteBuffer buffer = ByteBuffer.allocateDirect(BUFFER_BYTES).limit(0);
+
+    private int passed;
+
+    StreamCursor(ReadableByteChannel source, WritableByteChannel sink) {
+        this.source = source;
+        this.sink = sink;
+    }
+
+    /// Waits until this many bytes are unread, and returns how many are.
+    int await(int bytes) throws IOException {
+        while (buffer.remaining() < bytes) {
+            flush();
+            buffer.compact();
+            int count = source.read(buffer);
+            buffer.flip();
+            passed = 0;
+            if (count < 0) {
+                throw new EOFException("the migration stream has ended");
+            }
+        }
+        return buffer.remaining();
+    }
+
+    /// Consumes an unsigned big-endian number of up to 8 bytes.
+    long number(int bytes) throws IOException {
+        int _ = await(bytes);
+        long value = 0;
+        for (int i = 0; i < bytes; i++) {
+            value = value << Byte.SIZE | Byte.toUnsignedInt(buffer.get());
+        }
+        return value;
+    }
+
+    /// Consumes bytes without looking at them.
+    void skip(long bytes) throws IOException {
+        for (long left = bytes; left > 0; ) {
+            int step = (int) Math.min(left, await(1));
+            buffer.position(buffer.position() + step);
+            left -= step;
+        }
+    }
+
+    /// Passes on all consumed bytes.
+    void flush() throws IOException {
+        write(sink, buffer.slice(passed, buffer.position() - passed));
+        passed = buffer.position();
+    }
+
+    /// Writes all remaining bytes of a buffer.
+    static void write(WritableByteChannel channel, ByteBuffer bytes) throws IOException {
+        while (bytes.hasRemaining()) {
+            channel.write(bytes);
+        }
+    }
+}

@@ -1,0 +1,301 @@
+package dev.lockstep.colo.vm;
+
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.colo.Signal;
+import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.Order;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.Standby;
+import dev.lockstep.colo.machine.Timing;
+import dev.lockstep.colo.node.NodeOptions;
+import dev.lockstep.colo.node.ReplicaNode;
+import dev.lockstep.colo.node.SupervisedNode;
+import dev.lockstep.qmp.QmpException;
+import dev.lockstep.qmp.QmpServer;
+import dev.lockstep.qmp.QmpTunnel;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.EnumSet;
+import java.util.List;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.FutureTask;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.locks.LockSupport;
+import java.util.function.BooleanSupplier;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Runs a fault-tolerant virtual machine on one host: the node of its pair, and its QEMU.
+///
+/// One platform thread asks the [Policy] for the next step and carries it out. That thread starts every
+/// QEMU, which the kernel kills when the thread or the process ends. All methods are thread-safe.
+///
+/// @hidden
+public final class Supervisor implements AutoCloseable {
+    private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.vm");
+
+    /// The interval at which the situation is examined.
+    private static final Duration TICK = Duration.ofMillis(10);
+
+    /// The decisions that are complete when they return, so that the next one is made at once.
+    private static final Set<Policy.Decision> COMPLETE = EnumSet.of(
+            Policy.Decision.BOOT,
+            Policy.Decision.ACTIVATE,
+            Policy.Decision.HAND_OVER,
+            Policy.Decision.CLOSE_STREAM,
+            Policy.Decision.RESUME);
+
+    private final ReplicaNode replica;
+    private final SupervisedNode node;
+    private final PeerSupervisor peer;
+    private final VmReporter reporter;
+    private final GuestRunner runner;
+    private final BlockingQueue<FutureTask<?>> tasks = new LinkedBlockingQueue<>();
+    private final Signal ticks = new Signal();
+    private final Thread thread = Thread.ofPlatform().name("vm-supervisor").unstarted(this::run);
+
+    /// The session in which the peer has learnt that the guest is off; empty while it assumes that it is on.
+    private volatile Optional<Nonce> announcedOff = Optional.empty();
+
+    private final AtomicBoolean announcing = new AtomicBoolean();
+    private volatile boolean ended;
+    private volatile @Nullable IOException failure;
+
+    private Supervisor(ReplicaNode replica, VmOptions options, QemuCommand command) throws IOException {
+        this.replica = replica;
+        node = replica.supervised();
+        peer = new PeerSupervisor(node.peer(), command, options.guestTimeout().multipliedBy(2));
+        reporter = new VmReporter(node);
+        runner = new GuestRunner(node, options, command, peer, reporter::checkpoint);
+    }
+
+    /// Starts the node, and returns when its monitor accepts commands. The guest boots when the node is the primary.
+    ///
+    /// @param node options that were built with [NodeOptions.Builder#supervised]
+    /// @throws IOException if QEMU is missing, or the node cannot start
+    public static Supervisor start(NodeOptions node, VmOptions options) throws IOException, InterruptedException {
+        QemuCommand command = QemuCommand.probe(options.command());
+        try {
+            command.requireSupported();
+        } catch (Unsupported e) {
+            LOG.error("the guest will run unprotected: {}", e.getMessage());
+        }
+        ReplicaNode replica = ReplicaNode.start(node);
+        try {
+            Supervisor supervisor = new Supervisor(replica, options, command);
+            QmpServer monitor = supervisor.node.monitor();
+            monitor.offerTunnel(PeerSupervisor.STREAM, supervisor::acceptStream);
+            new VmCommands(() -> supervisor).commands().forEach(each -> each.register(monitor));
+            supervisor.thread.start();
+            return supervisor;
+        } catch (IOException e) {
+            try (replica) {
+                throw e;
+            }
+        }
+    }
+
+    /// Checks that a program is a QEMU whose version can protect a guest.
+    ///
+    /// @throws IOException with the cause if it is not
+    public static void requireQemu(String program) throws IOException {
+        QemuCommand.probe(List.of(program)).requireSupported();
+    }
+
+    private void run() {
+        try {
+            Policy.Decision decision = Policy.Decision.WAIT;
+            while (decision != Policy.Decision.EXIT && !node.isEnded()) {
+                FutureTask<?> task = tasks.poll(COMPLETE.contains(decision) ? 0 : TICK.toNanos(), TimeUnit.NANOSECONDS);
+                runner.watch();
+                Situation now = runner.situation();
+                decision = Policy.decide(now);
+                runner.carryOut(decision);
+                if (task != null) {
+                    task.run();
+                }
+                announcePower(now);
+                reporter.update(runner);
+                ticks.signal();
+            }
+            runner.endGuest();
+        } catch (IOException e) {
+            failure = e;
+        } catch (InterruptedException | RuntimeException | Error e) {
+            LOG.error("internal error in the supervisor", e);
+            failure = new IOException("internal error in the supervisor: " + e, e);
+        } finally {
+            ended = true;
+            ticks.signal();
+            replica.quit();
+        }
+    }
+
+    /// Lets the secondary know whether to boot the guest if it is promoted.
+    private void announcePower(Situation now) {
+        Optional<Nonce> session = now.node().session();
+        Optional<Nonce> off = session.filter(_ -> !now.poweredOn());
+        if (now.node().role() == Role.PRIMARY
+                && session.isPresent()
+                && !now.stopping()
+                && !off.equals(announcedOff)
+                && announcing.compareAndSet(false, true)) {
+            Thread.ofVirtual().name("vm-power").start(() -> {
+                try {
+                    peer.setPower(now.poweredOn());
+                    announcedOff = off;
+                } catch (IOException | InterruptedException _) {
+                    // It is repeated for as long as the session lasts.
+                    LockSupport.parkNanos(Timing.TICK_NANOS);
+                } finally {
+                    announcing.set(false);
+                }
+            });
+        }
+    }
+
+    private QmpTunnel.Receiver acceptStream(ObjectNode primary) throws IOException, InterruptedException {
+        FutureTask<Relay> task = new FutureTask<>(() -> runner.startStandby(primary));
+        tasks.add(task);
+        await(task::isDone, Long.MAX_VALUE, "the standby guest");
+        try {
+            return task.get()::run;
+        } catch (ExecutionException e) {
+            throw new IOException(Objects.requireNonNullElse(e.getCause(), e).getMessage(), e);
+        }
+    }
+
+    /// Waits for a condition that the supervisor's thread brings about.
+    private void await(BooleanSupplier condition, long timeoutNanos, String what) throws IOException {
+        boolean inTime = ticks.await(() -> condition.getAsBoolean() || ended, timeoutNanos);
+        if (!inTime) {
+            throw new QmpException(
+                    "timed out while waiting for %s; `lockstep vm status` shows the cause".formatted(what));
+        }
+        IOException cause = failure;
+        if (ended && !condition.getAsBoolean()) {
+            throw new QmpException(cause == null ? "the supervisor has stopped" : String.valueOf(cause.getMessage()));
+        }
+    }
+
+    /// Returns the node of the pair.
+    public ReplicaNode node() {
+        return replica;
+    }
+
+    /// Returns the present status. It never waits.
+    public VmStatus status() {
+        return reporter.status(runner);
+    }
+
+    /// Promotes this node, and returns when the guest runs here. The caller confirms that the primary is fenced.
+    ///
+    /// @param force promote the node even if data may be lost
+    void failover(boolean force) throws IOException, InterruptedException {
+        await(
+                () -> node.state().standby() != Standby.DISCARDED,
+                Qemu.START_TIMEOUT.toNanos(),
+                "the standby guest to end");
+        node.order(new Order.Failover(node.state().automaticTarget(), force));
+        if (runner.situation().poweredOn()) {
+            awaitGuest();
+        }
+    }
+
+    /// Boots a guest that has powered itself off, and returns when it runs.
+    void powerOn() throws IOException {
+        if (node.state().role() != Role.PRIMARY) {
+            throw new QmpException(
+                    "cannot start the guest: this node is the secondary; run the command on the primary");
+        }
+        if (isGuestActive()) {
+            throw new QmpException("cannot start the guest: it is running already");
+        }
+        runner.setPower(true);
+        awaitGuest();
+    }
+
+    private void awaitGuest() throws IOException {
+        await(this::isGuestActive, Qemu.START_TIMEOUT.toNanos(), "the guest to run");
+    }
+
+    private boolean isGuestActive() {
+        Guest guest = runner.guest();
+        return guest != null && guest.isActive();
+    }
+
+    /// Moves a protected guest to the peer at a checkpoint, and returns when it runs there.
+    void switchover() throws IOException, InterruptedException {
+        Sender sender = runner.sender();
+        VmStatus before = status();
+        if (node.state().role() != Role.PRIMARY) {
+            throw new QmpException("cannot move the guest: this node is the secondary; run the command on the primary");
+        }
+        if (sender == null || !before.faultTolerant()) {
+            throw new QmpException(
+                    "cannot move the guest: it is %s; wait until `lockstep vm status` shows it as protected"
+                            .formatted(before.state()));
+        }
+        Optional<String> fault = node.arbiterFault();
+        if (fault.isPresent()) {
+            throw new QmpException("cannot move the guest, because the peer could not take over: " + fault.get());
+        }
+        sender.park();
+        await(() -> runner.sender() != sender, Qemu.START_TIMEOUT.toNanos(), "the next checkpoint");
+        if (node.state().role() == Role.PRIMARY) {
+            throw new QmpException("cannot move the guest: "
+                    + Objects.requireNonNullElse(runner.problem(), "its protection has ended"));
+        }
+        for (long begin = System.nanoTime();
+                System.nanoTime() - begin < peer.timeout().toNanos();
+                Thread.sleep(TICK)) {
+            String origin = peer.status().path("origin").asText();
+            if (origin.equals(VmStatus.TAKEOVER)) {
+                return;
+            }
+            if (origin.equals(VmStatus.BOOT)) {
+                throw new QmpException("the standby guest failed, and the peer has booted the guest from its disks");
+            }
+        }
+        throw new QmpException("the peer has not taken over the guest; `lockstep vm status` on both hosts shows why");
+    }
+
+    /// Discards this secondary's standby guest, and returns why its configuration rules one out, if it does.
+    Optional<String> discardStandby() throws IOException, InterruptedException {
+        node.order(Order.Supervise.DISCARD_STANDBY);
+        await(() -> node.state().standby() == Standby.NONE, peer.timeout().toNanos(), "the standby guest to end");
+        return runner.unsupported();
+    }
+
+    /// Sets whether this secondary boots the guest if it is promoted.
+    void setPower(boolean on) {
+        if (node.state().role() == Role.SECONDARY) {
+            runner.setPower(on);
+        }
+    }
+
+    /// Waits until the monitor receives `quit`, or the node or the supervisor fails.
+    public void awaitQuit() throws IOException, InterruptedException {
+        replica.awaitQuit();
+        IOException cause = failure;
+        if (cause != null) {
+            throw cause;
+        }
+    }
+
+    /// Moves a protected guest to the peer or powers an unprotected one off, and then stops the node.
+    @Override
+    public void close() throws IOException {
+        runner.stop();
+        try (replica) {
+            boolean _ = ticks.await(() -> ended, Long.MAX_VALUE);
+        }
+    }
+}

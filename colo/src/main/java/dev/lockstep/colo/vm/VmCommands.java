@@ -1,0 +1,65 @@
+package dev.lockstep.colo.vm;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.control.command.Argument;
+import dev.lockstep.control.command.Command;
+import dev.lockstep.qmp.Json;
+import java.util.List;
+import java.util.function.Supplier;
+
+/// The QMP commands that a supervisor adds to the monitor of its node.
+///
+/// @param supervisor is called only when a command runs
+/// @hidden
+public record VmCommands(Supplier<Supervisor> supervisor) {
+    private record Failover(
+            @Argument(value = "Promote the node even if data may be lost.", otherwise = "false")
+            boolean force) {}
+
+    private record Power(
+            @Argument("Whether to boot the guest after a promotion.")
+            boolean on) {}
+
+    /// Returns the commands.
+    public List<Command<?>> commands() {
+        return List.of(
+                Command.query(
+                        PeerSupervisor.STATUS,
+                        "Returns the guest's status, as `lockstep vm status --json` prints it.",
+                        _ -> status()),
+                new Command<>(
+                        "vm-failover",
+                        "Promotes the secondary, and returns the status when the guest runs there.",
+                        Failover.class,
+                        given -> {
+                            supervisor.get().failover(given.force());
+                            return status();
+                        }),
+                Command.action(
+                        "vm-switchover",
+                        "Moves a protected guest to the peer, and returns when it runs there.",
+                        Command.Nothing.class,
+                        _ -> supervisor.get().switchover()),
+                Command.action(
+                        "vm-start",
+                        "Boots a guest that has powered itself off.",
+                        Command.Nothing.class,
+                        _ -> supervisor.get().powerOn()),
+                Command.query(
+                        PeerSupervisor.DISCARD,
+                        "Between nodes: ends the standby guest.",
+                        _ -> Json.object()
+                                .put(
+                                        PeerSupervisor.UNSUPPORTED,
+                                        supervisor.get().discardStandby().orElse(null))),
+                Command.action(
+                        PeerSupervisor.POWER,
+                        "Between nodes: reports whether the guest is powered on.",
+                        Power.class,
+                        given -> supervisor.get().setPower(given.on())));
+    }
+
+    private JsonNode status() {
+        return Json.of(supervisor.get().status());
+    }
+}
