@@ -46,6 +46,17 @@ class ArchitectureTest {
     }
 
     @Test
+    void the_pair_does_not_depend_on_the_supervisor() {
+        noClasses()
+                .that()
+                .resideOutsideOfPackages("dev.lockstep.colo.vm", "dev.lockstep.cli..")
+                .should()
+                .dependOnClassesThat()
+                .resideInAPackage("dev.lockstep.colo.vm")
+                .check(PRODUCT);
+    }
+
+    @Test
     void shared_command_line_code_does_not_depend_on_commands() {
         noClasses()
                 .that()

@@ -7,10 +7,13 @@ import java.io.UncheckedIOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
+import java.util.Arrays;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Supplier;
+import java.util.function.UnaryOperator;
 
 /// A TCP relay on loopback that stands for the network between two hosts. [#cut] stalls all traffic
 /// silently, like an unplugged cable; [#sever] closes every connection.
@@ -18,7 +21,15 @@ import java.util.concurrent.locks.ReentrantLock;
 /// It relays on platform threads. Virtual threads are not preempted, so two busy ones of any test in
 /// this JVM would stall the heartbeats of every pair on a two-core machine.
 final class Link implements AutoCloseable {
+    /// Sees the data of one connection, on the thread of its direction.
+    @FunctionalInterface
+    interface Tap {
+        /// Returns the bytes to relay in place of `data`.
+        byte[] relay(boolean toTarget, byte[] data);
+    }
+
     private final ServerSocket listener;
+    private final Supplier<Tap> taps;
     private final int targetPort;
     private final Set<Socket> sockets = ConcurrentHashMap.newKeySet();
 
@@ -29,7 +40,13 @@ final class Link implements AutoCloseable {
     private boolean cut;
 
     Link(int targetPort) {
+        this(targetPort, () -> (_, data) -> data);
+    }
+
+    /// @param taps supplies a tap for each connection
+    Link(int targetPort, Supplier<Tap> taps) {
         this.targetPort = targetPort;
+        this.taps = taps;
         try {
             listener = new ServerSocket(0, 64, InetAddress.getLoopbackAddress());
         } catch (IOException e) {
@@ -108,20 +125,21 @@ final class Link implements AutoCloseable {
             sockets.add(far);
             near.setTcpNoDelay(true);
             far.setTcpNoDelay(true);
-            Thread.ofPlatform().daemon().start(() -> forward(near, far));
-            forward(far, near);
+            Tap tap = taps.get();
+            Thread.ofPlatform().daemon().start(() -> forward(near, far, data -> tap.relay(true, data)));
+            forward(far, near, data -> tap.relay(false, data));
         } catch (IOException e) {
             closeQuietly(near);
         }
     }
 
-    private void forward(Socket from, Socket to) {
+    private void forward(Socket from, Socket to, UnaryOperator<byte[]> tap) {
         byte[] buffer = new byte[1 << 16];
         try (InputStream input = from.getInputStream();
                 OutputStream output = to.getOutputStream()) {
             for (int count = input.read(buffer); count >= 0; count = input.read(buffer)) {
                 awaitRestored();
-                output.write(buffer, 0, count);
+                output.write(tap.apply(Arrays.copyOf(buffer, count)));
             }
         } catch (IOException e) {
             // One end has closed; closing both below notifies the other.

@@ -1,0 +1,41 @@
+package dev.lockstep.it;
+
+import dev.lockstep.cli.demo.CountingGuest;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.stream.Stream;
+
+/// QEMU 11 and the Linux guest of `it/rigs/colo-vm`, which is unpacked on first use.
+final class VmRig {
+    private static final Path ROOT =
+            Path.of(Peer.run(new ProcessBuilder(Debian13.RIGS.resolve("colo-vm").toString()), Duration.ofMinutes(5))
+                    .expectSuccess()
+                    .output()
+                    .strip());
+
+    private VmRig() {}
+
+    static String qemu() {
+        return ROOT.resolve("bin/qemu-system-x86_64").toString();
+    }
+
+    /// Returns the command line of the demo's boot-sector guest.
+    static List<String> countingGuest(String... more) {
+        return Stream.of(List.of(qemu()), CountingGuest.machine(), List.of(more))
+                .flatMap(List::stream)
+                .toList();
+    }
+
+    /// Returns the command line of the Linux guest that checks an ext4 disk against its memory.
+    static List<String> linuxGuest(String... more) {
+        List<String> command = new ArrayList<>(List.of(qemu()));
+        command.addAll(List.of("-accel tcg -machine pc,usb=off -cpu qemu64 -m 128 -nodefaults".split(" ", -1)));
+        command.addAll(List.of("-kernel", ROOT.resolve("guest/vmlinuz").toString()));
+        command.addAll(List.of("-initrd", ROOT.resolve("guest/initrd").toString()));
+        command.addAll(List.of("-append", "console=ttyS0 quiet no_timer_check cryptomgr.notests mitigations=off"));
+        command.addAll(List.of(more));
+        return command;
+    }
+}
