@@ -59,7 +59,7 @@ public final class NodeArguments {
             names = "--client-timeout",
             paramLabel = "SECONDS",
             description = "How long requests wait while no node can serve them, before they fail with EIO."
-                    + " Default: 120, and no limit with --on-peer-loss stop.")
+                    + " Default: 120, and no limit with --on-peer-loss stop or in `lockstep vm`.")
     private @Nullable Duration clientTimeout;
 
     /// Returns the value of `--export`.

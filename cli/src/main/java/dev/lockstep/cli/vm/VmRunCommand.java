@@ -86,8 +86,8 @@ final class VmRunCommand implements Callable<Integer> {
             paramLabel = "buffer|none",
             description =
                     "The control of the guest's network output. buffer (the default): hold each outgoing frame until"
-                            + " the next checkpoint has committed. none: no control, so clients can see replies that a failover"
-                            + " takes back, and the standby guest sends frames too.")
+                            + " the next checkpoint has committed. none: send frames at once, so clients can see replies that a failover takes back,"
+                            + " and TCP connections can break.")
     private Network network = Network.BUFFER;
 
     @Option(

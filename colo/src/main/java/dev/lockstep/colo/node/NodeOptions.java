@@ -101,7 +101,7 @@ public final class NodeOptions {
         hookTimeout = given.hookTimeout;
         diskDecorator = given.diskDecorator;
         settings = settings(given);
-        boolean expires = settings.negotiates() && given.onPeerLoss == OnPeerLoss.CONTINUE;
+        boolean expires = settings.negotiates() && !settings.supervised() && given.onPeerLoss == OnPeerLoss.CONTINUE;
         clientTimeoutNanos = given.clientTimeout
                 .map(Duration::toNanos)
                 .orElse(expires ? CLIENT_TIMEOUT_DEFAULT.toNanos() : Long.MAX_VALUE);

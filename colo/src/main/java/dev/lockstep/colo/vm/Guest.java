@@ -6,6 +6,7 @@ import dev.lockstep.nbd.NbdUri;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.Objects;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
@@ -19,8 +20,11 @@ final class Guest implements AutoCloseable {
     private final Qemu qemu;
     private final QemuMigration migration;
     private final boolean booted;
+    private final boolean buffersOutput;
 
+    /// Null only while the guest starts.
     private volatile @Nullable GuestNetwork network;
+
     private volatile Runnable onOutput = () -> {};
     private volatile boolean active;
 
@@ -30,6 +34,7 @@ final class Guest implements AutoCloseable {
         this.command = command;
         this.directory = directory;
         booted = !standby;
+        buffersOutput = options.buffersOutput();
         directory.clear();
         qemu = new Qemu(
                 command.complete(node.exports(), directory, standby), directory.control(), options.guestTimeout());
@@ -42,9 +47,7 @@ final class Guest implements AutoCloseable {
             throws IOException, InterruptedException {
         Guest guest = new Guest(node, command, directory, options, standby);
         try {
-            if (options.buffersOutput()) {
-                guest.network = GuestNetwork.attach(guest.qemu, directory.sockets(), standby, guest.new Output());
-            }
+            guest.network = GuestNetwork.attach(guest.qemu, directory.sockets(), standby, guest.new Output());
             if (standby) {
                 guest.enableColo();
                 guest.migration.receive(directory.migration());
@@ -80,10 +83,7 @@ final class Guest implements AutoCloseable {
             }
             Thread.sleep(1);
         }
-        GuestNetwork filters = network;
-        if (filters != null) {
-            filters.activate();
-        }
+        Objects.requireNonNull(network).activate();
         publish();
     }
 
@@ -131,9 +131,11 @@ final class Guest implements AutoCloseable {
         onOutput = action;
     }
 
-    /// Makes outgoing network frames wait for [#releaseOutput].
+    /// Makes outgoing network frames wait for [#releaseOutput], unless the user has turned that off.
     void holdOutput() {
-        withNetwork(GuestNetwork::hold);
+        if (buffersOutput) {
+            withNetwork(GuestNetwork::hold);
+        }
     }
 
     /// Sends the frames that precede a committed checkpoint.

@@ -91,9 +91,9 @@ final class GuestNetwork implements AutoCloseable {
     }
 
     private static IOException unsupported(String backend, String cause) {
-        return new IOException(("cannot buffer the output of netdev %s: %s. Use a backend with one queue and without"
-                        + " vhost, or pass --network none to accept that clients may see replies that a failover rolls back")
-                .formatted(backend, cause));
+        return new IOException(
+                ("cannot filter the traffic of netdev %s: %s. Use a backend with one queue and without" + " vhost")
+                        .formatted(backend, cause));
     }
 
     /// Outgoing frames pass the filters in the reverse order of their creation.

@@ -340,9 +340,11 @@ final class GuestRunner {
         return problem;
     }
 
-    /// Returns why this secondary's configuration rules out a standby guest. Any thread.
-    Optional<String> unsupported() {
-        return unsupported;
+    /// Returns, once, why this secondary's configuration ruled out the last standby guest. Any thread.
+    Optional<String> takeUnsupported() {
+        Optional<String> reason = unsupported;
+        unsupported = Optional.empty();
+        return reason;
     }
 
     /// Sets whether the guest is to run. Any thread.

@@ -87,6 +87,9 @@ public final class Supervisor implements AutoCloseable {
         } catch (Unsupported e) {
             LOG.error("the guest will run unprotected: {}", e.getMessage());
         }
+        if (!options.buffersOutput()) {
+            LOG.warn("--network none: clients can see replies that a failover takes back");
+        }
         ReplicaNode replica = ReplicaNode.start(node);
         try {
             Supervisor supervisor = new Supervisor(replica, options, command);
@@ -271,7 +274,7 @@ public final class Supervisor implements AutoCloseable {
     Optional<String> discardStandby() throws IOException, InterruptedException {
         node.order(Order.Supervise.DISCARD_STANDBY);
         await(() -> node.state().standby() == Standby.NONE, peer.timeout().toNanos(), "the standby guest to end");
-        return runner.unsupported();
+        return runner.takeUnsupported();
     }
 
     /// Sets whether this secondary boots the guest if it is promoted.
