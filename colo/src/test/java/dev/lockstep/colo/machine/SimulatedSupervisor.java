@@ -74,6 +74,7 @@ final class SimulatedSupervisor {
         boolean relayOpen;
         boolean parking;
         boolean committed;
+        long checkpointNanos;
 
         @Nullable
         Memory inTransit;
@@ -82,6 +83,8 @@ final class SimulatedSupervisor {
             this.session = session;
         }
     }
+
+    private static final long GUEST_TIMEOUT_NANOS = 5_000_000_000L;
 
     private final World world;
     private final Host host;
@@ -246,18 +249,23 @@ final class SimulatedSupervisor {
             } else {
                 stream.phase = Phase.RUNNING;
             }
-        } else if (!stream.relayOpen || !world.linkUp) {
+        } else if (!stream.relayOpen || !world.linkUp || isStalled(stream)) {
             closeOutgoing();
         } else if (stream.phase == Phase.RUNNING && host.writes.isEmpty()) {
             stream.phase = Phase.SENDING;
             stream.inTransit = memory;
             stream.committed = false;
+            stream.checkpointNanos = world.nanos();
             holding = true;
             order(Order.Supervise.CHECKPOINT_WITH_MEMORY, _ -> {});
             if (!world.mutation.waitsForMemory()) {
                 peer().order(Order.Supervise.COMMIT_MEMORY, done -> stream.committed = done);
             }
         }
+    }
+
+    private boolean isStalled(Stream stream) {
+        return stream.phase != Phase.RUNNING && world.nanos() - stream.checkpointNanos > GUEST_TIMEOUT_NANOS;
     }
 
     /// Advances the secondary's end of the stream. Data that was sent may arrive after the sender has ended.

@@ -1,0 +1,82 @@
+package dev.lockstep.colo.machine;
+
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.Rounds;
+import dev.lockstep.block.Seeds;
+import dev.lockstep.colo.vm.Policy;
+import dev.lockstep.colo.vm.Policy.Decision;
+import dev.lockstep.colo.vm.Situation;
+import java.util.EnumMap;
+import java.util.EnumSet;
+import java.util.Set;
+import org.junit.jupiter.api.Test;
+
+/// Simulates two supervisors on their pair under random faults. [SimulatedSupervisor] has the rules.
+///
+/// `-Dlockstep.seed=N -Dlockstep.histories=1` replays one history and prints it.
+class SupervisorSimulationTest {
+    private static final int MOVES = 1_000;
+    private static final long SEED = Seeds.get();
+    private static final int HISTORIES = Math.ceilDiv(Rounds.of("lockstep.histories", 100_000), 20);
+
+    /// A broken supervisor must be caught within this many histories.
+    private static final int MUTANT_HISTORIES = 20_000;
+
+    @Test
+    void a_guest_keeps_its_disk_and_its_output_and_is_protected_again() {
+        Set<Decision> missed = EnumSet.allOf(Decision.class);
+        for (int history = 0; history < HISTORIES; history++) {
+            long seed = SEED + history;
+            World world = new World(
+                    seed, Mutation.NONE, new EnumMap<>(Probe.class), HISTORIES == 1 ? System.out::println : null);
+            assertDoesNotThrow(() -> world.runVirtualMachine(MOVES), () -> "-Dlockstep.seed=" + seed);
+            missed.removeAll(world.outside.decisions);
+        }
+        assertTrue(HISTORIES == 1 || missed.isEmpty(), "never decided: " + missed);
+    }
+
+    @Test
+    void a_commit_before_the_memory_has_arrived_is_caught() {
+        assertCaught(Set.of("a guest's disk matches its memory"), new Mutation() {
+            @Override
+            public boolean waitsForMemory() {
+                return false;
+            }
+        });
+    }
+
+    @Test
+    void releasing_output_while_the_standby_guest_can_take_over_is_caught() {
+        assertCaught(
+                Set.of("a takeover takes back no output", "a booted guest has every write that its clients know of"),
+                new Mutation() {
+                    @Override
+                    public Decision decide(Situation now) {
+                        Decision real = Policy.decide(now);
+                        return real == Decision.DISCARD_STANDBY ? Decision.END_PROTECTION : real;
+                    }
+                });
+    }
+
+    @Test
+    void output_without_the_lease_is_caught() {
+        assertCaught(Set.of("only one guest acts as the primary"), new Mutation() {
+            @Override
+            public boolean mayRead(ReplicaState node, long nanos) {
+                return true;
+            }
+        });
+    }
+
+    private static void assertCaught(Set<String> rules, Mutation mutation) {
+        Violation caught = assertThrows(Violation.class, () -> {
+            for (int history = 0; history < MUTANT_HISTORIES; history++) {
+                new World(SEED + history, mutation, new EnumMap<>(Probe.class), null).runVirtualMachine(MOVES);
+            }
+        });
+        assertTrue(rules.contains(caught.getMessage()), caught.getMessage());
+    }
+}
