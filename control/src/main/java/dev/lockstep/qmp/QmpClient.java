@@ -234,7 +234,7 @@ public final class QmpClient implements AutoCloseable {
         throw new QmpException(
                 kind,
                 kind == ErrorClass.COMMAND_NOT_FOUND
-                        ? ("the monitor at %s has no command '%s', so it belongs to a different program; check the "
+                        ? ("the monitor at %s has no command '%s', so it belongs to a different kind of server; check the "
                                         + "address")
                                 .formatted(address, command)
                         : error.path("desc").asText("an error without a description"));

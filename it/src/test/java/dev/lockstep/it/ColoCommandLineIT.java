@@ -155,7 +155,7 @@ class ColoCommandLineIT {
         Pair.awaitState(pair.primaryMonitor(), "running");
         long epoch = pair.primaryStatus().get("epoch").asLong();
         await().atMost(TIMEOUT).until(() -> pair.primaryStatus().get("epoch").asLong() > epoch + 2);
-        assertRefused("ask the primary", "colo", "checkpoint", "--monitor", pair.secondaryMonitor());
+        assertRefused("run the command on the primary", "colo", "checkpoint", "--monitor", pair.secondaryMonitor());
         assertTrue(pair.failover().expectErrorLine().contains("still connected"));
         assertRefused("already the primary", "colo", "failover", "--monitor", pair.primaryMonitor());
         assertRefused(

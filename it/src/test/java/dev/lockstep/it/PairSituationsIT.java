@@ -126,7 +126,8 @@ class PairSituationsIT {
                         "--advertise-client-urls=http://10.77.1.1:2379"));
         primary.start("");
         secondary.start("");
-        primary.colo("failover --to latest --force").expectSuccess();
+        Peer.Result forced = primary.colo("failover --to latest --force").expectSuccess();
+        assertTrue(forced.errors().contains("excludes writes that never reached this node"), forced::errors);
         awaitRecovery();
     }
 
@@ -231,7 +232,10 @@ class PairSituationsIT {
     /// `migrate`, `may-promote`.
     @Test
     void after_a_switchover_the_secondary_forwards_its_clients() throws IOException {
-        assertTrue(secondary.colo("failover").expectErrorLine().contains("still connected"));
+        assertTrue(secondary
+                .colo("failover")
+                .expectErrorLine()
+                .contains("still connected, so run `lockstep colo switchover`"));
         try (Writers _ = guest()) {
             primary.colo("switchover").expectSuccess();
         }
@@ -275,7 +279,9 @@ class PairSituationsIT {
         Peer.Result found = primary.colo("verify");
         assertEquals(1, found.exit());
         assertEquals("vdb 0 1048576\n", found.output());
-        primary.colo("verify --repair").expectSuccess();
+        Peer.Result repaired = primary.colo("verify --repair").expectSuccess();
+        assertEquals(found.output(), repaired.output());
+        assertTrue(repaired.errors().contains("copied the listed ranges"), repaired::errors);
     }
 
     private void restartBoth(String options) {

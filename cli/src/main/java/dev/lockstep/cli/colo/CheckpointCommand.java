@@ -19,8 +19,8 @@ import picocli.CommandLine.Mixin;
             "",
             "If the command fails, the secondary has the previous checkpoint, or the new one if only its reply was lost.",
             "",
-            "A secondary rejects the command while it is connected to a primary. Otherwise it discards what its own guest"
-                    + " has written since the last checkpoint."
+            "A secondary rejects the command while it is connected to a primary. On a disconnected secondary, the"
+                    + " command discards what that node's guest has written since the last checkpoint."
         },
         footer = {"", "Example:", "  lockstep colo checkpoint vm1"})
 final class CheckpointCommand implements Callable<Integer> {

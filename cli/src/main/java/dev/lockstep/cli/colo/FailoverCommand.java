@@ -26,7 +26,7 @@ import picocli.CommandLine.Option;
             "Without --force it is rejected if the secondary is outdated or inconsistent, restarted during a session, or is"
                     + " still connected to its primary.",
             "",
-            "It also makes the first primary of two new nodes. The other node's disk is then overwritten."
+            "In a new pair, run it once on the node that has the data. The other node's disk is then overwritten."
         },
         footer = {
             "",
@@ -62,6 +62,10 @@ final class FailoverCommand implements Callable<Integer> {
                 "failed over to the %s: %d bytes of the primary's writes are dropped%n",
                 latest ? "latest write" : "checkpoint",
                 outcome.path("droppedBytes").asLong());
+        if (force) {
+            System.err.println("lockstep colo failover: the count excludes writes that never reached this node;"
+                    + " after --force, the peer may have such writes");
+        }
         long lastHeardMs = outcome.path("lastHeardMs").asLong(-1);
         if (lastHeardMs >= 0) {
             System.out.printf("the old primary was last heard %d ms ago%n", lastHeardMs);

@@ -297,7 +297,7 @@ final class InitCommand implements Callable<Integer> {
                 4. Promote the node whose data you want to keep. Warning: this overwrites the other host's disk.
                      lockstep colo failover %7$s
 
-                Then connect the guest to %8$s on the primary.
+                Then connect the guest to %8$s on either host.
                 'lockstep colo status %7$s' and the status page on port %11$d show the progress of the first resync.
                 """,
                 hostA,

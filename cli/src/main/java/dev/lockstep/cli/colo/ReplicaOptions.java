@@ -86,7 +86,7 @@ final class ReplicaOptions {
             paramLabel = "FILE",
             description =
                     "The state file, which holds the node's role, generation and epoch. Default: the disk's name with"
-                            + " .lockstep appended. Required if the disk is not a regular file. Without it the pair needs a full resync.")
+                            + " .lockstep appended. Required if the disk is not a regular file. If the file is lost, the node needs a full resync.")
     private @Nullable Path state;
 
     @Option(
@@ -99,7 +99,7 @@ final class ReplicaOptions {
             names = "--on-full-buffers",
             paramLabel = "checkpoint|end",
             description =
-                    "What the primary does when the secondary's buffers fill. checkpoint: take one when they are half"
+                    "What the primary does when the secondary's buffers fill. checkpoint: take a checkpoint when they are half"
                             + " full, and slow a guest that writes faster. end: stop replicating when they are full."
                             + " Default: checkpoint in checkpoint mode, end in colo mode.")
     private @Nullable OnFullBuffers onFullBuffers;
@@ -109,7 +109,8 @@ final class ReplicaOptions {
             paramLabel = "continue|stop",
             description =
                     "What the primary does with writes when it loses the secondary. continue (the default): write to"
-                            + " the local disk alone. stop: hold them until a resync, or the monitor's x-colo-lost-heartbeat.")
+                            + " the local disk alone. stop: hold them until the secondary is back, or until you run"
+                            + " `lockstep ctl x-colo-lost-heartbeat`.")
     private OnPeerLoss onPeerLoss = OnPeerLoss.CONTINUE;
 
     @Option(
@@ -157,7 +158,9 @@ final class ReplicaOptions {
 
     @Option(
             names = "--force",
-            description = "Start even if a disk that was promoted, or is newer than its peer, would be overwritten.")
+            description =
+                    "Allow the next resync to overwrite the secondary's disk even if it has writes that the primary"
+                            + " lacks. Those writes are lost.")
     private boolean force;
 
     @Option(

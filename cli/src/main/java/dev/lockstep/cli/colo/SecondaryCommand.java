@@ -19,8 +19,10 @@ import picocli.CommandLine.Spec;
                     + " refuses clients until this node is promoted.",
             "",
             "When it listens, it prints 'ready: URI' on standard output. SIGTERM, SIGINT and the monitor's quit stop it"
-                    + " cleanly. Restarted after a failover, it continues as the primary, unless it has had a secondary"
-                    + " since; then start it with `lockstep colo primary`."
+                    + " cleanly.",
+            "",
+            "A promoted node stays the primary when it is restarted with this command. Once a secondary has joined it,"
+                    + " restart it with `lockstep colo primary` instead."
         },
         footer = {
             "",

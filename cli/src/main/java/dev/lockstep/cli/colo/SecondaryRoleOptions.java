@@ -19,8 +19,8 @@ final class SecondaryRoleOptions {
             required = true,
             paramLabel = "ADDRESS",
             description =
-                    "Where this node receives the primary's writes and, as the primary, forwarded requests. If port 0"
-                            + " takes a free port, here or for --monitor, standard error and `colo status` show it.")
+                    "Where this node accepts replicated writes and forwarded requests from other hosts. Port 0, here or"
+                            + " in --monitor, takes a free port, which is printed on standard error and by `colo status`.")
     @SuppressWarnings("NullAway.Init")
     private Address listen;
 

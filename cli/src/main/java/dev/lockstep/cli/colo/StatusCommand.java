@@ -46,7 +46,8 @@ final class StatusCommand implements Callable<Integer> {
     @Option(
             names = "--wait",
             description =
-                    "First wait until the pair is running: for as long as a resync takes, and otherwise for up to a minute. The exit status is 1 if it is not.")
+                    "First wait until the pair is running. The exit status is 1 if it is not running after a minute; a resync"
+                            + " in progress is awaited without a limit.")
     private boolean wait;
 
     @Override
@@ -181,7 +182,7 @@ final class StatusCommand implements Callable<Integer> {
         String alone = policy.path("arbitrated").asBoolean()
                 ? "then continue alone if the arbiter agrees"
                 : "then continue alone";
-        return "after %d ms without a heartbeat or %d ms without an answer; writes %s"
+        return "if %d ms pass without a heartbeat or %d ms without an answer; writes %s"
                 .formatted(
                         policy.path("silentMs").asLong(),
                         policy.path("unansweredMs").asLong(),
@@ -204,6 +205,11 @@ final class StatusCommand implements Callable<Integer> {
                     : status.path("holdsWrites").asBoolean()
                             ? "has lost its peer and is holding writes"
                             : "is serving without a replica";
+        }
+        if (label.equals(State.SYNCING.label())) {
+            return status.path("role").asText().equals("secondary")
+                    ? "is receiving the primary's data"
+                    : "is copying its data to the secondary";
         }
         return Arrays.stream(State.values())
                 .filter(state -> state.label().equals(label))

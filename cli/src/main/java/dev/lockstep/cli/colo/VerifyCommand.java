@@ -54,6 +54,8 @@ final class VerifyCommand implements Callable<Integer> {
         } else if (!repair) {
             throw new IOException(
                     "the disks differ in the listed ranges; pass --repair to copy them from the primary to the secondary");
+        } else {
+            System.err.println("lockstep colo verify: copied the listed ranges from the primary to the secondary");
         }
         return 0;
     }

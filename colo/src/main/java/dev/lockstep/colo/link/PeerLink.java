@@ -208,7 +208,7 @@ final class PeerLink implements AutoCloseable {
             return current;
         } catch (IOException e) {
             // Only a refused connection has a cause. A peer that answers need not be started.
-            String advice = e.getCause() == null ? "" : "; start the secondary first, or correct the address";
+            String advice = e.getCause() == null ? "" : "; start the peer, or correct the address";
             throw new IOException("the secondary's monitor is unreachable: " + e.getMessage() + advice, e);
         } finally {
             connecting.release();

@@ -77,7 +77,7 @@ public record Advice(String text, Optional<Order> order, boolean warnsOfLoss) {
             String waiting = node.settings.rejoins()
                     ? "writes continue when the peer" + (node.settings.waitsForPeer() ? "" : " or the arbiter")
                             + " is back"
-                    : "`lockstep colo resync` gives this node a secondary again";
+                    : "run `lockstep colo resync` to reconnect the secondary";
             return Optional.of(new Advice(
                     waiting
                             + ". If the peer is switched off, `lockstep ctl x-colo-lost-heartbeat` continues without it;"
@@ -85,7 +85,7 @@ public record Advice(String text, Optional<Order> order, boolean warnsOfLoss) {
                     Optional.of(new Order.GoAlone()),
                     true));
         }
-        String resync = "`lockstep colo resync` gives this node a secondary again";
+        String resync = "run `lockstep colo resync` to reconnect the secondary";
         boolean refused =
                 node.peer.outdateNotice.filter(PeerState.Attempt::refused).isPresent();
         if (node.settings.rejoins() ? node.knowsDisk() : refused) {
@@ -112,11 +112,14 @@ public record Advice(String text, Optional<Order> order, boolean warnsOfLoss) {
             return plain(WAS_PRIMARY);
         }
         String waiting = negotiates
-                ? "replication continues when the peer is back"
+                ? "replication continues when the peer is the primary again"
                 : node.inSync() ? "start the primary with `lockstep colo primary`" : RESYNC_ON_PRIMARY;
         if (node.diskIdentity == DiskIdentity.CHANGED) {
             waiting = "this disk was replaced or modified; "
-                    + (negotiates ? "it gets a full resync once the peer is the primary" : RESYNC_ON_PRIMARY);
+                    + (negotiates
+                            ? "it gets a full resync once the peer is the primary; if the peer is a secondary, run"
+                                    + " `lockstep colo failover` there"
+                            : RESYNC_ON_PRIMARY);
         }
         return Optional.of(failover(node, waiting));
     }

@@ -23,7 +23,7 @@ final class Leaving {
         if (!t.settings.negotiates()) {
             t.reject(
                     requester,
-                    "only nodes started with `lockstep colo node` can switch over; stop this node, and then fail over to the other");
+                    "only nodes started with `lockstep colo node` can switch over; stop both nodes, the primary first, and start each in the other role");
         } else if (t.settings.supervised()) {
             t.reject(requester, "this pair runs a virtual machine; use `lockstep vm switchover`");
         } else if (t.node.state != State.RUNNING) {

@@ -302,7 +302,10 @@ final class PrimarySide {
         if (t.node.state != State.DEGRADED) {
             t.reject(
                     requester,
-                    "only a degraded primary can be paired with a secondary, and this node is " + t.node.state.label());
+                    "only a degraded primary can start a resync, and this node is " + t.node.state.label()
+                            + (t.node.state == State.RUNNING
+                                    ? "; `lockstep colo verify --repair` copies the ranges that differ"
+                                    : ""));
         } else if (t.node.diskFailure.isPresent()) {
             t.reject(requester, "this node's disk has failed, so it cannot be the source of a resync; repair it first");
         } else {

@@ -307,8 +307,9 @@ final class Promotion {
 
     /// Returns why a secondary rejects a failover.
     static Optional<String> refusal(ReplicaState node, FailoverTo to, boolean force) {
-        Optional<String> obstacle =
-                node.isConnected() ? Optional.of("the primary is still connected") : dataObstacle(node, to);
+        String connected = "the primary is still connected"
+                + (node.settings.negotiates() ? ", so run `lockstep colo switchover` there to promote this node" : "");
+        Optional<String> obstacle = node.isConnected() ? Optional.of(connected) : dataObstacle(node, to);
         return obstacle.filter(_ -> !force).map(reason -> reason + FORCE_HELPS).or(() -> checkpointObstacle(node, to));
     }
 

@@ -29,7 +29,7 @@ final class SecondaryCheckpoint {
     /// Drops what the guest of a secondary without a session has written.
     static void beginLocal(Transition t, Requester requester) {
         if (t.peer.connected) {
-            t.reject(requester, "this node is the secondary of a session; ask the primary for the checkpoint");
+            t.reject(requester, "this node is a connected secondary; run the command on the primary");
         } else if (!t.node.hasCheckpoint() || t.node.hasPreSyncSnapshot) {
             t.reject(requester, "this node has no checkpoint to begin from");
         } else {

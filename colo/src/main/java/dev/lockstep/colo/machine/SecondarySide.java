@@ -137,7 +137,10 @@ final class SecondarySide {
                         .isPresent()) {
                     outdate(t, requester);
                 } else {
-                    t.reject(requester, "the secondary has a different history; `lockstep colo resync` overwrites it");
+                    t.reject(
+                            requester,
+                            "the secondary has a different history; `lockstep colo resync` overwrites it,"
+                                    + " and needs --force if it has writes that the primary lacks");
                 }
             }
             case Message.TakeOver message -> Promotion.takeOver(t, requester, message);
@@ -194,7 +197,7 @@ final class SecondarySide {
 
     private static void grow(Transition t, Requester requester, Message.Grow request) {
         if (t.peer.connected) {
-            t.reject(requester, "this node is the secondary; ask the primary");
+            t.reject(requester, "this node is the secondary; run the command on the primary");
         } else {
             t.node.operation =
                     new Operation.Growing(Operation.Growing.Stage.FENCING, fence(t, "resize"), requester, request);
@@ -243,7 +246,7 @@ final class SecondarySide {
             case Order.Checkpoint _ -> SecondaryCheckpoint.beginLocal(t, requester);
             case Order.GoAlone _ -> t.reject(requester, "this node is the secondary; fail over to promote it");
             case Order.Resync _, Order.Switchover _, Order.Resize _ ->
-                t.reject(requester, "this node is the secondary; ask the primary");
+                t.reject(requester, "this node is the secondary; run the command on the primary");
             case Order.Quit order
             when t.node.state == State.RUNNING && t.nanos - order.latestNanos() < 0 -> t.defer(command);
             case Order.Quit _ -> {

@@ -332,7 +332,7 @@ public final class ReplicaNode implements Side {
     private PrimaryExecutor primary() throws QmpException {
         PrimaryExecutor primary = executor.path().primary();
         if (primary == null || actor.node().role() == Role.SECONDARY) {
-            throw new QmpException("this node is the secondary; ask the primary");
+            throw new QmpException("this node is the secondary; run the command on the primary");
         }
         return primary;
     }
