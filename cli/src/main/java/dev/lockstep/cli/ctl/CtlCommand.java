@@ -39,7 +39,7 @@ import picocli.CommandLine.Parameters;
                     + " command's arguments are listed.",
             "",
             "'job watch [JOB]' shows a job's progress, rate and time left until the job ends"
-                    + " or waits for a command.",
+                    + " or waits for a command. The exit status is 1 if the job fails or is cancelled.",
             "",
             "'events' prints the server's events as they occur, one per line, until Ctrl-C. The exit"
                     + " status is 1 if the connection is lost without a SHUTDOWN event."
@@ -150,7 +150,7 @@ public final class CtlCommand implements Callable<Integer> {
     /// Returns the job ID of `job watch [JOB]`, or null if none is given.
     private @Nullable String watched() {
         if (arguments.isEmpty() || arguments.size() > 2 || !arguments.getFirst().equals("watch")) {
-            throw new UsageError("write 'lockstep ctl job watch', followed by the job ID if there are several jobs");
+            throw new UsageError("expected 'job watch' or 'job watch JOB'. To list the jobs, use 'query-jobs'");
         }
         return arguments.size() == 1 ? null : arguments.get(1);
     }
@@ -170,7 +170,7 @@ public final class CtlCommand implements Callable<Integer> {
             for (String argument : arguments) {
                 int equals = argument.indexOf('=');
                 if (equals < 1) {
-                    throw new IllegalArgumentException("'%s' is not an argument: write KEY=VALUE".formatted(argument));
+                    throw new IllegalArgumentException("invalid argument '%s': expected KEY=VALUE".formatted(argument));
                 }
                 typed = typed.with(argument.substring(0, equals), argument.substring(equals + 1));
             }

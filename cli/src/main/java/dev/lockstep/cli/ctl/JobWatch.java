@@ -21,6 +21,8 @@ import org.jspecify.annotations.Nullable;
 final class JobWatch implements QmpClient.Listener {
     private static final Duration ANSWER_TIMEOUT = Duration.ofMinutes(1);
     private static final Set<String> WORKING = Set.of("created", "running", "paused", "standby", "waiting", "aborting");
+    private static final String DISMISSED =
+            "A job is removed when it ends, unless it was started with auto-dismiss=off";
     private static final int PERCENT = 100;
     private static final int MINUTE = 60;
 
@@ -39,11 +41,12 @@ final class JobWatch implements QmpClient.Listener {
     /// Follows a job.
     ///
     /// @param wanted the job ID, or null if there is only one job
+    /// @throws IOException if the job does not exist, fails or is cancelled
     void run(QmpClient client, @Nullable String wanted) throws IOException, InterruptedException {
         String id = wanted == null ? only(client) : wanted;
         JsonNode job = find(client, id);
         if (job == null) {
-            throw new UsageError("there is no job '%s'".formatted(id));
+            throw new IOException("there is no job '%s'. %s".formatted(id, DISMISSED));
         }
         Event end = null;
         while (end == null && job != null && WORKING.contains(job.path("status").asText())) {
@@ -59,7 +62,7 @@ final class JobWatch implements QmpClient.Listener {
         }
         String status = job == null ? "null" : job.path("status").asText();
         switch (status) {
-            case "ready" -> print(id, "is ready: 'lockstep ctl job-complete id=%s' ends it".formatted(id));
+            case "ready" -> print(id, "is ready: to complete it, run 'lockstep ctl job-complete id=%s'".formatted(id));
             case "pending" -> print(id, "waits for 'lockstep ctl job-finalize id=%s'".formatted(id));
             case "concluded" ->
                 printEnd(id, "", job == null ? "" : job.path("error").asText());
@@ -80,7 +83,10 @@ final class JobWatch implements QmpClient.Listener {
         if (!error.isEmpty()) {
             throw new IOException("job '%s' has failed: %s".formatted(id, error));
         }
-        print(id, event.equals("BLOCK_JOB_CANCELLED") ? "was cancelled" : "has ended");
+        if (event.equals("BLOCK_JOB_CANCELLED")) {
+            throw new IOException("job '%s' was cancelled".formatted(id));
+        }
+        print(id, "has completed");
     }
 
     private void print(String id, String text) {
@@ -90,11 +96,11 @@ final class JobWatch implements QmpClient.Listener {
     private static String only(QmpClient client) throws IOException, InterruptedException {
         List<String> ids = new ArrayList<>();
         jobs(client).forEach(job -> ids.add(job.path("id").asText()));
-        if (ids.size() != 1) {
-            throw new UsageError(
-                    ids.isEmpty()
-                            ? "there is no job"
-                            : "there are several jobs; name one of: " + String.join(", ", ids));
+        if (ids.isEmpty()) {
+            throw new IOException("there is no job. " + DISMISSED);
+        }
+        if (ids.size() > 1) {
+            throw new UsageError("there are several jobs; name one of: " + String.join(", ", ids));
         }
         return ids.getFirst();
     }
