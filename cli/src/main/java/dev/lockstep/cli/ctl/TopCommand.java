@@ -30,13 +30,14 @@ import picocli.CommandLine.Option;
         description = {
             "Show a server's I/O rates, jobs and replication state, updated every second.",
             "",
-            "Rates and mean latencies cover the last second." + " Press Ctrl-C to exit."
+            "Rates and mean latencies cover the last second. Press Ctrl-C to exit."
         },
-        footer = {"", "Example:", "  lockstep top --monitor unix:qmp.sock"})
+        footer = {"", "Examples:", "  lockstep top --monitor unix:qmp.sock", "  lockstep top --pair vm1"})
 public final class TopCommand implements Callable<Integer> {
     private static final Duration ANSWER_TIMEOUT = Duration.ofMinutes(1);
     private static final String HOME_AND_CLEAR = "\033[H\033[J";
     private static final double NANOS_PER_MILLI = 1e6;
+    private static final int MILLIS_PER_SECOND = 1000;
 
     @Mixin
     private MonitorOption monitor = new MonitorOption();
@@ -65,6 +66,7 @@ public final class TopCommand implements Callable<Integer> {
                 for (JsonNode pair : query(client, "colo-status")) {
                     parts.add(pair(pair));
                 }
+                parts.add(String.join("\n", machines(client)));
                 parts.removeIf(String::isEmpty);
                 System.out.println((isTerminal ? HOME_AND_CLEAR : "") + String.join("\n\n", parts));
                 last = now;
@@ -111,6 +113,41 @@ public final class TopCommand implements Callable<Integer> {
 
     private static long increase(String member, JsonNode then, JsonNode now) {
         return now.path(member).asLong() - then.path(member).asLong();
+    }
+
+    /// Returns a line for each machine of a hub, or for the machine of an agent.
+    static List<String> machines(QmpClient client) throws IOException, InterruptedException {
+        List<String> lines = new ArrayList<>();
+        for (JsonNode status : query(client, "hub-status")) {
+            lines.add(machine(
+                    status.path("name").asText(),
+                    status.path("state").asText(),
+                    status.path("lagSeconds").asLong(-1),
+                    status.path("waitingBytes").asLong(),
+                    status.path("staleBytes").asLong()));
+        }
+        for (JsonNode status : query(client, "query-agent")) {
+            lines.add(machine(
+                    status.path("machine").asText(),
+                    status.path("state").asText(),
+                    Math.floorDiv(status.path("behind-ms").asLong(), MILLIS_PER_SECOND),
+                    status.path("waiting-bytes").asLong(),
+                    status.path("stale-bytes").asLong()));
+        }
+        return lines;
+    }
+
+    /// Formats the replication state of a machine.
+    ///
+    /// @param lagSeconds negative if there is no recovery point
+    private static String machine(String name, String state, long lagSeconds, long queued, long outOfSync) {
+        return "%s: %s, %s%s queued, %s out of sync"
+                .formatted(
+                        name,
+                        state,
+                        lagSeconds < 0 ? "" : "lag %d s, ".formatted(lagSeconds),
+                        Sizes.human(queued),
+                        Sizes.human(outOfSync));
     }
 
     private static String pair(JsonNode pair) {
