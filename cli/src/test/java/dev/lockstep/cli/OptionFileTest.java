@@ -82,7 +82,7 @@ class OptionFileTest {
             value = {
                 "chekpoint-every = 30 | unknown option '--chekpoint-every', did you mean '--checkpoint-every'?",
                 "[vm1] | '[vm1]' is not an option; write for example name = vm1",
-                "durable = perhaps | --durable is yes or no, not 'perhaps'",
+                "durable = perhaps | --durable must be yes or no, not 'perhaps'",
                 "fence = | --fence has no value",
                 "name = vm2 | --name has a different value in line 1; remove one of the two",
                 "config = other | a configuration file cannot include another one",

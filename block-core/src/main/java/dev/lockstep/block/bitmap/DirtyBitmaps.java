@@ -293,8 +293,8 @@ public final class DirtyBitmaps {
     private BitmapKeeper keeper(String name) throws BlockException {
         require(
                 keeper != null,
-                ("there is no place to keep the bitmap '%s': make it on the node of the image's format,"
-                                + " as driver=raw, or with persistent=false")
+                ("this node cannot store the bitmap '%s'. Add it to the image's format node,"
+                                + " such as driver=raw, or pass persistent=false")
                         .formatted(name));
         return Objects.requireNonNull(keeper);
     }

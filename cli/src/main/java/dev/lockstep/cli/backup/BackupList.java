@@ -79,7 +79,7 @@ final class BackupList {
                 .filter(matcher(at))
                 .filter(backup -> disk == null || names(backup).contains(disk))
                 .findFirst()
-                .orElseThrow(() -> new IOException("there is no backup%s%s; `lockstep backup list` shows what there is"
+                .orElseThrow(() -> new IOException("there is no backup%s%s; `lockstep backup list` lists the backups"
                         .formatted(
                                 disk == null ? "" : " of the disk '%s'".formatted(disk),
                                 at == null ? "" : " for --at " + at)));

@@ -183,7 +183,7 @@ public final class OptionFile {
         boolean flag = option.arity().max() == 0;
         Boolean on = flag ? WORDS.get(value.toLowerCase(Locale.ROOT)) : Boolean.TRUE;
         if (on == null) {
-            throw error(line, "%s is yes or no, not '%s'".formatted(name, value));
+            throw error(line, "%s must be yes or no, not '%s'".formatted(name, value));
         }
         if (value.isEmpty() && (!flag || parts.group("sign") != null)) {
             throw error(line, "%s has no value".formatted(name));

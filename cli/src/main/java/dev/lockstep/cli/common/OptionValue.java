@@ -102,7 +102,8 @@ final class OptionValue {
             String cause = name == null
                     ? "%s is shell syntax, which is not supported here".formatted(found.group())
                     : "the environment variable %s is not set".formatted(name);
-            throw new IllegalArgumentException(cause + "; write the value out, or put it in single quotes");
+            throw new IllegalArgumentException(
+                    cause + "; use a literal value, or prevent the expansion with single quotes");
         }
         return value;
     }

@@ -7,7 +7,12 @@ import picocli.CommandLine.Command;
 /// `lockstep hub`, the parent of the hub's commands.
 @Command(
         name = "hub",
-        description = "Store replicas of other hosts' disks, and restore them to any recovery point.",
+        description = {
+            "Store replicas of other hosts' disks, and restore them to any recovery point.",
+            "",
+            "Without --monitor, --config or LOCKSTEP_MONITOR, the commands use the default monitor socket of the "
+                    + "hub on this host."
+        },
         subcommands = {
             HubServeCommand.class,
             HubControlCommands.Status.class,

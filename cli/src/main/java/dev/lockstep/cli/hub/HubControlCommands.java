@@ -148,7 +148,8 @@ final class HubControlCommands {
             description = {
                 "Test a recovery: serve writable disks based on a recovery point.",
                 "",
-                "Replication continues during the test. --end discards everything written to the test disks."
+                "The command prints an NBD URI for each disk. With TLS, add your credentials to it. Replication "
+                        + "continues during the test. --end discards everything written to the test disks."
             })
     static final class Test extends PointCommand {
         @Option(names = "--end", description = "End the test and discard its writes.")
@@ -184,8 +185,10 @@ final class HubControlCommands {
             description = {
                 "Fail over to the hub: serve writable disks based on a recovery point.",
                 "",
-                "From then on the hub rejects the agent on the source host. Make sure that the guest there is"
-                        + " stopped or isolated, so that the machine does not run twice."
+                "The command prints an NBD URI for each disk. With TLS, add your credentials to it.",
+                "",
+                "First make sure that the guest on the source host is stopped or isolated. The hub rejects that"
+                        + " host's agent from now on, but the agent continues to serve its local disks."
             })
     static final class Recover extends PointCommand {
         @Override

@@ -35,8 +35,8 @@ import picocli.CommandLine.Spec;
         description = {
             "Run a hub, which stores the replicas and recovery points of the machines whose agents connect.",
             "",
-            "Recovery points are read-only NBD exports. MACHINE/VOLUME is the newest, and "
-                    + "MACHINE/VOLUME@14:03:20 is the last one at or before that time."
+            "Recovery points are read-only NBD exports. MACHINE/VOLUME is the newest. "
+                    + "MACHINE/VOLUME@POINT selects one by its name, or by a time such as 14:03:20."
         },
         footer = {
             "",

@@ -15,7 +15,7 @@ public enum ProtectionState {
     /// The disks are being copied, initially or after an interruption.
     SYNCHRONISING("is being copied to the hub", "nothing; it is protected when the copy completes"),
     /// The newest recovery point is a few seconds old at most.
-    PROTECTED("can be restored to any recovery point that `hub points` lists", "nothing"),
+    PROTECTED("is being replicated, and can be restored to any recovery point", "nothing"),
     /// There are recovery points, but the agent is disconnected or silent.
     BEHIND(
             "is not being replicated, but its existing recovery points can be restored",

@@ -47,8 +47,10 @@ final class RecoveryPointSelector {
                 return point;
             }
         }
-        throw new IOException("the oldest recovery point is from %s"
-                .formatted(local(start(points.getFirst()).time(), now.getZone())));
+        throw new IOException("there is no recovery point at or before %s: the oldest recovery point is from %s"
+                .formatted(
+                        local(time, now.getZone()),
+                        local(start(points.getFirst()).time(), now.getZone())));
     }
 
     /// Finds a recovery point, using the current time and the time zone of this host.
