@@ -26,33 +26,33 @@ public record Dialer(boolean ipv4, boolean ipv6, boolean keepAlive) {
 
     /// Connects to the first of a host's addresses that accepts the connection.
     ///
-    /// @param patience the timeout for all addresses together
+    /// @param timeout the timeout for all addresses together
     /// @return a blocking socket
     /// @throws UnknownHostException if the host has no address of an allowed family
     /// @throws SocketTimeoutException if the timeout expires
-    public SocketChannel connect(Address address, Duration patience) throws IOException {
+    public SocketChannel connect(Address address, Duration timeout) throws IOException {
         List<SocketAddress> places = places(address);
-        long end = System.nanoTime() + patience.toNanos();
+        long end = System.nanoTime() + timeout.toNanos();
         List<String> reasons = new ArrayList<>();
-        for (SocketAddress place : places) {
+        for (SocketAddress resolved : places) {
             long share = (end - System.nanoTime()) / (places.size() - reasons.size());
             try {
-                return connect(address, place, Duration.ofNanos(share));
+                return connect(address, resolved, Duration.ofNanos(share));
             } catch (IOException e) {
                 if (places.size() == 1) {
                     throw e;
                 }
-                reasons.add("%s: %s".formatted(place, e.getMessage()));
+                reasons.add("%s: %s".formatted(resolved, e.getMessage()));
             }
         }
         throw new ConnectException(String.join("; ", reasons));
     }
 
-    private SocketChannel connect(Address address, SocketAddress place, Duration patience) throws IOException {
+    private SocketChannel connect(Address address, SocketAddress resolved, Duration timeout) throws IOException {
         SocketChannel socket = address.openSocket();
-        Deadline deadline = Deadline.closing(patience, socket);
+        Deadline deadline = Deadline.closing(timeout, socket);
         try (deadline) {
-            socket.connect(place);
+            socket.connect(resolved);
             if (address instanceof Address.Tcp) {
                 socket.setOption(StandardSocketOptions.TCP_NODELAY, true);
                 if (keepAlive) {
@@ -63,7 +63,7 @@ public record Dialer(boolean ipv4, boolean ipv6, boolean keepAlive) {
         } catch (IOException e) {
             socket.close();
             throw deadline.hasExpired()
-                    ? new SocketTimeoutException("no answer within %d ms".formatted(patience.toMillis()))
+                    ? new SocketTimeoutException("no answer within %d ms".formatted(timeout.toMillis()))
                     : e;
         }
     }

@@ -365,7 +365,7 @@ public final class BackupWork implements LiveWork {
 
     @Override
     public void commit() throws BlockException {
-        inserted.remove(options.patience());
+        inserted.remove(options.drainTimeout());
         ended.tell(true);
     }
 
@@ -378,7 +378,7 @@ public final class BackupWork implements LiveWork {
             snapshot.drop(0, snapshot.size());
         }
         try {
-            inserted.remove(options.patience());
+            inserted.remove(options.drainTimeout());
         } catch (BlockException e) {
             throw new UncheckedIOException(e);
         } finally {

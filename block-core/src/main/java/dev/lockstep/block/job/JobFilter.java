@@ -102,7 +102,7 @@ record JobFilter(Graph graph, Node node, List<Gate> edges) {
             if (node.bare() instanceof MirrorFilter mirror) {
                 mirror.stopWriting();
             }
-            remove(options.patience());
+            remove(options.drainTimeout());
             throw e;
         }
     }

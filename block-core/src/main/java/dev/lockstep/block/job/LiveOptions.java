@@ -15,9 +15,9 @@ import org.jspecify.annotations.Nullable;
 ///     new writes
 /// @param requests the size and number of concurrent requests
 /// @param filterName the node name of the job's filter; empty to generate one
-/// @param patience the time-out for draining requests before a graph change
+/// @param drainTimeout the time-out for draining requests before a graph change
 public record LiveOptions(
-        Graph graph, String job, int layers, Requests requests, String filterName, Duration patience) {
+        Graph graph, String job, int layers, Requests requests, String filterName, Duration drainTimeout) {
     /// The whole chain, including unallocated ranges.
     public static final int ALL = Integer.MAX_VALUE;
 
@@ -43,6 +43,14 @@ public record LiveOptions(
             long highest = Long.highestOneBit(Math.clamp(bytes, BYTES_MIN, DEFAULT.bytes));
             return new Requests((int) highest, Math.clamp(most, 1, DEFAULT.most));
         }
+    }
+
+    /// Returns the time-out for draining requests before a graph change.
+    ///
+    /// @deprecated use [#drainTimeout]
+    @Deprecated
+    public Duration patience() {
+        return drainTimeout;
     }
 
     /// Applies the request limits to copy options.

@@ -35,7 +35,7 @@ public final class MergeWork implements LiveWork {
                         "commit_top",
                         Map.of(),
                         edge -> new FilterDevice(edge) {})
-                .inserted(options.patience());
+                .inserted(options.drainTimeout());
         reading = inserted.connect(top, options, Access.shared(true));
         writing = inserted.connect(base, options, Access.committing());
     }
@@ -64,14 +64,14 @@ public final class MergeWork implements LiveWork {
 
     @Override
     public void commit() throws BlockException {
-        inserted.remove(options.patience());
+        inserted.remove(options.drainTimeout());
         relink.run();
     }
 
     @Override
     public void abort() {
         try {
-            inserted.remove(options.patience());
+            inserted.remove(options.drainTimeout());
         } catch (BlockException e) {
             throw new UncheckedIOException(e);
         }

@@ -80,7 +80,7 @@ public final class MirrorWork implements LiveWork {
                             "mirror_top",
                             Map.of(),
                             edge -> made[0] = new MirrorFilter(edge, mirror.granularity()))
-                    .inserted(options.patience());
+                    .inserted(options.drainTimeout());
             reading = inserted.connect(source, options, Access.shared(true));
         } catch (BlockException e) {
             edges.forEach(graph::disconnect);
@@ -203,7 +203,7 @@ public final class MirrorWork implements LiveWork {
                     Kind.INVALID,
                     "%s cannot go back to 'background': cancel it and start another".formatted(options.user()));
         }
-        try (Change _ = options.graph().change(options.patience(), inserted.node())) {
+        try (Change _ = options.graph().change(options.drainTimeout(), inserted.node())) {
             filter.writeTo(writing, mirror.shallow());
         }
     }
@@ -273,7 +273,7 @@ public final class MirrorWork implements LiveWork {
         while (true) {
             Node target = target();
             try {
-                return options.graph().change(options.patience(), inserted.node(), target, other);
+                return options.graph().change(options.drainTimeout(), inserted.node(), target, other);
             } catch (BlockException e) {
                 if (e.kind() == Kind.TIMEOUT) {
                     LOG.warn(
@@ -291,7 +291,7 @@ public final class MirrorWork implements LiveWork {
     public void abort() {
         stopWriting();
         try {
-            inserted.remove(options.patience());
+            inserted.remove(options.drainTimeout());
         } catch (BlockException e) {
             throw new UncheckedIOException(e);
         }

@@ -44,7 +44,7 @@ public final class StreamWork implements LiveWork {
                         "copy-on-read",
                         Map.of(),
                         edge -> made[0] = new CopyOnReadDevice(edge, options.layers()))
-                .inserted(options.patience());
+                .inserted(options.drainTimeout());
         copier = Objects.requireNonNull(made[0]);
         reading = inserted.connect(inserted.node(), options, Access.shared(true));
     }
@@ -126,7 +126,7 @@ public final class StreamWork implements LiveWork {
     public void commit() throws BlockException {
         Gate held = options.graph().connect(inserted.below(), options.user(), Access.shared(true));
         try {
-            inserted.remove(options.patience());
+            inserted.remove(options.drainTimeout());
             relink.run();
         } finally {
             options.graph().disconnect(held);
@@ -136,7 +136,7 @@ public final class StreamWork implements LiveWork {
     @Override
     public void abort() {
         try {
-            inserted.remove(options.patience());
+            inserted.remove(options.drainTimeout());
         } catch (BlockException e) {
             throw new UncheckedIOException(e);
         }

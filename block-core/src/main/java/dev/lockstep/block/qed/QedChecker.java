@@ -31,7 +31,7 @@ public final class QedChecker {
     private final Header header;
     private final Findings findings;
     private final Counts used;
-    private final boolean mend;
+    private final boolean repairing;
 
     /// As in QEMU, an incomplete cluster at the end of the file does not count.
     private final long end;
@@ -43,11 +43,11 @@ public final class QedChecker {
     private long lastHost;
     private boolean changed;
 
-    private QedChecker(HostFile file, Header header, Findings findings, boolean mend) {
+    private QedChecker(HostFile file, Header header, Findings findings, boolean repairing) {
         this.file = file;
         this.header = header;
         this.findings = findings;
-        this.mend = mend;
+        this.repairing = repairing;
         used = new Counts(new MemoryBudget(file.description(), MEMORY_BYTES));
         end = header.clusterStart(file.size());
     }
@@ -83,10 +83,10 @@ public final class QedChecker {
         return after.since(before, 0);
     }
 
-    private static CheckResult scan(HostFile file, Header header, Consumer<String> listener, boolean mend)
+    private static CheckResult scan(HostFile file, Header header, Consumer<String> listener, boolean repairing)
             throws BlockException {
         Findings findings = new Findings(listener);
-        QedChecker pass = new QedChecker(file, header, findings, mend);
+        QedChecker pass = new QedChecker(file, header, findings, repairing);
         pass.run();
         return pass.result();
     }
@@ -206,15 +206,15 @@ public final class QedChecker {
             findings.unreadable(e.getMessage());
             return;
         }
-        boolean mended = false;
+        boolean repaired = false;
         for (int at = 0; at < length; at += Long.BYTES) {
             long value = piece.getLong(at);
-            if (value != 0 && !entry.look(offset + at, value) && mend) {
+            if (value != 0 && !entry.look(offset + at, value) && repairing) {
                 piece.putLong(at, 0);
-                mended = true;
+                repaired = true;
             }
         }
-        if (mended) {
+        if (repaired) {
             file.write(offset, piece.clear());
             changed = true;
         }

@@ -63,7 +63,7 @@ final class Connections {
     /// Whether requests fail instead of waiting for a connection.
     private boolean failFast;
 
-    /// Connects, retrying for [Patience#openTimeout].
+    /// Connects, retrying for [Timeouts#openTimeout].
     ///
     /// @param onFailure called once if the device fails permanently
     Connections(RemoteOptions options, Consumer<BlockException> onFailure) throws BlockException {
@@ -103,14 +103,14 @@ final class Connections {
     private void openFirst() throws BlockException {
         long start = System.nanoTime();
         Duration pause = PAUSE_MIN;
-        Duration left = options.patience().openTimeout();
-        Duration deadline = left.isZero() ? options.patience().handshakeDeadline() : left;
+        Duration left = options.timeouts().openTimeout();
+        Duration deadline = left.isZero() ? options.timeouts().handshakeDeadline() : left;
         while (true) {
             try {
                 open(0, deadline);
                 return;
             } catch (BlockException e) {
-                left = options.patience().openTimeout().minusNanos(System.nanoTime() - start);
+                left = options.timeouts().openTimeout().minusNanos(System.nanoTime() - start);
                 if (!left.isPositive() || Thread.currentThread().isInterrupted()) {
                     throw e;
                 }
@@ -171,7 +171,7 @@ final class Connections {
 
     /// Whether a lost connection is replaced.
     boolean reconnects() {
-        return options.patience().reconnectDelay().isPositive();
+        return options.timeouts().reconnectDelay().isPositive();
     }
 
     /// Returns the next working connection in round-robin order, or a lost one if none works.
@@ -189,7 +189,7 @@ final class Connections {
         return options.waitersRead() ? home.get() : turn.getAndIncrement();
     }
 
-    /// Waits for a working connection, until [Patience#reconnectDelay] after the last one was lost.
+    /// Waits for a working connection, until [Timeouts#reconnectDelay] after the last one was lost.
     ///
     /// @throws BlockException if the delay expires or the device has failed permanently
     NbdConnection await() throws BlockException {
@@ -201,7 +201,7 @@ final class Connections {
                 if (!connection.isLost()) {
                     return connection;
                 }
-                long left = options.patience().reconnectDelay().toNanos() - downNanos();
+                long left = options.timeouts().reconnectDelay().toNanos() - downNanos();
                 if (isOver() || failFast || left <= 0) {
                     throw gone(connection);
                 }

@@ -117,9 +117,9 @@ public final class LaunchedServer implements AutoCloseable {
         }
     }
 
-    private boolean hasEndedWithin(Duration patience) {
+    private boolean hasEndedWithin(Duration timeout) {
         long start = System.nanoTime();
-        while (!hasEnded() && System.nanoTime() - start < patience.toNanos()) {
+        while (!hasEnded() && System.nanoTime() - start < timeout.toNanos()) {
             LockSupport.parkNanos(POLL.toNanos());
         }
         return hasEnded();

@@ -64,7 +64,7 @@ public final class NbdConnection implements AutoCloseable {
     ///     block
     /// @throws BlockException if connecting fails or exceeds the deadline
     public static NbdConnection connect(RemoteOptions options, Consumer<BlockException> onLoss) throws BlockException {
-        return connect(options, options.patience().handshakeDeadline(), onLoss);
+        return connect(options, options.timeouts().handshakeDeadline(), onLoss);
     }
 
     /// Connects and negotiates within the given deadline; see [Connecting#within].
@@ -76,7 +76,7 @@ public final class NbdConnection implements AutoCloseable {
     /// Connects without request validation: [#start] sends whatever it is given.
     public static NbdConnection connectLenient(RemoteOptions options, Consumer<BlockException> onLoss)
             throws BlockException {
-        return connect(options, options.patience().handshakeDeadline(), false, onLoss);
+        return connect(options, options.timeouts().handshakeDeadline(), false, onLoss);
     }
 
     private static NbdConnection connect(

@@ -86,8 +86,8 @@ public record NbdOpener(Function<String, @Nullable TlsCredentials> credentials, 
         if (options.has("uri") || type(server) != Type.FD) {
             return () -> RemoteDevice.open(complete);
         }
-        if (!complete.patience().reconnectDelay().isZero()
-                || !complete.patience().openTimeout().isZero()
+        if (!complete.timeouts().reconnectDelay().isZero()
+                || !complete.timeouts().openTimeout().isZero()
                 || (options.has("connections") && complete.connections() > 1)) {
             throw options.invalid(
                     "a socket passed as a descriptor cannot be connected again: remove reconnect-delay, open-timeout and connections");

@@ -26,7 +26,7 @@ import org.jspecify.annotations.Nullable;
 /// request is in flight. An interrupt does not end a call and stays pending. An interrupt during a socket write
 /// closes the connection, so do not interrupt threads that are sending.
 ///
-/// **Connection loss.** Without [Patience#reconnectDelay], the first lost connection fails the device permanently.
+/// **Connection loss.** Without [Timeouts#reconnectDelay], the first lost connection fails the device permanently.
 /// With it, a lost connection is replaced whenever the server becomes reachable again. Meanwhile requests use the
 /// other connections or wait. When no connection has worked for the delay, requests fail immediately until one
 /// does. A request that was in flight is sent again by the thread that awaits it, if that is safe; see `Replay`.

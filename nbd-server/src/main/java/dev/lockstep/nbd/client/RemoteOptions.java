@@ -19,11 +19,12 @@ import org.jspecify.annotations.Nullable;
 /// @param headers the newest header style to request
 /// @param contexts the metadata contexts to request in addition to `base:allocation`
 /// @param allocation the context that supplies extents: one of `contexts`, or `base:allocation`
-/// @param patience the timeouts
+/// @param patience the timeouts in their deprecated form; use [#timeouts] and [#withTimeouts]
 /// @param waitersRead whether a platform thread that awaits a reply reads it from the socket itself, which avoids a
 ///     wake-up. Such a thread must not be interrupted, because that closes the socket
 /// @param tls the TLS settings, or null without TLS
 /// @param dialer opens the connections
+@SuppressWarnings("deprecation") // The components are those of the released record.
 public record RemoteOptions(
         NbdUri uri,
         int connections,
@@ -55,7 +56,7 @@ public record RemoteOptions(
         contexts = List.copyOf(contexts);
     }
 
-    /// Returns the defaults for an export: one connection and the timeouts of [Patience#DEFAULT].
+    /// Returns the defaults for an export: one connection and the timeouts of [Timeouts#DEFAULT].
     public static RemoteOptions of(NbdUri uri) {
         return new RemoteOptions(
                 uri,
@@ -100,10 +101,32 @@ public record RemoteOptions(
                 uri, connections, maxInFlight, headers, List.of(name), name, patience, waitersRead, tls, dialer);
     }
 
+    /// Returns the timeouts.
+    public Timeouts timeouts() {
+        return patience.toTimeouts();
+    }
+
     /// Returns a copy with the given timeouts.
-    public RemoteOptions withPatience(Patience times) {
+    public RemoteOptions withTimeouts(Timeouts timeouts) {
         return new RemoteOptions(
-                uri, connections, maxInFlight, headers, contexts, allocation, times, waitersRead, tls, dialer);
+                uri,
+                connections,
+                maxInFlight,
+                headers,
+                contexts,
+                allocation,
+                Patience.of(timeouts),
+                waitersRead,
+                tls,
+                dialer);
+    }
+
+    /// Returns a copy with the given timeouts.
+    ///
+    /// @deprecated use [#withTimeouts]
+    @Deprecated
+    public RemoteOptions withPatience(Patience timeouts) {
+        return withTimeouts(timeouts.toTimeouts());
     }
 
     /// Returns a copy with the given TLS settings, or without TLS for null. This overrides the URI.
@@ -126,17 +149,17 @@ public record RemoteOptions(
 
     /// Returns a copy with the given connect and request deadlines.
     public RemoteOptions withDeadlines(Duration connect, Duration request) {
-        return withPatience(new Patience(connect, request, patience.openTimeout(), patience.reconnectDelay()));
+        return withTimeouts(new Timeouts(connect, request, patience.openTimeout(), patience.reconnectDelay()));
     }
 
-    /// Returns a copy with the given [Patience#openTimeout].
+    /// Returns a copy with the given [Timeouts#openTimeout].
     public RemoteOptions withOpenTimeout(Duration timeout) {
-        return withPatience(new Patience(connectDeadline(), requestDeadline(), timeout, patience.reconnectDelay()));
+        return withTimeouts(new Timeouts(connectDeadline(), requestDeadline(), timeout, patience.reconnectDelay()));
     }
 
-    /// Returns a copy with the given [Patience#reconnectDelay].
+    /// Returns a copy with the given [Timeouts#reconnectDelay].
     public RemoteOptions withReconnectDelay(Duration delay) {
-        return withPatience(new Patience(connectDeadline(), requestDeadline(), patience.openTimeout(), delay));
+        return withTimeouts(new Timeouts(connectDeadline(), requestDeadline(), patience.openTimeout(), delay));
     }
 
     /// Where the server listens.
@@ -149,12 +172,12 @@ public record RemoteOptions(
         return uri.export();
     }
 
-    /// See [Patience#connectDeadline].
+    /// See [Timeouts#connectDeadline].
     public Duration connectDeadline() {
         return patience.connectDeadline();
     }
 
-    /// See [Patience#requestDeadline].
+    /// See [Timeouts#requestDeadline].
     public Duration requestDeadline() {
         return patience.requestDeadline();
     }

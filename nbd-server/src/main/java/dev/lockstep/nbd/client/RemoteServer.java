@@ -37,7 +37,7 @@ public final class RemoteServer implements AutoCloseable {
     ///
     /// @throws BlockException if the server cannot be reached in time
     public static RemoteServer connect(RemoteOptions options) throws BlockException {
-        return Connecting.within(options, options.patience().handshakeDeadline(), dialogue -> {
+        return Connecting.within(options, options.timeouts().handshakeDeadline(), dialogue -> {
             HeaderStyle headers = dialogue.agreeOnHeaders(options.headers());
             RemoteServer server = new RemoteServer(options, dialogue, headers);
             if (!dialogue.isFixed()) {
@@ -135,7 +135,7 @@ public final class RemoteServer implements AutoCloseable {
     }
 
     private <T> T inTime(Connecting.Step<T> question) throws BlockException {
-        return Connecting.inTime(options, options.patience().handshakeDeadline(), dialogue.link(), question);
+        return Connecting.inTime(options, options.timeouts().handshakeDeadline(), dialogue.link(), question);
     }
 
     /// Ends the session and closes the connection.

@@ -20,7 +20,7 @@
 ///
 /// **Timeouts.** By default requests have no deadline, and a dead host is detected within a minute
 /// ([dev.lockstep.nbd.KeepAlive]). Callers such as the replicated pair set deadlines
-/// ([dev.lockstep.nbd.client.Patience]). Deadlines are counted in watchdog ticks, so a pause of this process does
+/// ([dev.lockstep.nbd.client.Timeouts]). Deadlines are counted in watchdog ticks, so a pause of this process does
 /// not count against the server.
 ///
 /// **Connection loss.** `Connections` handles every lost connection. Without reconnects, the first loss fails all

@@ -71,9 +71,9 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
     /// socket if it does not complete in time.
     ///
     /// @throws IOException if the credentials have never been read successfully
-    public static TlsChannel of(ByteChannel socket, ServerTls tls, Duration patience) throws IOException {
+    public static TlsChannel of(ByteChannel socket, ServerTls tls, Duration timeout) throws IOException {
         TlsChannel channel = new TlsChannel(socket, tls.credentials().newEngine(null), tls.authorization());
-        Thread.startVirtualThread(() -> channel.closeUnlessBegun(patience));
+        Thread.startVirtualThread(() -> channel.closeUnlessBegun(timeout));
         return channel;
     }
 
@@ -117,9 +117,9 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
         }
     }
 
-    private void closeUnlessBegun(Duration patience) {
+    private void closeUnlessBegun(Duration timeout) {
         try {
-            if (!settled.await(patience.toNanos(), TimeUnit.NANOSECONDS)) {
+            if (!settled.await(timeout.toNanos(), TimeUnit.NANOSECONDS)) {
                 socket.close();
             }
         } catch (InterruptedException | IOException _) {

@@ -74,7 +74,7 @@ class LostServerTest {
     @Test
     void the_connect_timeout_does_not_apply_to_a_slow_server() throws Exception {
         Duration connect = Duration.ofMillis(200);
-        Patience patience = new Patience(connect, Duration.ZERO, Duration.ZERO, Duration.ZERO);
+        Timeouts timeouts = new Timeouts(connect, Duration.ZERO, Duration.ZERO, Duration.ZERO);
         try (FakeServer server = new FakeServer(wire -> {
                     LockSupport.parkNanos(connect.toNanos() * 3);
                     wire.handshake(true);
@@ -82,7 +82,7 @@ class LostServerTest {
                     LockSupport.parkNanos(connect.toNanos() * 3);
                     wire.simple(flush, 0);
                 });
-                RemoteDevice device = RemoteDevice.open(server.options().withPatience(patience))) {
+                RemoteDevice device = RemoteDevice.open(server.options().withTimeouts(timeouts))) {
             device.flush();
         }
     }

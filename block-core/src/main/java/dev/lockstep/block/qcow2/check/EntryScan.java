@@ -14,7 +14,7 @@ final class EntryScan implements L2Visitor {
     private final Findings findings;
     private final References references;
     private final boolean external;
-    private final boolean mend;
+    private final boolean repairing;
     private final int words;
     private final long ordinaryOffsets;
 
@@ -27,13 +27,13 @@ final class EntryScan implements L2Visitor {
     /// Where the cluster after the last one would be if it were not fragmented, or 0.
     private long contiguous;
 
-    /// @param mend whether invalid entries are fixed or dropped
-    EntryScan(CheckedFile image, Findings findings, References references, boolean mend) {
+    /// @param repairing whether invalid entries are fixed or dropped
+    EntryScan(CheckedFile image, Findings findings, References references, boolean repairing) {
         header = image.header();
         geometry = image.geometry();
         this.findings = findings;
         this.references = references;
-        this.mend = mend;
+        this.repairing = repairing;
         external = header.has(Feature.EXTERNAL_DATA);
         words = geometry.entryWords();
         ordinaryOffsets = L2Entry.OFFSET_MASK & -geometry.clusterBytes();
@@ -84,7 +84,7 @@ final class EntryScan implements L2Visitor {
             Entry entry = new Entry(offset + (long) at * Long.BYTES, word, bitmap);
             Entry wanted =
                     L2Entry.isCompressed(word) ? compressed(entry, tables, active) : standard(entry, tables, active);
-            if (mend && !wanted.equals(entry)) {
+            if (repairing && !wanted.equals(entry)) {
                 table[at] = wanted.word;
                 if (geometry.extended()) {
                     table[at + 1] = wanted.bitmap;

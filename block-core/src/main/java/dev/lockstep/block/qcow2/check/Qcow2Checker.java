@@ -93,11 +93,11 @@ public final class Qcow2Checker {
         boolean all = repair == Repair.ALL;
         long lost = 0;
         if (all && !before.isSound()) {
-            lost = Scan.mend(image, budget());
+            lost = Scan.repairEntries(image, budget());
             raise();
         }
         if (all || before.isSound() || toRepair().isSoundButForFlags()) {
-            Scan.mendCopiedFlags(image, budget());
+            Scan.repairCopiedFlags(image, budget());
         }
         Scan scan = toRepair();
         if (!scan.isStructureDamaged()) {

@@ -16,18 +16,18 @@ final class Scan {
     private final RefcountScan refcounts;
     private final EntryScan entries;
     private final TableWalk tables;
-    private final boolean mend;
+    private final boolean repairing;
     private boolean bitmapsSound = true;
     private long imageEnd;
 
-    private Scan(CheckedFile image, Findings findings, MemoryBudget budget, boolean mend) {
+    private Scan(CheckedFile image, Findings findings, MemoryBudget budget, boolean repairing) {
         this.image = image;
         this.findings = findings;
-        this.mend = mend;
+        this.repairing = repairing;
         references = new References(image, findings, budget);
         refcounts = new RefcountScan(image, findings, references);
-        entries = new EntryScan(image, findings, references, mend);
-        tables = new TableWalk(image, findings, references, budget, mend);
+        entries = new EntryScan(image, findings, references, repairing);
+        tables = new TableWalk(image, findings, references, budget, repairing);
     }
 
     /// Reads everything and changes nothing.
@@ -57,7 +57,7 @@ final class Scan {
     /// Fixes or drops invalid entries.
     ///
     /// @return the number of clusters or tables that were lost
-    static long mend(CheckedFile image, MemoryBudget budget) throws BlockException {
+    static long repairEntries(CheckedFile image, MemoryBudget budget) throws BlockException {
         Scan scan = new Scan(image, new Findings(_ -> {}), budget, true);
         scan.run();
         if (!scan.bitmapsSound) {
@@ -81,13 +81,13 @@ final class Scan {
         bitmapsSound = new BitmapScan(image, findings, references).run();
         tables.readL1Tables();
         tables.walk(entries);
-        if (!mend) {
+        if (!repairing) {
             imageEnd = references.compare();
         }
     }
 
     /// Corrects the COPIED flags.
-    static void mendCopiedFlags(CheckedFile image, MemoryBudget budget) throws BlockException {
+    static void repairCopiedFlags(CheckedFile image, MemoryBudget budget) throws BlockException {
         Findings ignored = new Findings(_ -> {});
         Scan scan = toRepair(image, budget);
         TableWalk walk = new TableWalk(image, ignored, new References(image, ignored, budget), budget, false);

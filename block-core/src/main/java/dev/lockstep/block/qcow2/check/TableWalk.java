@@ -19,17 +19,17 @@ final class TableWalk {
     private final Findings findings;
     private final References references;
     private final TableReferences tables;
-    private final boolean mend;
+    private final boolean repairing;
     private long lost;
     private boolean incomplete;
 
-    /// @param mend whether invalid L1 entries are fixed or dropped
-    TableWalk(CheckedFile image, Findings findings, References references, MemoryBudget budget, boolean mend) {
+    /// @param repairing whether invalid L1 entries are fixed or dropped
+    TableWalk(CheckedFile image, Findings findings, References references, MemoryBudget budget, boolean repairing) {
         this.image = image;
         geometry = image.geometry();
         this.findings = findings;
         this.references = references;
-        this.mend = mend;
+        this.repairing = repairing;
         tables = new TableReferences(budget);
     }
 
@@ -62,7 +62,7 @@ final class TableWalk {
         long end = offset + length;
         if (entries > 0 && (end < 0 || geometry.cluster(end - 1) >= references.clusters())) {
             findings.corruption("the L1 table at 0x%x lies beyond the end of the file".formatted(offset));
-            if (mend) {
+            if (repairing) {
                 image.growTo(end);
             }
             end = Math.min(end < 0 ? Long.MAX_VALUE : end, image.size());
@@ -79,9 +79,9 @@ final class TableWalk {
             boolean changed = false;
             for (int index = 0; index + Long.BYTES <= piece.limit(); index += Long.BYTES) {
                 long word = piece.getLong(index);
-                long mended = word == 0 ? 0 : l1Entry(word, at + index, weight);
-                if (mended != word && mend) {
-                    piece.putLong(index, mended);
+                long repaired = word == 0 ? 0 : l1Entry(word, at + index, weight);
+                if (repaired != word && repairing) {
+                    piece.putLong(index, repaired);
                     changed = true;
                 }
             }
@@ -93,21 +93,21 @@ final class TableWalk {
 
     /// @return the corrected entry
     private long l1Entry(long word, long at, long weight) throws BlockException {
-        long mended = word;
+        long repaired = word;
         if (L2Entry.isDamagedL1(word, geometry)) {
             findings.corruption("the L1 entry at 0x%x is invalid: 0x%x".formatted(at, word));
-            mended &= L2Entry.COPIED | L2Entry.OFFSET_MASK;
+            repaired &= L2Entry.COPIED | L2Entry.OFFSET_MASK;
         }
         long offset = L2Entry.offset(word);
         boolean possible = offset != 0 && geometry.clusterStart(offset) == offset;
         if (!possible
-                || (mend && references.isFixed(geometry.cluster(offset)))
+                || (repairing && references.isFixed(geometry.cluster(offset)))
                 || !references.add("an L2 table", offset, geometry.clusterBytes(), weight)) {
             lost++;
             return 0;
         }
         tables.add(geometry.cluster(offset), weight);
-        return mended;
+        return repaired;
     }
 
     /// Passes all tables to the visitor, and writes those that it changes.
