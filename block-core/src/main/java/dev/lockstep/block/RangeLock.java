@@ -4,19 +4,19 @@ import java.util.concurrent.locks.LockSupport;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
-/// Shared and exclusive locks on ranges of bytes.
+/// Shared and exclusive locks on byte ranges.
 ///
-/// **Order.** Requests are granted in the order in which they arrived as far as they conflict: one
-/// waits for every earlier request, holding or waiting, that overlaps it unless both are shared. So
-/// a stream of readers never starves a writer, and requests that do not overlap never meet.
+/// **Order.** Conflicting requests are granted in arrival order. A request waits for every earlier overlapping
+/// request, granted or waiting, unless both are shared. Readers therefore never starve a writer, and disjoint
+/// requests never wait for each other.
 ///
-/// **Deadlock.** The lock is not reentrant: a thread that holds a range never asks for one that
-/// overlaps it. A thread that needs several ranges at once asks for them in ascending order. The
-/// same holds across two locks: every thread takes them in the same order.
+/// **Deadlock.** The lock is not reentrant: a thread must not request a range that overlaps one that it holds. A
+/// thread that needs several ranges requests them in ascending order. With two locks, all threads take them in the
+/// same order.
 ///
-/// **Cost.** The holders and waiters are one list, as long as there are requests in flight, which
-/// the servers bound; locking walks it once and so does releasing. An uncontended lock and release
-/// allocate one object and take one short mutex twice.
+/// **Cost.** Holders and waiters share one list, whose length is the number of requests in flight; the servers
+/// bound that number. Locking and releasing each scan the list once. An uncontended lock and release allocate one
+/// object and take one short mutex twice.
 public final class RangeLock {
     /// Guards the list from `oldest` to `newest`, and the links and counters of its holds.
     private final ReentrantLock mutex = new ReentrantLock();
@@ -25,7 +25,7 @@ public final class RangeLock {
     private @Nullable Hold oldest;
     private @Nullable Hold newest;
 
-    /// A lock that is exact to the byte.
+    /// Creates a lock with byte granularity.
     public RangeLock() {
         this(1);
     }

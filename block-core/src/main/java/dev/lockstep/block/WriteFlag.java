@@ -8,12 +8,11 @@ public enum WriteFlag {
     /// The request is durable when it returns (force unit access).
     FUA,
 
-    /// A zero may deallocate its range; without it, the range stays (or becomes) allocated where
-    /// the device can do that.
+    /// Allows a zero request to deallocate its range. Without this flag, the range stays or becomes allocated if
+    /// the device supports that.
     MAY_UNMAP,
 
-    /// A zero must be faster than writing zeroes, or fail with `UNSUPPORTED` having changed
-    /// nothing.
+    /// Makes a zero request fail with `UNSUPPORTED`, without effect, unless it is faster than writing zeroes.
     FAST;
 
     /// No flag.

@@ -97,7 +97,7 @@ final class Arbitration implements AutoCloseable {
             } catch (InterruptedException _) {
                 return;
             }
-            // A lease is renewed by the clock.
+            // Clock events renew the lease.
             LockSupport.parkNanos(RENEWAL_NANOS);
         }
     }

@@ -215,8 +215,7 @@ public final class PairNodes implements AutoCloseable {
         return new LinkProtocol.Common(name + disks, disk.size());
     }
 
-    /// Closes the disks and opens them again, because one that failed a flush fails all others
-    /// until then.
+    /// Reopens the disks. A disk whose flush has failed fails all further flushes until it is reopened.
     public void renewDisk() throws BlockException {
         for (Part part : parts) {
             Node present = target(part.edge());

@@ -16,10 +16,10 @@ import java.util.Map;
 ///
 /// @param filename the name of that file
 public record OneFileImage(Gate file, String filename) implements ImageFiles {
-    /// Makes it in place of what the file held.
+    /// Creates the image, replacing the file's contents.
     ///
-    /// @param given values of the format's settings, as `DiskFormat.NewDisk` has them
-    /// @throws BlockException also if the format does not have one of them
+    /// @param given the values of the format's settings, as in `DiskFormat.NewDisk`
+    /// @throws BlockException also if the format does not support one of them
     /// @deprecated unused; [NewImage#write] creates images of all formats
     @Deprecated
     public void create(DiskFormat format, long bytes, Map<String, String> given) throws BlockException {

@@ -7,7 +7,7 @@ import java.util.concurrent.TimeUnit;
 
 /// The session commands: `info`, `aio_flush`, `sleep`, `help`, `abort` and `sigraise`.
 final class CommonVerbs {
-    /// What a shell adds to a signal's number.
+    /// The offset that a shell adds to a signal number to form an exit status.
     private static final int SIGNAL_STATUS = 128;
 
     private static final int SIGNAL_MAX = 64;

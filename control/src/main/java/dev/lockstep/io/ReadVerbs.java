@@ -55,7 +55,7 @@ final class ReadVerbs {
 
     /// The pattern to verify, and its range within the data read.
     private record Expected(byte value, int from, int length) {
-        /// The whole of what was read.
+        /// The entire range that was read.
         static @Nullable Expected in(Words words, int length) throws CommandFailure {
             Integer value = words.pattern('P');
             return value == null ? null : new Expected(value.byteValue(), 0, length);

@@ -15,6 +15,6 @@ public interface Caller {
     /// runs on one of the connection's threads and must not block.
     void whenGone(Runnable action);
 
-    /// Ends the connection; what was already queued for it may be lost.
+    /// Closes the connection. Queued messages may be lost.
     void disconnect();
 }

@@ -31,8 +31,8 @@ public final class KeepAlive {
     /// On a fast network the eighth retransmission occurs 50 s after the first transmission.
     private static final int RETRANSMISSIONS = 8;
 
-    /// The kernel's tables of TCP sockets. The columns, from 0: 1 is the local address and 2 the
-    /// remote one, 5 begins with what the socket's timer is for, and 6 counts retransmissions.
+    /// The kernel's TCP socket tables. Counting from 0, column 1 is the local address, 2 is the remote address, 5
+    /// begins with the timer type, and 6 counts retransmissions.
     private static final List<Path> TABLES = List.of(Path.of("/proc/net/tcp6"), Path.of("/proc/net/tcp"));
 
     private static final String RETRANSMITTING = "01:";

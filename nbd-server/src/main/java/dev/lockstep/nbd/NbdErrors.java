@@ -49,7 +49,7 @@ public final class NbdErrors {
         };
     }
 
-    /// ENOTSUP is the answer to a fast zero that would be slow, and to nothing else.
+    /// ENOTSUP is allowed only as the reply to a fast zero that would be slow.
     private static int unsupported(int command) {
         return switch (command) {
             case NbdProtocol.CMD_WRITE_ZEROES -> NbdProtocol.ENOTSUP;

@@ -38,7 +38,7 @@ public final class NbdProtocol {
     /// Client flag: the client wants the padding omitted.
     public static final int FLAG_C_NO_ZEROES = 1 << 1;
 
-    /// Zeroes that follow the answer to EXPORT_NAME unless they were negotiated away.
+    /// The zeroes that follow the reply to EXPORT_NAME, unless NO_ZEROES was negotiated.
     public static final int EXPORT_NAME_PADDING_BYTES = 124;
 
     /// The greeting: two magics and the handshake flags.
@@ -70,10 +70,10 @@ public final class NbdProtocol {
     /// Ask about an export.
     public static final int OPT_INFO = 6;
 
-    /// Ask about an export and enter transmission.
+    /// Queries an export and enters the transmission phase.
     public static final int OPT_GO = 7;
 
-    /// Agree on structured replies.
+    /// Negotiates structured replies.
     public static final int OPT_STRUCTURED_REPLY = 8;
 
     /// List the metadata contexts of an export.
@@ -82,7 +82,7 @@ public final class NbdProtocol {
     /// Choose metadata contexts for BLOCK_STATUS.
     public static final int OPT_SET_META_CONTEXT = 10;
 
-    /// Agree on 64-bit request and reply headers.
+    /// Negotiates extended headers, which have 64-bit lengths.
     public static final int OPT_EXTENDED_HEADERS = 11;
 
     // ---- Replies to options ----
@@ -105,13 +105,13 @@ public final class NbdProtocol {
     /// Unknown option.
     public static final int REP_ERR_UNSUP = REP_FLAG_ERROR | 1;
 
-    /// Known, but not allowed here.
+    /// The option is known, but forbidden by policy.
     public static final int REP_ERR_POLICY = REP_FLAG_ERROR | 2;
 
-    /// Malformed, or out of place.
+    /// The option is malformed or not valid at this point.
     public static final int REP_ERR_INVALID = REP_FLAG_ERROR | 3;
 
-    /// Not on this platform.
+    /// The option is not supported on this platform.
     public static final int REP_ERR_PLATFORM = REP_FLAG_ERROR | 4;
 
     /// Not before TLS.
@@ -120,7 +120,7 @@ public final class NbdProtocol {
     /// No such export.
     public static final int REP_ERR_UNKNOWN = REP_FLAG_ERROR | 6;
 
-    /// The server is going away.
+    /// The server is shutting down.
     public static final int REP_ERR_SHUTDOWN = REP_FLAG_ERROR | 7;
 
     /// The client must ask for the block sizes first.
@@ -129,7 +129,7 @@ public final class NbdProtocol {
     /// Too much was asked.
     public static final int REP_ERR_TOO_BIG = REP_FLAG_ERROR | 9;
 
-    /// Not without extended headers.
+    /// Extended headers are required.
     public static final int REP_ERR_EXT_HEADER_REQD = REP_FLAG_ERROR | 10;
 
     // ---- Items of REP_INFO ----
@@ -210,7 +210,7 @@ public final class NbdProtocol {
     /// End the session; there is no reply.
     public static final int CMD_DISC = 2;
 
-    /// Put everything answered so far on stable storage.
+    /// Makes all completed writes durable.
     public static final int CMD_FLUSH = 3;
 
     /// The bytes are no longer needed.
@@ -228,7 +228,7 @@ public final class NbdProtocol {
     /// Change the size (experimental).
     public static final int CMD_RESIZE = 8;
 
-    /// Answer only when it is on stable storage.
+    /// Reply only when the data is durable.
     public static final int CMD_FLAG_FUA = 1;
 
     /// WRITE_ZEROES: leave no hole.
@@ -275,7 +275,7 @@ public final class NbdProtocol {
     /// The last chunk of its reply.
     public static final int REPLY_FLAG_DONE = 1;
 
-    /// Nothing but the flag.
+    /// A chunk without a payload.
     public static final int REPLY_TYPE_NONE = 0;
 
     /// Bytes at an offset.
@@ -304,10 +304,10 @@ public final class NbdProtocol {
     /// What is allocated and what reads as zeroes.
     public static final String META_BASE_ALLOCATION = "base:allocation";
 
-    /// Which layer of the chain provides the bytes.
+    /// The layer of the backing chain that provides each range.
     public static final String META_QEMU_ALLOCATION_DEPTH = "qemu:allocation-depth";
 
-    /// What has changed; the name of a bitmap follows.
+    /// The prefix of a dirty bitmap's context; the bitmap's name follows.
     public static final String META_QEMU_DIRTY_BITMAP = "qemu:dirty-bitmap:";
 
     /// The ranges of a replicated disk that may be out of sync. The specification reserves the prefix `x-` for
@@ -343,10 +343,10 @@ public final class NbdProtocol {
     /// Not supported, and a fast zero that would be slow.
     public static final int ENOTSUP = 95;
 
-    /// The server is going away.
+    /// The server is shutting down.
     public static final int ESHUTDOWN = 108;
 
-    // ---- Limits that both sides keep ----
+    // ---- Limits for clients and servers ----
 
     /// The longest string the protocol allows: names, descriptions, error messages, contexts.
     public static final int STRING_BYTES_MAX = 4096;
@@ -354,7 +354,7 @@ public final class NbdProtocol {
     /// The largest payload of a read or write that every peer must expect to work: 32 MiB.
     public static final int PAYLOAD_BYTES_MAX = 32 << 20;
 
-    /// The most extents in one BLOCK_STATUS chunk.
+    /// The maximum number of extents in one BLOCK_STATUS chunk.
     public static final int EXTENTS_MAX = 1 << 20;
 
     /// The smallest preferred block size that may be advertised.

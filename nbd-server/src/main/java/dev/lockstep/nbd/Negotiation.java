@@ -137,7 +137,7 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
         }
     }
 
-    /// What a client can send during a handshake.
+    /// A message from the client during the handshake.
     public sealed interface Message {}
 
     /// The four bytes that follow the greeting.
@@ -152,7 +152,7 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
     /// One option.
     public record Asked(Option option) implements Message {}
 
-    /// What a server can send back.
+    /// A message from the server during the handshake.
     public sealed interface Reply {}
 
     /// A reply to an option.

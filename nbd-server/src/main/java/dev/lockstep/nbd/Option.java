@@ -2,7 +2,7 @@ package dev.lockstep.nbd;
 
 import java.util.List;
 
-/// What a client can ask for during the handshake.
+/// An option that a client sends during the handshake.
 public sealed interface Option {
     /// The number of the option on the wire.
     int code();
@@ -59,7 +59,7 @@ public sealed interface Option {
         }
     }
 
-    /// Agree on structured replies.
+    /// Negotiates structured replies.
     record StructuredReply() implements Option {
         @Override
         public int code() {
@@ -67,7 +67,7 @@ public sealed interface Option {
         }
     }
 
-    /// Agree on headers with lengths of 64 bits.
+    /// Negotiates extended headers, which have 64-bit lengths.
     record ExtendedHeaders() implements Option {
         @Override
         public int code() {

@@ -13,11 +13,11 @@ public final class OptionCodec {
     /// option is skipped and rejected.
     public static final int OPTION_BYTES_MAX = 64 << 10;
 
-    /// The most metadata queries in one option. An export offers a handful of contexts, and no
-    /// client is known to ask for more than five.
+    /// The maximum number of metadata queries in one option. An export offers only a few contexts, and no known
+    /// client requests more than five.
     public static final int META_QUERIES_MAX = 64;
 
-    /// The most items that GO and INFO may ask for; the protocol knows four.
+    /// The maximum number of items in GO and INFO. The protocol defines four.
     public static final int INFO_ITEMS_MAX = 64;
 
     private OptionCodec() {}
@@ -124,7 +124,7 @@ public final class OptionCodec {
         return empty(data, List.copyOf(queries));
     }
 
-    /// Reads a string with a length of 32 bits before it.
+    /// Reads a string with a 32-bit length prefix.
     private static String longString(ByteBuffer data) throws MalformedException {
         return string(data, Integer.toUnsignedLong(need(data, 4).getInt()));
     }
@@ -167,7 +167,7 @@ public final class OptionCodec {
         return text.getBytes(StandardCharsets.UTF_8);
     }
 
-    /// Ends the decoding of one option. It never leaves this class.
+    /// Aborts the decoding of one option. It is always caught within this class.
     private static final class MalformedException extends Exception {
         private static final long serialVersionUID = 1L;
         private final int errorReply;

@@ -1,8 +1,8 @@
 package dev.lockstep.nbd;
 
-/// What a server can answer to an [Option].
+/// A server's reply to an [Option].
 public sealed interface OptionReply {
-    /// Whether nothing follows for the same option.
+    /// Whether this is the final reply to its option.
     default boolean isLast() {
         return this instanceof Ack || this instanceof Refusal;
     }

@@ -70,7 +70,7 @@ public final class ClusterBitmap {
         return clear(index, index + 1) == 1;
     }
 
-    /// Sets the bits from `from` to before `to`. Returns how many of them this call changed.
+    /// Sets the bits in `[from, to)`. Returns how many of them this call changed.
     public long set(long from, long to) {
         checkRange(from, to);
         long changed = 0;
@@ -123,7 +123,7 @@ public final class ClusterBitmap {
         }
     }
 
-    /// Clears the bits from `from` to before `to`. Returns how many of them this call changed.
+    /// Clears the bits in `[from, to)`. Returns how many of them this call changed.
     public long clear(long from, long to) {
         checkRange(from, to);
         long changed = 0;
@@ -148,12 +148,12 @@ public final class ClusterBitmap {
         count.set(0);
     }
 
-    /// Whether every bit from `from` to before `to` is set.
+    /// Whether every bit in `[from, to)` is set.
     public boolean allSet(long from, long to) {
         return to - from == 1 ? get(from) : nextClear(from, to) >= to;
     }
 
-    /// Whether no bit from `from` to before `to` is set.
+    /// Whether no bit in `[from, to)` is set.
     public boolean noneSet(long from, long to) {
         return to - from == 1 ? !get(from) : nextSet(from, to) >= to;
     }
@@ -202,8 +202,8 @@ public final class ClusterBitmap {
         return end;
     }
 
-    /// The 64 bits from `from` on, a multiple of 64, the first of them lowest; those after the last
-    /// are clear.
+    /// Returns the 64 bits that start at `from`, a multiple of 64, with the first as the least significant. Bits
+    /// beyond the end are clear.
     public long word64(long from) {
         return from < size ? word(from) : 0;
     }
@@ -278,7 +278,7 @@ public final class ClusterBitmap {
         }
     }
 
-    /// The bits of the word that `at` lies in, from `at` to before `to`.
+    /// Returns the mask of the bits in `[at, to)` within the word that contains `at`.
     private static long mask(long at, long to) {
         long mask = -1L << at;
         return nextWord(at) <= to ? mask : mask & ~(-1L << to);

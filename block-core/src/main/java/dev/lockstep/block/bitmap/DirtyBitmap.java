@@ -12,10 +12,10 @@ import org.jspecify.annotations.Nullable;
 /// [DirtyBitmaps] edits it.
 @SuppressWarnings("deprecation")
 public final class DirtyBitmap extends PersistentBitmap {
-    /// A bit stands for at least 512 bytes.
+    /// The minimum granularity: 512 bytes.
     public static final int GRANULARITY_BITS_MIN = 9;
 
-    /// A bit stands for at most 2 GiB.
+    /// The maximum granularity: 2 GiB.
     public static final int GRANULARITY_BITS_MAX = 31;
 
     private final String name;

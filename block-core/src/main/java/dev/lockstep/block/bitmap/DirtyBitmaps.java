@@ -190,7 +190,7 @@ public final class DirtyBitmaps {
         put(all);
     }
 
-    /// Removes a bitmap, also one that is inconsistent.
+    /// Removes a bitmap, even if it is inconsistent.
     public void remove(String name) throws BlockException {
         DirtyBitmap gone = existing(name);
         if (gone.isBusy()) {

@@ -266,7 +266,7 @@ public final class RegionLog implements Closeable {
     /// Clears the mark of a region that is in sync. No write to it may be in progress. The next sync stores the
     /// change.
     public void clear(long region) {
-        // In this order, or a mark that ends meanwhile would leave it durable and not marked.
+        // The order matters: otherwise a concurrent mark could leave the region durable but unmarked.
         marked.clear(region);
         durable.clear(region);
         changed.set(region / PAGE_BITS);

@@ -79,7 +79,7 @@ public final class NativeLibrary {
         }
     }
 
-    /// A function that leaves `errno` alone.
+    /// A function that does not set `errno`.
     private static final Function NOTHING =
             new Function(Linker.nativeLinker().defaultLookup().findOrThrow("getpid"), Returns.STATUS);
 

@@ -15,16 +15,16 @@ import java.util.Map;
 import java.util.Set;
 import java.util.TreeMap;
 
-/// Devices one after the other, as one.
+/// A device that concatenates several devices.
 public final class Concatenation implements BlockDevice, Located {
-    /// By where each begins. An empty one gives its place to the next.
+    /// The devices by start offset. An empty device is replaced by the next one.
     private final TreeMap<Long, Gate> parts = new TreeMap<>();
 
     private final List<BlockDevice> owned;
     private final Capabilities capabilities;
     private final long size;
 
-    /// All of these devices, in this order. Whoever opened them closes them.
+    /// Concatenates the devices in the given order. The caller closes them.
     public Concatenation(List<Gate> devices) {
         this(devices, List.of());
     }
@@ -41,7 +41,7 @@ public final class Concatenation implements BlockDevice, Located {
         capabilities = readOnly ? Capabilities.FULL.asReadOnly() : Capabilities.FULL;
     }
 
-    /// The same with devices that are closed with this one.
+    /// Concatenates the devices in the given order, and closes them when this device is closed.
     public static Concatenation owning(List<BlockDevice> devices) {
         return new Concatenation(devices.stream().map(Gate::new).toList(), devices);
     }
@@ -52,7 +52,7 @@ public final class Concatenation implements BlockDevice, Located {
         void run(Gate part, long offset, long length) throws BlockException;
     }
 
-    /// One that is answered at once.
+    /// A non-blocking request for a part of a device.
     @FunctionalInterface
     private interface Attempt<T> {
         T run(Gate part, long offset) throws BlockException;
@@ -84,7 +84,8 @@ public final class Concatenation implements BlockDevice, Located {
         }
     }
 
-    /// Asks the device that a range lies in; across two of them nothing is done at once.
+    /// Forwards a non-blocking request to the device that contains the range. Declines a range that spans two
+    /// devices.
     private <T> T now(long offset, long length, T refusal, Attempt<T> attempt) throws BlockException {
         Map.Entry<Long, Gate> part = parts.floorEntry(offset);
         long from = offset - part.getKey();

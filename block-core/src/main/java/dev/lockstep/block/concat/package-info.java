@@ -1,4 +1,4 @@
-/// Several devices as one, one after the other.
+/// The concatenation of several devices into one.
 @NullMarked
 package dev.lockstep.block.concat;
 

@@ -102,7 +102,7 @@ final class ChunkIterator {
         return new Piece(number++, position, bytes, isLeftOut(extent) ? Content.LEFT_OUT : Content.ZERO);
     }
 
-    /// Data is cut at multiples of the request's length, wherever its extent begins.
+    /// Data is split at multiples of the request size, regardless of where its extent begins.
     private Piece data(Extent extent) {
         long alignedEnd = Math.min(end, (extent.end() + alignment - 1) & -alignment);
         long max = requestBytes - position % requestBytes;

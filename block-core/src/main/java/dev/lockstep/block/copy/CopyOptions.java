@@ -25,7 +25,7 @@ public record CopyOptions(
     /// still in the core's cache when it is written.
     public static final int REQUEST_BYTES_DEFAULT = 1 << 20;
 
-    /// Enough to keep two sides busy; 16 MiB of buffers at the default length.
+    /// Enough to keep the source and the target busy; 16 MiB of buffers at the default request size.
     public static final int WORKERS_DEFAULT = 16;
 
     /// The usual block size of file systems.

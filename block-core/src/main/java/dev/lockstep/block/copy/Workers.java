@@ -114,7 +114,7 @@ final class Workers {
         }
     }
 
-    /// Waits for a worker, which ends by itself; returns whether the wait was interrupted.
+    /// Waits for a worker to exit; returns whether the wait was interrupted.
     private static boolean join(Thread worker) {
         boolean interrupted = false;
         while (true) {

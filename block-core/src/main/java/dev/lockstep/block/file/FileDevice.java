@@ -491,7 +491,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         return null;
     }
 
-    /// A closed descriptor's number may by now be another file's.
+    /// The number of a closed descriptor may have been reused for another file.
     private void checkOpen() throws BlockException {
         if (closed.get()) {
             throw new BlockException(Kind.GONE, description + " is closed");

@@ -17,7 +17,7 @@ import java.util.concurrent.ConcurrentLinkedDeque;
 final class InlineReads {
     private static final int BYTES_MAX = 64 << 10;
 
-    /// How many event loops can wait at a time.
+    /// The maximum number of event loops that wait concurrently.
     private static final int LANES = 8;
 
     /// Initialized lazily, because few programs use direct I/O.

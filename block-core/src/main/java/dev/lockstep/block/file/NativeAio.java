@@ -20,7 +20,7 @@ final class NativeAio {
     /// By default Linux allows 65,536 requests for all processes together.
     private static final int IN_FLIGHT_MAX = 512;
 
-    /// How many are reaped at a time.
+    /// The maximum number of completions reaped by one call.
     private static final int EVENTS_MAX = 64;
 
     private static final @Nullable NativeAio SHARED = open();

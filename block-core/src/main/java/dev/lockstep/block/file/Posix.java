@@ -186,7 +186,7 @@ final class Posix {
         return intCall(FDATASYNC, fd);
     }
 
-    /// Begins to write all dirty pages of a file.
+    /// Starts writeback of all dirty pages of a file.
     static int startWriteback(int fd) {
         return intCall(SYNC_FILE_RANGE, fd, 0, 0, SYNC_FILE_RANGE_WRITE, 0);
     }

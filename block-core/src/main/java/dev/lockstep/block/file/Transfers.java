@@ -16,7 +16,7 @@ final class Transfers {
     private final BlockDevice device;
     private final OpenFile file;
 
-    /// @param device is named in errors
+    /// @param device identifies the file in errors
     Transfers(BlockDevice device, OpenFile file) {
         this.device = device;
         this.file = file;

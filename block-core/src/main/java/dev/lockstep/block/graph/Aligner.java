@@ -229,7 +229,8 @@ final class Aligner implements BlockDevice {
         return ((offset | buffer.remaining()) & (block - 1)) == 0;
     }
 
-    /// How much of what remains fits a bounce buffer together with the rest of its first block.
+    /// Returns how much of the remaining range fits into a bounce buffer, together with the rest of its first
+    /// block.
     private int pieceLength(long offset, int remaining) {
         return Math.min(remaining, BOUNCE_BYTES - (int) (offset - down(offset)));
     }

@@ -144,7 +144,7 @@ record Child(
         return target.compress(offset, source);
     }
 
-    /// Stores what [#compress] has made.
+    /// Stores the output of [#compress].
     void store(long offset, long length, CompressedTarget.Compressed unit) throws BlockException {
         checkWrite("compressed write", offset, length);
         writes.changes(offset, length);

@@ -10,8 +10,8 @@ final class Turnstile {
     /// The sign bit of [#state]; the other bits count the requests in flight.
     private static final long SHUT = Long.MIN_VALUE;
 
-    /// Shut bit and count in one word, so that entering is one atomic operation: a request that
-    /// sees the bit after incrementing takes its increment back.
+    /// Holds the shut bit and the request count in one word, so that entering is one atomic operation. A request
+    /// that finds the bit set after incrementing undoes its increment.
     private final AtomicLong state = new AtomicLong();
 
     /// Guards: shutters, every change of the shut bit, and what the gate changes while it is shut.

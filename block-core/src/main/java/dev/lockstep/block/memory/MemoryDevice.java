@@ -16,15 +16,13 @@ import java.util.Set;
 import java.util.concurrent.atomic.AtomicReferenceArray;
 import org.jspecify.annotations.Nullable;
 
-/// A sparse disk in memory. Nothing survives [#close].
+/// A sparse disk in memory. Its contents are lost on [#close].
 ///
-/// The bytes lie in chunks that a two-level table points to; an absent chunk reads as zeroes. A
-/// chunk is put in place and taken away with one atomic step and is otherwise accessed without
-/// locks: a request that overlaps one in flight has no order with it, and one that does not overlap
-/// touches other bytes.
+/// The data is stored in chunks, indexed by a two-level table; an absent chunk reads as zeroes. Chunks are
+/// installed and removed atomically and are otherwise accessed without locks. That is safe because overlapping
+/// requests in flight have no defined order, and disjoint requests access different bytes.
 public final class MemoryDevice implements BlockDevice, Reopenable {
-    /// 256 TiB: the largest size whose root table (1 Mi entries, 4 MiB) is still nothing to speak
-    /// of.
+    /// The maximum size, 256 TiB, at which the root table (1 Mi entries) takes 4 MiB.
     public static final long SIZE_MAX = 1L << 48;
 
     /// Small enough that a random write touches little, large enough that the table stays small.
@@ -39,19 +37,19 @@ public final class MemoryDevice implements BlockDevice, Reopenable {
 
     private static final int BRANCH_CHUNKS = 1 << BRANCH_BITS;
 
-    /// After this many extents the answer stops short.
+    /// The maximum number of extents in one result.
     private static final int EXTENTS_MAX = 1024;
 
     private final String name;
     private final long size;
     private volatile AtomicReferenceArray<@Nullable AtomicReferenceArray<byte @Nullable []>> root;
 
-    /// A disk of `size` zeroes.
+    /// Creates a zero-filled disk of `size` bytes.
     public MemoryDevice(long size) {
         this("memory", size);
     }
 
-    /// A disk of `size` zeroes with a name for people.
+    /// Creates a zero-filled disk of `size` bytes, with a name for messages.
     public MemoryDevice(String name, long size) {
         if (size < 0 || size > SIZE_MAX) {
             throw new IllegalArgumentException(
@@ -142,7 +140,7 @@ public final class MemoryDevice implements BlockDevice, Reopenable {
         return true;
     }
 
-    /// Fails: what is nowhere else would be lost.
+    /// Always fails, because reopening would lose the contents.
     @Override
     public Hold hold() throws BlockException {
         throw new BlockException(
@@ -182,7 +180,7 @@ public final class MemoryDevice implements BlockDevice, Reopenable {
         }
     }
 
-    /// The end of the chunk that `at` lies in, or of the branch if all of that is absent.
+    /// Returns the end of the chunk that contains `at`, or the end of its branch if the whole branch is absent.
     private long nextBoundary(long at) {
         int bits = root.get(branchOf(at)) == null ? CHUNK_BITS + BRANCH_BITS : CHUNK_BITS;
         return ((at >> bits) + 1) << bits;

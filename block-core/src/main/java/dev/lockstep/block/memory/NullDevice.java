@@ -10,8 +10,7 @@ import java.util.List;
 import java.util.Set;
 import java.util.concurrent.locks.LockSupport;
 
-/// A disk without a medium: it forgets what is written and reads as zeroes. What is above it can be
-/// measured without it.
+/// A disk that discards writes and reads as zeroes, for benchmarking the layers above it.
 public final class NullDevice implements BlockDevice {
     private static final int ZEROES_BYTES = 64 << 10;
     private static final ByteBuffer ZEROES = ByteBuffer.allocateDirect(ZEROES_BYTES);
@@ -20,10 +19,10 @@ public final class NullDevice implements BlockDevice {
     private final long latencyNanos;
     private final boolean knownZero;
 
-    /// A disk of `size` bytes.
+    /// Creates a disk of `size` bytes.
     ///
     /// @param latency how long each request takes
-    /// @param knownZero whether it tells those who ask for extents that it is all zeroes
+    /// @param knownZero whether extent queries report the disk as zeroes
     public NullDevice(long size, Duration latency, boolean knownZero) {
         this.size = size;
         this.latencyNanos = latency.toNanos();
@@ -105,7 +104,7 @@ public final class NullDevice implements BlockDevice {
         }
     }
 
-    /// A latency is what is asked for; waking early would be another one.
+    /// The full latency applies even if the thread wakes early.
     private void pause() {
         long end = System.nanoTime() + latencyNanos;
         for (long left = latencyNanos; left > 0; left = end - System.nanoTime()) {

@@ -1,10 +1,9 @@
 /// A disk in memory.
 ///
-/// [dev.lockstep.block.memory.MemoryDevice] keeps only what was written: memory comes in chunks of
-/// 64 KiB as they are first touched, and goes again when whole chunks are zeroed with permission to
-/// unmap, or discarded. It never blocks, so that everything it does can be done on an event loop.
-/// It serves as a scratch disk, as the medium for measuring everything above it, and as the fake of
-/// tests; errors, delays and crashes are put on top with [dev.lockstep.block.filter.fault].
+/// [dev.lockstep.block.memory.MemoryDevice] is sparse. It allocates a 64 KiB chunk at the first write to it, and
+/// frees a chunk that is entirely discarded or zeroed with unmap. It never blocks, so an event loop can run all its
+/// requests. It serves as a scratch disk, as a medium for benchmarks and as a test double.
+/// [dev.lockstep.block.filter.fault] adds errors, delays and crashes.
 @NullMarked
 package dev.lockstep.block.memory;
 

@@ -130,7 +130,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
         arrival = listener;
     }
 
-    /// Bytes held, in whole clusters.
+    /// Returns the number of bytes stored, in whole clusters.
     public long heldBytes() {
         return held.count() << clusterBits;
     }

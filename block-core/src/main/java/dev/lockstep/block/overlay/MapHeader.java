@@ -35,7 +35,8 @@ public record MapHeader(
     /// Limits the map in memory to 512 MiB. That is 256 TiB in 64 KiB clusters.
     public static final long CLUSTERS_MAX = 1L << 32;
 
-    /// Below it a sector of the map would stand for less data than a seek costs.
+    /// The minimum cluster size. With smaller clusters, a map sector would cover too little data to be worth a
+    /// seek.
     public static final int CLUSTER_BYTES_MIN = 4096;
 
     /// A whole cluster is copied in one step.
@@ -57,7 +58,7 @@ public record MapHeader(
         public static final Name NONE = new Name(0, 0, 0);
     }
 
-    /// Checks the numbers; what is read from a file was checked before.
+    /// Validates the arguments. Values read from a file have been validated already.
     public MapHeader {
         String wrong = wrong(size, clusterBytes);
         if (wrong != null) {
@@ -184,7 +185,7 @@ public record MapHeader(
         return number >= 0 && number < Long.MAX_VALUE / 2;
     }
 
-    /// Three names of the greatest length fit in a slot.
+    /// The name length limit, chosen so that three names fit into a slot.
     private static boolean areLengths(int[] lengths) {
         for (int length : lengths) {
             if (length < 0 || length > NAME_BYTES_MAX) {

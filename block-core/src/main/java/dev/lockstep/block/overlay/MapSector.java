@@ -9,8 +9,7 @@ import java.util.zip.CRC32C;
 final class MapSector {
     static final int BYTES = 512;
 
-    /// The bits that a sector has room for: 3968, so that one stands for 248 MiB in clusters of 64
-    /// KiB. It is a multiple of 64.
+    /// The number of bits in a sector: 3968, a multiple of 64. With 64 KiB clusters a sector covers 248 MiB.
     static final int CLUSTERS = (BYTES - MapSector.BITS_AT) * Byte.SIZE;
 
     private static final int NUMBER_AT = 8;
@@ -21,9 +20,9 @@ final class MapSector {
     enum Meaning {
         /// Which clusters are held.
         MAP,
-        /// Nothing: it is of an earlier generation, or was never written.
+        /// The sector is empty: it belongs to an earlier generation, or was never written.
         NOTHING,
-        /// It was not written by this program, or changed since.
+        /// The sector is corrupt, or was not written by Lockstep.
         DAMAGE
     }
 

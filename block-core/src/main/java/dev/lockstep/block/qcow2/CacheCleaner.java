@@ -26,7 +26,7 @@ final class CacheCleaner {
                 tables.dropUnused();
             }
         } catch (InterruptedException _) {
-            // Nobody interrupts it; if somebody does, the caches stay as they are.
+            // The thread is not normally interrupted. If it is, the caches are no longer cleaned.
             Thread.currentThread().interrupt();
         }
     }

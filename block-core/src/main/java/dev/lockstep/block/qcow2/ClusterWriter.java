@@ -60,7 +60,7 @@ final class ClusterWriter {
         Entry entry = mappings.entry(offset);
         long start = geometry.clusterStart(offset);
         if (entry.isOwned()) {
-            // No further: in subclusters that are there already, others write without a lock.
+            // Stop here: other threads write to allocated subclusters without a lock.
             long end = Math.min(start + geometry.clusterBytes(), offset + alike);
             source.limit(source.position() + (int) (end - offset));
             long host = dataElsewhere ? start : entry.host();
@@ -77,7 +77,7 @@ final class ClusterWriter {
             long host = place.range().cluster() << geometry.clusterBits();
             Piece piece = new Piece(offset, end, start, host, place.zero());
             Filled filled = put(piece, entry, source);
-            // From here on some of the clusters may be mapped: if that fails, the rest is leaked.
+            // From here on some of the clusters may be mapped, so a failure leaks the remaining ones.
             done = true;
             map(piece, filled);
         } finally {

@@ -17,12 +17,12 @@ record Preallocator(Qcow2Device device, Image image) {
     void run(long from, Preallocation how) throws BlockException {
         Gate gate = new Gate(device);
         ByteBuffer zeroes = ByteBuffer.allocate(STEP_BYTES);
-        // The cluster that holds the old end may have to be copied: it comes first, by itself.
+        // The cluster that contains the old end may need copy-on-write, so it is handled first and separately.
         long next = image.tables().geometry().clusterEnd(from);
         for (long at = from; at < device.size() && how != Preallocation.OFF; ) {
             long end = Math.min(device.size(), at < next ? next : (at / STEP_BYTES + 1) * STEP_BYTES);
             int step = (int) (end - at);
-            // Where something was freed before, zeroes have to be written.
+            // Reused clusters must be zeroed.
             if (how == Preallocation.FULL || !device.place(at, step)) {
                 gate.write(at, zeroes.slice(0, step), WriteFlag.NONE);
             }
@@ -31,7 +31,7 @@ record Preallocator(Qcow2Device device, Image image) {
             }
             at = end;
         }
-        // As in QEMU: another image may lie below one day.
+        // As in QEMU, because a backing image may be attached later.
         if (how == Preallocation.METADATA && image.backing().bytes() > from) {
             gate.zero(from, device.size() - from, WriteFlag.NONE);
         }

@@ -122,7 +122,7 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
         HostFile host = HostFile.ofImage(file);
         Header header = Parts.header(host);
         long[] l1 = host.readTable("L1 table of a snapshot", snapshot.l1Offset(), snapshot.l1Entries());
-        // Behind its disk lies the state of the virtual machine.
+        // The VM state is stored after the end of the disk.
         Geometry geometry = header.geometry();
         long disk = geometry.l1Entries(snapshot.diskBytes().orElse(header.size()));
         l1 = Arrays.copyOf(l1, (int) Math.min(disk, l1.length));
@@ -429,7 +429,7 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
 
     /// Creates an internal snapshot. No request may be in flight.
     public SnapshotEntry createSnapshot(String name, Instant now) throws BlockException {
-        // What a machine's state was that another snapshot brought back is no part of this one.
+        // VM state that was restored with another snapshot does not belong to this one.
         new Resizer(image).drop(size);
         return Snapshots.of(tables).create(name, now);
     }

@@ -111,7 +111,7 @@ final class Resizer {
             tables.beforeChange();
             at = tables.mappings().unmap(at, end, Freed.CUT);
         }
-        // What the first one unmaps is given back by the second.
+        // The second commit frees the clusters that the first one unmaps.
         tables.commit();
         tables.commit();
         int first = (int) geometry.l1Entries(bytes);

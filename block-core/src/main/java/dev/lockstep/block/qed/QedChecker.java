@@ -187,7 +187,7 @@ public final class QedChecker {
         for (long at = offset; at < tableEnd; ) {
             Extent next = ExtentLimit.first(file.gate(), at, tableEnd - at);
             long pieceEnd = Math.min(next.end(), at + PIECE_BYTES);
-            // Entries are not cut, whatever the extents of the file are.
+            // Never split an entry, regardless of the file's extents.
             pieceEnd = Math.min(tableEnd, (pieceEnd + Long.BYTES - 1) & -Long.BYTES);
             if (next.kind() == Extent.Kind.DATA) {
                 scanPiece(at, (int) (pieceEnd - at), entry);

@@ -16,9 +16,9 @@ public record QuorumOptions(int threshold, ReadPattern readPattern, boolean rewr
 
     /// How a quorum reads.
     public enum ReadPattern {
-        /// From all children, by vote.
+        /// Reads from all children and votes.
         QUORUM,
-        /// From the first child that does not fail.
+        /// Reads from the first child that succeeds.
         FIFO
     }
 

@@ -28,13 +28,13 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
     public enum Mode {
         /// Forwards writes to the secondary.
         PRIMARY,
-        /// Shows the disk as it was at the last checkpoint, and keeps what is written apart.
+        /// Exposes the disk as of the last checkpoint, and stores its guest's writes separately.
         SECONDARY
     }
 
     /// The life cycle of a node.
     enum Stage {
-        /// Not started: nothing is there to be read or written.
+        /// Replication has not started, so reads and writes fail.
         NEW,
         RUNNING,
         /// Ended without a failover.
@@ -90,7 +90,7 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
         stage = next;
     }
 
-    /// The first thing that went wrong at this stage, or null.
+    /// Returns the first error in this stage, or null.
     @Nullable
     BlockException failure() {
         return failure.get();

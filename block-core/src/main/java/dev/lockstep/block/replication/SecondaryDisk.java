@@ -124,7 +124,7 @@ final class SecondaryDisk {
         }
     }
 
-    /// Makes the secondary disk as it is the checkpoint. No request is in flight.
+    /// Makes the secondary disk's current contents the checkpoint. No request may be in flight.
     void renew() throws BlockException {
         if (saving != null && saving.bare() instanceof CopyBeforeWrite filter) {
             filter.renew();
@@ -156,7 +156,7 @@ final class SecondaryDisk {
                 Inherited.NOTHING.withReadOnly(true));
     }
 
-    /// Puts the filters in: the secondary disk as it is becomes the checkpoint.
+    /// Inserts the filters. The secondary disk's current contents become the checkpoint.
     void start(Change change) throws BlockException {
         Node upper = Objects.requireNonNull(addition).root();
         renew();
@@ -205,7 +205,7 @@ final class SecondaryDisk {
         return new MirrorWork(options, active, disk, MirrorOptions.BACKGROUND);
     }
 
-    /// Closes the filters, which were taken out.
+    /// Closes the filters after their removal from the graph.
     void closeFilters() throws BlockException {
         if (snapshot != null && saving != null) {
             graph.remove(snapshot);

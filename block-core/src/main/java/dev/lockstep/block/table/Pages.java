@@ -16,7 +16,7 @@ import org.jspecify.annotations.Nullable;
 
 /// A write-back cache of an image's tables. [#commit] writes the changed entries. Thread-safe.
 public final class Pages {
-    /// 8 MiB; with clusters of 64 KiB they map 64 GiB.
+    /// 8 MiB, which maps 64 GiB with 64 KiB clusters.
     private static final int PAGES_MAX = 2048;
 
     /// Dirty pages cannot be evicted, so they may fill only half of the cache.

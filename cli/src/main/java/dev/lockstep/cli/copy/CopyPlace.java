@@ -27,7 +27,7 @@ sealed interface CopyPlace {
     /// An export of an NBD server.
     record Remote(NbdUri uri) implements CopyPlace {}
 
-    /// The default export of a server that is started for it.
+    /// The default export of a server that this command starts.
     record Started(List<String> command) implements CopyPlace {}
 
     /// A regular file, which may not exist yet, or a block device.
@@ -129,7 +129,7 @@ sealed interface CopyPlace {
         };
     }
 
-    /// Whether what was opened reads as zeroes because it is new.
+    /// Whether the opened target is new, and therefore reads as zeroes.
     static boolean isNew(CopyPlace place) {
         return place instanceof Local(Path path) && !isBlockDevice(path.toString());
     }

@@ -13,7 +13,7 @@ import org.jspecify.annotations.Nullable;
 
 /// Reports the progress of a copy: as a bar on standard error, or as `N/100` lines on a file descriptor.
 final class CopyProgress implements AutoCloseable {
-    /// What stands for a bar instead of a descriptor's number.
+    /// The value that selects a progress bar instead of a file descriptor.
     static final String BAR = "bar";
 
     private static final int PERIOD_MILLIS = 200;

@@ -17,13 +17,13 @@ final class CopyTuning {
     private static final int THREADS_MAX = 1024;
     private static final int REQUEST_BYTES_MIN = 4096;
 
-    /// The longest payload that NBD has.
+    /// The maximum NBD payload.
     private static final int REQUEST_BYTES_MAX = 32 << 20;
 
     private static final int SPARSE_BYTES_MIN = 512;
     private static final int SPARSE_BYTES_MAX = 1 << 30;
 
-    /// The most that `--queue-size` may be: requests in flight times their length.
+    /// The maximum for `--queue-size`, the total size of the requests in flight.
     private static final long QUEUE_BYTES_MAX = 1L << 30;
 
     @Option(

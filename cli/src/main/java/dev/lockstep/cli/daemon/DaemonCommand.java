@@ -226,7 +226,7 @@ public final class DaemonCommand implements Callable<Integer> {
     private static void close(Running running, @Nullable PidFile pid) throws IOException {
         try (pid;
                 running) {
-            // Closed from the last to the first.
+            // Closed in reverse order.
         }
     }
 }

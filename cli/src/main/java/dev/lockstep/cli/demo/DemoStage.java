@@ -52,13 +52,13 @@ final class DemoStage implements AutoCloseable {
             return process.pid();
         }
 
-        /// Ends it as a crash would.
+        /// Kills the server, to simulate a crash.
         void kill() throws InterruptedException {
             process.destroyForcibly();
             process.waitFor();
         }
 
-        /// Ends it as an operator does.
+        /// Stops the server cleanly.
         void terminate() throws IOException, InterruptedException {
             process.destroy();
             if (!process.waitFor(END_LIMIT_SECONDS, TimeUnit.SECONDS)) {
@@ -94,14 +94,14 @@ final class DemoStage implements AutoCloseable {
         }
     }
 
-    /// A server that is ready, and where its guest attaches.
+    /// A server that is ready, with the URI for its guest.
     record Started(Server server, String uri) {}
 
     Path file(String name) {
         return folder.resolve(name);
     }
 
-    /// Says something, with the time since the beginning.
+    /// Prints a line, prefixed with the elapsed time.
     void say(String text) {
         double seconds = (System.nanoTime() - startNanos) / NANOS_PER_SECOND;
         System.out.printf("[%6.2f s] %s%n", seconds, text);
@@ -121,7 +121,7 @@ final class DemoStage implements AutoCloseable {
         return new Started(server, uri);
     }
 
-    /// Runs a command to its end, which has to be a good one, and repeats what it says.
+    /// Runs a command, which must succeed, and prints its output.
     void run(String... arguments) throws IOException, InterruptedException {
         sayCommand(arguments);
         Process process =
@@ -151,8 +151,8 @@ final class DemoStage implements AutoCloseable {
         say("$ ./lockstep %s".formatted(String.join(" ", arguments)));
     }
 
-    /// This very program, by its launcher, which has caches for each command; where there was none,
-    /// the same JVM, flags and class path.
+    /// Returns the command that starts Lockstep: the launcher, which uses a start-up cache for each subcommand, or
+    /// else the current JVM with the same flags and class path.
     private static List<String> command(String... arguments) {
         List<String> command = new ArrayList<>();
         String launcher = System.getProperty("lockstep.launcher");

@@ -68,7 +68,7 @@ final class BitmapCommand implements Callable<Integer> {
 
     private final List<Action> actions = new ArrayList<>();
 
-    // The actions are what InOrder makes of these.
+    // InOrder converts these options into the list of actions.
 
     @Option(
             names = "--add",

@@ -104,7 +104,8 @@ final class ConvertCommand implements Callable<Integer> {
             }
             Gate source = gates.size() == 1 ? gates.getFirst() : new Gate(new Concatenation(gates));
             BitmapCopy bitmaps = withBitmaps ? BitmapCopy.of(sources.getFirst(), skipBroken) : BitmapCopy.NONE;
-            // What no image below the source has is zeroes, and hides the target's backing file.
+            // Ranges that are unallocated in the source's whole chain are zeroes, and must hide the target's
+            // backing file.
             boolean topOnly =
                     target.hasBacking() && sources.getFirst().image().children().containsKey("backing");
             convert(copying.source(source, reporting.quiet()), topOnly, bitmaps, interruption);

@@ -74,9 +74,9 @@ final class ImageMap {
         long length = owner.end() - position;
         Node layer = layers.get(owner.index());
         boolean zero = extent.kind() != Extent.Kind.DATA;
-        // Zeroes that have their space are data too, as in QEMU.
+        // Allocated zeroes also count as data, as in QEMU.
         boolean data = extent.kind() != Extent.Kind.HOLE;
-        // A server was asked for something else than what is allocated, for what is dirty say.
+        // The server was queried for a context other than allocation, such as a dirty bitmap.
         if (!zero && extent.depth() == 0) {
             return new Entry(length, owner.index(), false, false, false, -1, "");
         }
@@ -91,7 +91,7 @@ final class ImageMap {
         if (data) {
             return inFile(place, owner.index(), layer, zero);
         }
-        // Zeroes may keep a place, too.
+        // Zero extents may have a file offset too.
         return new Entry(place.length(), owner.index(), owner.present(), true, false, place.position(), "");
     }
 

@@ -45,7 +45,7 @@ record NewBacking(String file, boolean unsafe, UserObjects objects) implements N
             throw options.invalid("SIZE is missing; with -u it cannot be taken from the backing file");
         }
         ImageSpec spec = new ImageSpec(ImageName.relativeTo(file, backing), format, false, objects);
-        // A running guest may have it open: that is how its disk gets a snapshot outside.
+        // A running guest may have the image open, as when an external snapshot is taken.
         try (OpenImage opened = Images.openToRead(spec, "writeback", true)) {
             if (format == null) {
                 throw options.invalid("the backing file's format is missing; pass -F %s if that is the format of %s"

@@ -50,7 +50,7 @@ public record NewLength(long bytes, Preallocation preallocation) {
         }
         Path file = NewFile.pathOf(spec);
         if (bytes < gate.size() && file != null) {
-            // A file may end anywhere; a disk has whole sectors.
+            // A file may have any length, but a disk consists of whole sectors.
             try (FileChannel end = FileChannel.open(file, StandardOpenOption.WRITE)) {
                 end.truncate(bytes);
             }

@@ -12,7 +12,7 @@ import picocli.CommandLine.Option;
 
 /// The options that describe the target of a copy.
 final class TargetArguments {
-    /// The one kind of VMDK that is compressed.
+    /// The only compressed VMDK subformat.
     private static final Text STREAM = new Text("streamOptimized");
 
     @Option(

@@ -10,7 +10,7 @@ import org.jspecify.annotations.Nullable;
 /// Identifies the content of a disk with the program `file`, as nbdinfo does. Without that program it recognises
 /// only Lockstep's image formats.
 final class Content {
-    /// How many bytes are looked at, as nbdinfo does.
+    /// The number of bytes inspected, as in nbdinfo.
     static final int PROBE_BYTES = 8192;
 
     private Content() {}

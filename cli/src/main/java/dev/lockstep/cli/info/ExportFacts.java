@@ -25,7 +25,7 @@ record ExportFacts(
         @Nullable RemoteExport export,
         @Nullable String content) {
 
-    /// The transmission flags by their names in the output, in its order.
+    /// The transmission flags, with the names and in the order of the output.
     private static final Map<String, Integer> CAN = can();
 
     private static Map<String, Integer> can() {
@@ -87,7 +87,7 @@ record ExportFacts(
                 };
     }
 
-    /// The properties that text and JSON have alike, in their order.
+    /// The properties common to text and JSON output, in output order.
     Map<String, Object> properties() {
         Map<String, Object> properties = new LinkedHashMap<>();
         RemoteExport known = export;

@@ -103,7 +103,7 @@ public final class InfoCommand implements Callable<Integer> {
             description = "Accepted.")
     void colors(boolean accepted) {}
 
-    /// Asks whether the server has something.
+    /// Implements the options that test whether the server has a feature.
     @Option(
             names = {"--can", "--is", "--has", "--have"},
             paramLabel = "WHAT",
@@ -114,7 +114,7 @@ public final class InfoCommand implements Callable<Integer> {
         askFor(what, true);
     }
 
-    /// Asks whether the server lacks something.
+    /// Implements the options that test whether the server does not have a feature.
     @Option(
             names = {"--cannot", "--isnt", "--hasnt", "--havent"},
             paramLabel = "WHAT",
@@ -211,7 +211,7 @@ public final class InfoCommand implements Callable<Integer> {
         return new ExportFacts(place, export.name(), export.description(), export, null);
     }
 
-    /// Looks at the first bytes, on a connection of its own.
+    /// Inspects the first bytes, on a separate connection.
     private static ExportFacts withContent(ExportFacts facts) {
         try (RemoteServer server = RemoteServer.connect(RemoteOptions.of(facts.uri()))) {
             return withContent(facts, server);

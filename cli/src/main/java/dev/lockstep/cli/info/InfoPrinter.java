@@ -21,7 +21,7 @@ import org.jspecify.annotations.Nullable;
 /// @param json whether to print one JSON value instead of text
 /// @param places whether to print URIs, which are useless for a server that exits with this command
 record InfoPrinter(boolean json, boolean places) {
-    /// Everything about a server and some of its exports.
+    /// Prints all information about a server and the given exports.
     String exports(RemoteServer server, List<ExportFacts> exports) throws IOException {
         return json ? exportsJson(server, exports) : exportsText(server, exports);
     }
@@ -117,7 +117,7 @@ record InfoPrinter(boolean json, boolean places) {
         return human.equals(Long.toString(bytes)) ? human : bytes + " (" + human + ")";
     }
 
-    /// Bytes in the largest unit that divides them: 10M, 2075312K, 1000.
+    /// Formats a size in the largest unit that divides it: 10M, 2075312K, 1000.
     private static String human(long bytes) {
         long value = bytes;
         int unit = 0;
@@ -133,7 +133,7 @@ record InfoPrinter(boolean json, boolean places) {
     }
 
     private static String generated(Writing content) throws IOException {
-        // Laid out as nbdinfo's, which scripts search line by line.
+        // The layout is nbdinfo's, because scripts search it line by line.
         Separators separators =
                 Separators.createDefaultInstance().withObjectFieldValueSpacing(Separators.Spacing.AFTER);
         DefaultPrettyPrinter layout =

@@ -15,7 +15,7 @@ import org.jspecify.annotations.Nullable;
 /// Prints the extents of a metadata context, or the totals for each type, in nbdinfo's formats. It streams, so its
 /// memory use does not depend on the length of the map.
 final class MapPrinter {
-    /// More types than any context has; the sums of so many take a few MiB.
+    /// The limit on distinct extent types. It exceeds what any context has, and bounds the totals to a few MiB.
     private static final int TYPES_MAX = 64 << 10;
 
     private static final double PERCENT = 100;
@@ -27,7 +27,7 @@ final class MapPrinter {
 
     private boolean first = true;
 
-    /// What the next extent may still be joined to.
+    /// The pending extent, which the next one may extend.
     private @Nullable StatusExtent last;
 
     /// @param totals whether only sums are printed
@@ -44,7 +44,7 @@ final class MapPrinter {
         }
     }
 
-    /// Takes the next extent.
+    /// Adds the next extent.
     void add(StatusExtent extent) throws IOException {
         StatusExtent before = last;
         if (sums != null) {
@@ -61,7 +61,7 @@ final class MapPrinter {
         }
     }
 
-    /// Prints what is left, or the sums.
+    /// Prints the pending extent, or the totals.
     void end() throws IOException {
         printLast();
         if (sums != null) {
@@ -102,7 +102,7 @@ final class MapPrinter {
         if (json) {
             object("\"size\": %s, \"percent\": %s".formatted(bytes, percent), type);
         } else {
-            // Halves go to the even digit, as in C; Java's own formats take them up.
+            // Round half to even, as C does. Java's formats round half up.
             BigDecimal rounded = new BigDecimal(percent).setScale(1, RoundingMode.HALF_EVEN);
             line("%10d %5s%% %3d %s".formatted(bytes, rounded, type, words(type)));
         }
@@ -112,7 +112,7 @@ final class MapPrinter {
         out.print(line.stripTrailing() + "\n");
     }
 
-    /// One object a line, which scripts read without a parser.
+    /// One object per line, so that scripts can read it without a parser.
     private void object(String members, long type) {
         String words = words(type);
         String description = words.isEmpty() ? "" : ", \"description\": \"%s\"".formatted(words);

@@ -25,12 +25,12 @@ final class KernelDevice implements Closeable {
         this.attacher = attacher(path);
     }
 
-    /// Where the server of a device listens unless -k says otherwise.
+    /// Returns the socket of a device's server, which -k overrides.
     static Path socket(Path device) {
         return Path.of("/run/lock").resolve("%s-%s".formatted(CalledAs.PROCESS.name(), device.getFileName()));
     }
 
-    /// Refuses a device that is not there, or is attached already.
+    /// Rejects a device that does not exist or is already attached.
     static void checkFree(Path device) throws IOException {
         check(device);
         if (!attacher(device).isEmpty()) {

@@ -83,7 +83,7 @@ final class NbdCaptive implements ServerProcess.Ending, Closeable {
         return status;
     }
 
-    /// Ends the command, if it still runs.
+    /// Terminates the command if it is still running.
     @Override
     public void close() throws IOException {
         try (PrivateSocket _ = socket) {

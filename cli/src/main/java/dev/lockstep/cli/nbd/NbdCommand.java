@@ -66,8 +66,8 @@ import picocli.CommandLine.Spec;
             "  lockstep nbd -f raw -t --fault any,p=0.01,seed=7,drop d.raw    drop connections"
         })
 public final class NbdCommand implements Callable<Integer> {
-    /// As with qemu-nbd: the first sector, which must not look like another format's, is written as
-    /// a whole.
+    /// As in qemu-nbd, the first sector is written as a whole, so that it can be checked for another format's
+    /// signature.
     private static final int GUESSED_MINIMUM_BLOCK = 512;
 
     @Mixin
@@ -343,7 +343,7 @@ public final class NbdCommand implements Callable<Integer> {
                 Closeable _ = server == null ? null : server::finishConnections;
                 attached;
                 captive) {
-            // Closed from the last to the first, as far as there are any.
+            // The resources opened so far, closed in reverse order.
         }
     }
 }

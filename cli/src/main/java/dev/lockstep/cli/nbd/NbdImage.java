@@ -29,7 +29,7 @@ import picocli.CommandLine.Option;
 
 /// The disk options of `lockstep nbd`. Also opens the disk.
 final class NbdImage {
-    /// Where a snapshot's files go unless TMPDIR says otherwise: on a disk, since they may grow.
+    /// The directory for snapshot files unless TMPDIR is set. It is on a disk because the files may grow large.
     private static final String SNAPSHOT_FOLDER = "/var/tmp";
 
     /// The values of `--discard`, in both of qemu-nbd's spellings.

@@ -81,7 +81,7 @@ final class NbdListening {
     /// The descriptors of sockets that were inherited through socket activation.
     private final List<Integer> activated = InheritedSockets.activated(System.getenv());
 
-    /// What a client connects to, as QEMU's tools take `-k`, `-b` and `-p` with `-L`.
+    /// Returns the address for `-L`, from `-k`, `-b` and `-p` as in QEMU's tools.
     Address client(String anyHost) {
         return socket != null ? new Address.Unix(socket) : tcp(anyHost);
     }
@@ -120,7 +120,7 @@ final class NbdListening {
         return stdio;
     }
 
-    /// Listens on a Unix socket: on this one unless `-k` has named another.
+    /// Sets the Unix socket to listen on, unless `-k` has set another.
     void useSocket(Path otherwise) {
         if (socket == null) {
             socket = otherwise;
@@ -180,7 +180,7 @@ final class NbdListening {
                 .toList();
     }
 
-    /// Returns when the server has nothing more to do.
+    /// Blocks until the server is ready to exit.
     void awaitEnd(NbdServer server) throws IOException, InterruptedException {
         if (stdio) {
             StandardStreams.serve(server);

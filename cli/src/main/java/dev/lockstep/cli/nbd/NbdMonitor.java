@@ -20,7 +20,7 @@ import picocli.CommandLine.Option;
 
 /// The `--monitor` option of `lockstep nbd`: a storage daemon monitor whose graph contains the disk.
 final class NbdMonitor implements Closeable {
-    /// What the monitor's commands call the export.
+    /// The export's name in monitor commands.
     private static final String EXPORT = "disk";
 
     @Option(
@@ -47,7 +47,7 @@ final class NbdMonitor implements Closeable {
         }
     }
 
-    /// The graph that the disk belongs into.
+    /// Returns the graph in which the disk is opened.
     Graph graph() {
         if (address == null && !metrics.isGiven()) {
             return new Graph();
@@ -90,7 +90,7 @@ final class NbdMonitor implements Closeable {
                 monitored.daemon().awaitQuit();
                 waiting.interrupt();
             } catch (InterruptedException _) {
-                // The server has ended by itself.
+                // The server has already stopped.
             }
         });
         try {
@@ -104,7 +104,7 @@ final class NbdMonitor implements Closeable {
         }
     }
 
-    /// Ends what commands have begun, and closes the disk. No client is left.
+    /// Stops what monitor commands have started, and closes the disk. All clients have disconnected.
     @Override
     public void close() throws IOException {
         if (running != null) {

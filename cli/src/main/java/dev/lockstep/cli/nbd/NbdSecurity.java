@@ -12,7 +12,7 @@ import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Option;
 
-/// The options of `lockstep nbd` about TLS.
+/// The TLS options of `lockstep nbd`.
 final class NbdSecurity {
     @Option(
             names = "--object",
@@ -55,7 +55,7 @@ final class NbdSecurity {
         }
     }
 
-    /// What `--object` defines.
+    /// Returns the objects that `--object` defines.
     UserObjects objects() {
         return checked(() -> UserObjects.parse(definitions));
     }

@@ -35,7 +35,7 @@ public final class ServerProcess {
         void close() throws IOException;
     }
 
-    /// Waits until the server has nothing more to do.
+    /// Blocks until the server is ready to exit.
     @FunctionalInterface
     public interface Ending {
         void await() throws IOException, InterruptedException;

@@ -261,7 +261,7 @@ public final class ChainCommands {
         Node highest = chain.images().get(images.indexOf(top));
         List<Node> busy = new ArrayList<>(chain.between(highest, base));
         busy.add(chain.nodes().getFirst());
-        // Filters above the node that was named stay.
+        // Filters above the named node remain.
         Node first = image(chain, asked.topNode(), null, chain.nodes().getFirst());
         Relink relink = () -> {
             try (Change _ = beginChange(highest::name)) {

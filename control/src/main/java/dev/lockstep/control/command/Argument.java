@@ -12,12 +12,12 @@ import java.lang.annotation.Target;
 @Retention(RetentionPolicy.RUNTIME)
 @Target(ElementType.RECORD_COMPONENT)
 public @interface Argument {
-    /// What it means, in a sentence for people.
+    /// The description for users, as a sentence.
     String value();
 
-    /// What it is if it is left out, as JSON; empty if it has to be given, or may be null.
+    /// The default value as JSON; empty if the argument is required or nullable.
     String otherwise() default "";
 
-    /// What it is called, where the component cannot have that name; empty if it has.
+    /// The argument's name, if the component cannot have that name; otherwise empty.
     String name() default "";
 }

@@ -305,7 +305,7 @@ public final class NodeCommands {
         }
     }
 
-    /// Opens a node with other options, as a step of a change.
+    /// Reopens a node with new options, as one step of a graph change.
     public Node reopen(Change change, Node node, Options before, Options options) throws BlockException {
         requireReopenable(node, before);
         keepNamed(change, before);

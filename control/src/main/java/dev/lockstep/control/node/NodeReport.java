@@ -58,7 +58,7 @@ public record NodeReport(
                 .put("writeback", true)
                 .put("direct", isOn(node, "cache.direct"))
                 .put("no-flush", isOn(node, "cache.no-flush"));
-        // Throttling is a node of its own.
+        // Throttling is a separate node.
         for (String limit : List.of("bps", "bps_rd", "bps_wr", "iops", "iops_rd", "iops_wr")) {
             json.put(limit, 0);
         }

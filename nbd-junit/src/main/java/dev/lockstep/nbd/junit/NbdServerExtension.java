@@ -138,7 +138,7 @@ public final class NbdServerExtension implements BeforeEachCallback, AfterEachCa
                 setup.forgiving));
     }
 
-    /// Listens on a unix socket rather than on TCP.
+    /// Listens on a Unix socket instead of TCP.
     public NbdServerExtension overUnixSocket() {
         return new NbdServerExtension(new Setup(setup.disks, setup.degradations, setup.faults, true, setup.forgiving));
     }

@@ -98,7 +98,8 @@ final class ClientRequest implements Pending {
         return command == NbdProtocol.CMD_WRITE || command == RAW || (flags & NbdProtocol.CMD_FLAG_PAYLOAD_LEN) != 0;
     }
 
-    /// The payload's length where the payload carries the range's, else that of the range.
+    /// Returns the length field of the header: the payload's length if the payload carries the range's length,
+    /// otherwise the range's.
     long lengthOnTheWire() {
         boolean carried = command != NbdProtocol.CMD_WRITE && (flags & NbdProtocol.CMD_FLAG_PAYLOAD_LEN) != 0;
         return carried && payload != null ? payload.remaining() : length;
@@ -115,16 +116,16 @@ final class ClientRequest implements Pending {
         return command != RAW && command != NbdProtocol.CMD_DISC;
     }
 
-    /// Marks it as sent and keeps its buffer from the waiter until [#release].
+    /// Marks the request as sent, and retains its buffer until [#release].
     ///
-    /// @return false if it is settled already and must not be sent
+    /// @return false if it has already completed and must not be sent
     boolean holdForWriter() {
         return hold(HELD_BY_WRITER | SENT);
     }
 
-    /// Keeps its buffer from the waiter until [#release].
+    /// Retains the request's buffer until [#release].
     ///
-    /// @return false if it is settled already and its buffer must not be touched
+    /// @return false if it has already completed and its buffer must not be accessed
     boolean holdForReader() {
         return hold(HELD_BY_READER);
     }
@@ -150,13 +151,13 @@ final class ClientRequest implements Pending {
         settle(new Outcome(kind, reason, cause, false));
     }
 
-    /// Fails it because the connection has ended.
+    /// Fails the request because the connection has ended.
     void lose(Kind kind, String reason, @Nullable Throwable cause) {
         settle(new Outcome(kind, reason, cause, true));
     }
 
-    /// Whether it failed because the connection had ended: if it was sent, the server may have done
-    /// it or not.
+    /// Whether the request failed because the connection ended. If it was sent, the server may or may not have
+    /// executed it.
     boolean isLost() {
         Outcome how = outcome.get();
         return how != null && how.lost();
@@ -250,8 +251,7 @@ final class ClientRequest implements Pending {
         return isDone() && how != null && how.kind() == null;
     }
 
-    /// An interrupt does not end the wait, because the buffer is still in use; it is kept for
-    /// later.
+    /// An interrupt does not end the wait, because the buffer is still in use. The interrupt stays pending.
     private void park() {
         waiter = Thread.currentThread();
         boolean interrupted = false;

@@ -42,7 +42,7 @@ final class Connections {
     private final AtomicInteger turn = new AtomicInteger();
     private final ThreadLocal<Integer> home = ThreadLocal.withInitial(turn::getAndIncrement);
 
-    /// Filled in order while opening, and full from then on up to [#count].
+    /// Filled in order while opening. Afterwards the first [#count] elements are set.
     private final AtomicReferenceArray<@Nullable NbdConnection> places;
 
     private final List<Thread> keepers;
@@ -389,7 +389,7 @@ final class Connections {
 
     private void watch() {
         boolean hurried = options.requestDeadline().isPositive();
-        // Duration's own division takes tens of milliseconds the first time, for BigDecimal.
+        // The first call of Duration's division loads BigDecimal, which takes tens of milliseconds.
         long periodNanos = hurried ? options.requestDeadline().toNanos() / TICKS_PER_DEADLINE : HOST_CHECK.toNanos();
         while (!isOver()) {
             LockSupport.parkNanos(this, periodNanos);

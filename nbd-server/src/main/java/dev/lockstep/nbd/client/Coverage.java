@@ -10,10 +10,11 @@ final class Coverage {
 
     private final int length;
 
-    /// While chunks come in order: everything before this has arrived.
+    /// While chunks arrive in order, the end of the data received.
     private int prefix;
 
-    /// Once they do not: start to end of each range, neither overlapping nor touching.
+    /// After a chunk has arrived out of order, the received ranges as start and end. They neither overlap nor
+    /// touch.
     private @Nullable TreeMap<Integer, Integer> scattered;
 
     Coverage(int length) {

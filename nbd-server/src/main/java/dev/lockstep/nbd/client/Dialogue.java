@@ -22,7 +22,7 @@ final class Dialogue {
     /// The maximum data length of one option reply. The longest legitimate one is a description.
     private static final int REPLY_BYTES_MAX = 64 << 10;
 
-    /// All replies to one option: 2,000 exports with names and descriptions of full length.
+    /// The limit for all replies to one option: 2,000 exports with names and descriptions of maximum length.
     private static final int ANSWER_BYTES_MAX = 16 << 20;
 
     /// Whether the server is oldstyle: it announces its only export and accepts no options.
@@ -94,7 +94,7 @@ final class Dialogue {
         return oldstyle;
     }
 
-    /// Whether the server answers options that it does not know.
+    /// Whether the server replies to unknown options (fixed newstyle).
     boolean isFixed() {
         return (greeting & NbdProtocol.FLAG_FIXED_NEWSTYLE) != 0;
     }
@@ -170,14 +170,14 @@ final class Dialogue {
         return data.flip();
     }
 
-    /// Sends the bytes as they are.
+    /// Sends raw bytes.
     void send(ByteBuffer bytes) throws IOException {
         while (bytes.hasRemaining()) {
             link.write(bytes);
         }
     }
 
-    /// Notes that the handshake is over and requests follow.
+    /// Records that the transmission phase has begun.
     void end() {
         ended = true;
     }

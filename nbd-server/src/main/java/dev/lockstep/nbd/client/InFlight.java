@@ -24,7 +24,7 @@ final class InFlight {
         free = new Semaphore(max);
     }
 
-    /// Gives the request a slot and its cookie; waits while there is none.
+    /// Assigns a slot and a cookie to the request. Blocks while no slot is free.
     void add(ClientRequest request) {
         free.acquireUninterruptibly();
         place(request);

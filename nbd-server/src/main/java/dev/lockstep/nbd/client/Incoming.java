@@ -153,7 +153,7 @@ final class Incoming {
         }
     }
 
-    /// Notes that a chunk has arrived and returns where in the target it begins.
+    /// Records a received chunk, and returns its position in the target buffer.
     private static int cover(ClientRequest request, long offset, long bytes) throws ProtocolException {
         if (request.command != NbdProtocol.CMD_READ) {
             throw new ProtocolException("data in the reply to a %s".formatted(request));
@@ -206,7 +206,7 @@ final class Incoming {
         }
     }
 
-    /// Extents are clipped to the request and equal neighbours joined.
+    /// Extents are clipped to the request, and adjacent equal ones are merged.
     private List<StatusExtent> readExtents(ClientRequest request, int count, boolean wide) throws IOException {
         List<StatusExtent> extents = new ArrayList<>();
         long at = request.offset;

@@ -17,7 +17,7 @@ import javax.net.ssl.SSLEngine;
 /// It is blocking: a read returns at least one byte or end of file, and a write transfers at least one byte. One
 /// thread may read while another writes. Closing it from any thread ends both.
 interface Link extends ByteChannel, GatheringByteChannel {
-    /// Whether what passes is encrypted.
+    /// Whether the connection is encrypted.
     boolean isEncrypted();
 
     @Override
@@ -38,7 +38,7 @@ interface Link extends ByteChannel, GatheringByteChannel {
     /// Sends close_notify if the connection is encrypted.
     default void sayClosed() {}
 
-    /// A connected socket as it is.
+    /// A link over a connected socket, without TLS.
     static Link of(SocketChannel socket) {
         return new Plain(socket);
     }
@@ -111,7 +111,7 @@ interface Link extends ByteChannel, GatheringByteChannel {
             return socket.read(target);
         }
 
-        /// A socket's stream has a timeout, in milliseconds, where the socket is one of TCP.
+        /// Only the stream of a TCP socket supports a timeout, which is in milliseconds.
         @Override
         public int readWithin(long nanos, ByteBuffer target) throws IOException {
             if (!(socket.getRemoteAddress() instanceof InetSocketAddress)) {

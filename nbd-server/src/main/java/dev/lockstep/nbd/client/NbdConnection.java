@@ -102,12 +102,12 @@ public final class NbdConnection implements AutoCloseable {
         return export;
     }
 
-    /// Requests without a reply.
+    /// Returns the number of requests in flight.
     public int inFlight() {
         return inFlight.count();
     }
 
-    /// Whether what passes is encrypted.
+    /// Whether the connection is encrypted.
     public boolean isEncrypted() {
         return link.isEncrypted();
     }
@@ -262,7 +262,7 @@ public final class NbdConnection implements AutoCloseable {
         end(cause);
     }
 
-    /// The socket is closed first: that ends whatever read or write holds a buffer.
+    /// Close the socket first, to end any read or write that holds a buffer.
     private boolean end(BlockException cause) {
         if (!failure.compareAndSet(null, cause)) {
             return false;

@@ -49,8 +49,8 @@ final class Outgoing {
             return;
         }
         if (!alone && Thread.currentThread().isVirtual()) {
-            // The callers that one batch of replies woke are about to run on this carrier: after
-            // them there is one batch to write instead of one request.
+            // The callers woken by one batch of replies are about to run on this carrier. After they have run, a
+            // batch can be written instead of a single request.
             Thread.yield();
         }
         boolean interrupted = Thread.interrupted(); // An interrupted write would close the socket.

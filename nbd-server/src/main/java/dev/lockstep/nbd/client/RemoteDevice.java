@@ -276,7 +276,7 @@ public final class RemoteDevice implements Startable, Abortable {
                 : new Replay(connections, NbdConnection::startNothing);
     }
 
-    /// As many requests as the server's limit on payloads makes necessary.
+    /// Splits a transfer into requests within the server's payload limit.
     private Pending startTransfer(int command, int flags, long offset, ByteBuffer payload) {
         int length = payload.remaining();
         int max = export.payloadMax();
@@ -292,8 +292,8 @@ public final class RemoteDevice implements Startable, Abortable {
         return () -> awaitAll(parts);
     }
 
-    /// Waits for all of them, even after a failure, since each owns a part of the buffer; then
-    /// throws the first failure.
+    /// Waits for all requests, even after a failure, since each owns a part of the buffer. Then throws the first
+    /// failure.
     private static void awaitAll(List<Pending> parts) throws BlockException {
         Attempts<BlockException> attempts = new Attempts<>(BlockException.class);
         parts.forEach(part -> attempts.make(part::await));
@@ -311,7 +311,7 @@ public final class RemoteDevice implements Startable, Abortable {
     }
 
     private Pending start(int command, int flags, long offset, long length, @Nullable ByteBuffer payload) {
-        // The caller may move the position of its own while it waits.
+        // The caller may change the position of its buffer while it waits.
         ByteBuffer bytes = payload == null ? null : payload.duplicate();
         return new Replay(connections, connection -> connection.startRequest(command, flags, offset, length, bytes));
     }

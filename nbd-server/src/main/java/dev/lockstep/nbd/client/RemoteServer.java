@@ -19,7 +19,7 @@ import org.jspecify.annotations.Nullable;
 ///
 /// If requests have a deadline, each call is limited by [RemoteOptions#connectDeadline].
 public final class RemoteServer implements AutoCloseable {
-    /// The most exports that a listing may have.
+    /// The maximum number of exports in a listing.
     private static final int EXPORTS_MAX = 10_000;
 
     private final RemoteOptions options;
@@ -60,7 +60,7 @@ public final class RemoteServer implements AutoCloseable {
         return dialogue.isFixed() ? "newstyle-fixed" : "newstyle";
     }
 
-    /// The newest style of headers that the server knows, no newer than [RemoteOptions#headers].
+    /// Returns the newest header style that the server supports, no newer than [RemoteOptions#headers].
     public HeaderStyle headers() {
         return headers;
     }

@@ -37,7 +37,7 @@ final class Replay implements Pending {
         ClientRequest on(NbdConnection connection);
     }
 
-    /// Sends it for the first time.
+    /// Sends the request for the first time.
     Replay(Connections connections, Attempt attempt) {
         this.connections = connections;
         this.attempt = attempt;

@@ -4,9 +4,9 @@ import java.io.EOFException;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 
-/// The bytes that come from the server, buffered. Used by one thread at a time.
+/// The buffered input from the server. Used by one thread at a time.
 final class ReplyInput {
-    /// Holds the replies of 62 reads of 4 KiB, so that a full queue of them is one system call.
+    /// Holds the replies to 62 reads of 4 KiB, so that one system call receives a full queue.
     private static final int BUFFER_BYTES = 256 << 10;
 
     /// From this size on, a payload is read directly into the caller's direct buffer.
@@ -21,7 +21,7 @@ final class ReplyInput {
     /// Whether the last payload was read directly. The next one is assumed to be similar.
     private boolean straight;
 
-    /// Always ready to be read from: what lies between position and limit has not been consumed.
+    /// Always in read mode: the bytes between position and limit are unconsumed.
     private final ByteBuffer buffer = ByteBuffer.allocateDirect(BUFFER_BYTES).limit(0);
 
     ReplyInput(Link link) {

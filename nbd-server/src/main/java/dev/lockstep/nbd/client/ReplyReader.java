@@ -20,7 +20,7 @@ final class ReplyReader {
     /// How long the reader thread leaves the replies to the waiters before it checks again.
     private static final Duration ASIDE = Duration.ofMillis(20);
 
-    /// No limit to how long a waiter reads.
+    /// Lets a waiter read without a time limit.
     static final long FOREVER = Long.MAX_VALUE;
 
     private final NbdConnection connection;

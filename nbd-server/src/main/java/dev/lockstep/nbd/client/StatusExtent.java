@@ -6,7 +6,7 @@ package dev.lockstep.nbd.client;
 /// @param length in bytes, at least 1
 /// @param flags as the context defines them; more than 32 bits only with extended headers
 public record StatusExtent(long offset, long length, long flags) {
-    /// The first byte after it.
+    /// Returns the exclusive end offset.
     public long end() {
         return offset + length;
     }

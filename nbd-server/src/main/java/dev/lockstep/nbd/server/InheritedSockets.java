@@ -49,7 +49,7 @@ public final class InheritedSockets {
                 .toList();
     }
 
-    /// Whether both descriptors are one and the same socket.
+    /// Whether both descriptors refer to the same socket.
     public static boolean isSameSocket(int first, int second) throws IOException {
         Path descriptors = Path.of("/proc/self/fd");
         String link = Files.readSymbolicLink(descriptors.resolve("" + first)).toString();

@@ -33,26 +33,25 @@ import java.util.function.UnaryOperator;
 
 /// Hides the differences between the epoll transport on Linux and the portable NIO transport.
 final class Transport {
-    /// Buffers up to this size are kept by the loop that used them. Otherwise the memory of a large
-    /// payload goes back to the system after almost every request, and faulting its pages in again
-    /// costs as much as the rest of the request.
+    /// Buffers up to this size are cached by the event loop that used them. Otherwise the memory of a large payload
+    /// returns to the system after almost every request, and the page faults cost as much as the rest of the
+    /// request.
     private static final int KEPT_BUFFER_BYTES_MAX = 4 << 20;
 
-    /// How many of each size are kept: as many as a client that streams has in flight.
+    /// The number of cached buffers of each size, which matches the queue depth of a streaming client.
     private static final int KEPT_BUFFERS = 8;
 
     /// The alignment of payload buffers, so that direct I/O can use them. Netty aligns them only if it can use
     /// `sun.misc.Unsafe`; otherwise direct I/O copies the payload.
     static final int PAGE_BYTES = 4096;
 
-    /// A whole large reply, so that the loop is not woken for every piece of it.
+    /// Holds a whole large reply, so that the loop is not woken for every part of it.
     private static final int SEND_BUFFER_BYTES = 1 << 20;
 
     private static final PooledByteBufAllocator ALLOCATOR = allocator();
 
     static {
-        // Netty samples buffers for leaks by recording stacks; the tests switch that on, a server
-        // has no use for it.
+        // Netty's leak detection records stack traces. Only the tests enable it.
         if (System.getProperty("io.netty.leakDetection.level") == null) {
             ResourceLeakDetector.setLevel(ResourceLeakDetector.Level.DISABLED);
         }
@@ -66,10 +65,10 @@ final class Transport {
                 options.eventLoops(), new DefaultThreadFactory("nbd-loop", true), handlers(options));
     }
 
-    /// One arena for each of the two loops that a server sensibly has; 16 MiB chunks, of which only
-    /// what is used takes memory.
+    /// One arena for each of the two loops of a typical server. Chunks are 16 MiB, but only their used pages take
+    /// memory.
     private static PooledByteBufAllocator allocator() {
-        // Netty reads this once, and has no other way of setting it.
+        // Netty reads this property once, and has no API to set it.
         System.setProperty("io.netty.allocator.maxCachedBufferCapacity", String.valueOf(KEPT_BUFFER_BYTES_MAX));
         boolean canAlign = PooledByteBufAllocator.isDirectMemoryCacheAlignmentSupported();
         return new PooledByteBufAllocator(true, 0, 2, 8192, 11, 64, KEPT_BUFFERS, false, canAlign ? PAGE_BYTES : 0);
@@ -143,7 +142,7 @@ final class Transport {
         }
     }
 
-    /// A generic method cannot be a lambda's target, but a method reference's.
+    /// A lambda cannot implement a generic method, but a method reference can.
     @FunctionalInterface
     private interface OptionSink {
         <T> void set(ChannelOption<T> option, T value);

@@ -252,7 +252,7 @@ final class BouncyEngine extends SSLEngine {
                 protocol.close();
             }
         } catch (IOException _) {
-            // There is nobody left to be told.
+            // The connection has ended, so the failure cannot be reported.
         } finally {
             lock.unlock();
         }

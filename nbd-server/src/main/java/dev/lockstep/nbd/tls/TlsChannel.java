@@ -123,7 +123,7 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
                 socket.close();
             }
         } catch (InterruptedException | IOException _) {
-            // It is given up either way.
+            // The socket is abandoned in either case.
         }
     }
 
@@ -333,7 +333,7 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
                 flush();
             }
         } catch (IOException _) {
-            // The other side has gone, and needs no goodbye.
+            // The peer has disconnected, so it needs no close notification.
         } finally {
             writing.unlock();
         }

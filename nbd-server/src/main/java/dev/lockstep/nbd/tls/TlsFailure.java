@@ -30,7 +30,7 @@ public final class TlsFailure {
                 case CertificateNotYetValidException e ->
                     "the certificate is not valid yet (%s)".formatted(e.getMessage());
                 case ClosedChannelException _ -> GONE;
-                // Its message has all that was received.
+                // The exception's message contains all received data.
                 case NotSslRecordException _ -> NOT_TLS;
                 case SSLException e
                 when String.valueOf(e.getMessage()).contains("certificate_required") ->

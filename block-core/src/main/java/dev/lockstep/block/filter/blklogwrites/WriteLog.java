@@ -12,8 +12,8 @@ final class WriteLog {
     private final int sectorBytes;
     private final long updateInterval;
 
-    /// Guards: everything below, and what is written to the log. Held during a flush of the disk
-    /// too, so that its entry comes before those of later writes.
+    /// Guards: all fields below, and writes to the log. Also held during a flush of the disk, so that the flush's
+    /// entry precedes those of later writes.
     private final ReentrantLock lock = new ReentrantLock(true);
 
     private long entries;
@@ -42,7 +42,7 @@ final class WriteLog {
         return sectorBytes;
     }
 
-    /// Logs a write that was carried out.
+    /// Logs a completed write.
     void write(long offset, ByteBuffer data, long flags) throws BlockException {
         int length = data.remaining();
         lock.lock();
@@ -55,7 +55,7 @@ final class WriteLog {
         }
     }
 
-    /// Logs a zero that was carried out.
+    /// Logs a completed zero request.
     void zero(long offset, long length, long flags) throws BlockException {
         lock.lock();
         try {
@@ -67,7 +67,7 @@ final class WriteLog {
         }
     }
 
-    /// Logs a discard that was carried out.
+    /// Logs a completed discard.
     void discard(long offset, long length) throws BlockException {
         lock.lock();
         try {
@@ -84,7 +84,7 @@ final class WriteLog {
         void run() throws BlockException;
     }
 
-    /// Carries a flush out and logs it.
+    /// Executes a flush and logs it.
     void flush(Flush flush) throws BlockException {
         lock.lock();
         try {

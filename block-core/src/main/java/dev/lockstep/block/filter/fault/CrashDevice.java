@@ -26,7 +26,7 @@ public final class CrashDevice implements BlockDevice {
     /// The unit of atomic writes.
     public static final int SECTOR_BYTES = 512;
 
-    /// 64 MiB of remembered values. A real cache writes back when it is full, and so does this.
+    /// The limit for cached data: 64 MiB. Like a real cache, this one writes back when it is full.
     private static final int VERSIONS_MAX = (64 << 20) / SECTOR_BYTES;
 
     private final Gate child;
@@ -34,7 +34,7 @@ public final class CrashDevice implements BlockDevice {
     /// Guards: everything below, and the order of what reaches the child.
     private final ReentrantLock lock = new ReentrantLock();
 
-    /// By sector number, the values since the last flush, oldest first. The disk reads as the last.
+    /// The values written since the last flush, by sector number, oldest first. Reads return the newest.
     private final Map<Long, List<byte[]>> cache = new TreeMap<>();
 
     private int versions;
@@ -49,7 +49,7 @@ public final class CrashDevice implements BlockDevice {
         this.child = child;
     }
 
-    /// Cuts the power. The disk below is left with what survived.
+    /// Simulates a power failure. The disk below keeps only the writes that survive it.
     public void crash(RandomGenerator random) throws BlockException {
         lock.lock();
         try {

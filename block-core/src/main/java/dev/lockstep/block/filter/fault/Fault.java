@@ -49,27 +49,27 @@ public record Fault(Trigger when, Duration delay, @Nullable Kind error, boolean 
         return delay(FOREVER);
     }
 
-    /// Only these operations.
+    /// Returns a copy that matches only the given operations.
     public Fault on(Operation first, Operation... rest) {
         return when(when.on(EnumSet.of(first, rest)));
     }
 
-    /// Only requests that touch this range.
+    /// Returns a copy that matches only requests that overlap the given range.
     public Fault in(long from, long bytes) {
         return when(when.in(from, bytes));
     }
 
-    /// Only once this many matching requests have passed.
+    /// Returns a copy that skips the given number of matching requests.
     public Fault after(long passed) {
         return when(when.after(passed));
     }
 
-    /// Only this many requests.
+    /// Returns a copy that affects at most the given number of requests.
     public Fault times(long count) {
         return when(when.times(count));
     }
 
-    /// Only some of them, by chance.
+    /// Returns a copy that affects each matching request with the given probability.
     public Fault sometimes(double probability, long seed) {
         return when(when.sometimes(probability, seed));
     }

@@ -29,27 +29,28 @@ public record Trigger(
         }
     }
 
-    /// Only these operations.
+    /// Returns a copy that matches only the given operations.
     public Trigger on(Set<Operation> these) {
         return new Trigger(these, offset, length, after, times, probability, seed);
     }
 
-    /// Only requests that touch this range.
+    /// Returns a copy that matches only requests that overlap the given range.
     public Trigger in(long from, long bytes) {
         return new Trigger(operations, from, bytes, after, times, probability, seed);
     }
 
-    /// Only once this many matching requests have passed.
+    /// Returns a copy that skips the given number of matching requests.
     public Trigger after(long passed) {
         return new Trigger(operations, offset, length, passed, times, probability, seed);
     }
 
-    /// Only this many requests.
+    /// Returns a copy that affects at most the given number of requests.
     public Trigger times(long count) {
         return new Trigger(operations, offset, length, after, count, probability, seed);
     }
 
-    /// Only some of the matching requests, by chance. The same seed picks the same ones.
+    /// Returns a copy that selects each matching request with the given probability. The same seed selects the same
+    /// requests.
     public Trigger sometimes(double likely, long from) {
         return new Trigger(operations, offset, length, after, times, likely, from);
     }

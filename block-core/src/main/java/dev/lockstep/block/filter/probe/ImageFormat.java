@@ -12,27 +12,27 @@ import java.util.regex.Pattern;
 
 /// An image format, as detected from a file's first sector.
 public enum ImageFormat {
-    /// QEMU's, versions 2 and 3.
+    /// QEMU's qcow2, versions 2 and 3.
     QCOW2,
     /// QEMU's first.
     QCOW,
-    /// QEMU's enhanced disk.
+    /// QEMU Enhanced Disk.
     QED,
-    /// Ours: the map of an overlay over an image of any format.
+    /// The map file of a Lockstep overlay, over an image of any format.
     OVERLAY,
-    /// VMware's, sparse or described by a text.
+    /// VMware's VMDK: a sparse extent or a text descriptor.
     VMDK,
     /// VirtualBox's.
     VDI,
     /// Hyper-V's.
     VHDX,
-    /// Virtual PC's, dynamic.
+    /// Virtual PC's dynamic VHD.
     VPC,
-    /// Parallels', both versions.
+    /// Parallels images of both versions.
     PARALLELS,
-    /// Linux's encrypted volumes.
+    /// LUKS encrypted volumes.
     LUKS,
-    /// Bochs' growing disks.
+    /// Bochs growing disks.
     BOCHS,
     /// Compressed loop images.
     CLOOP,
@@ -41,7 +41,7 @@ public enum ImageFormat {
     /// Apple disk images (UDIF), which have a trailer instead of a header.
     DMG;
 
-    /// The marks all lie within the first sector.
+    /// All magic numbers lie within the first sector.
     public static final int PROBE_BYTES = 512;
 
     private record Mark(ImageFormat format, int offset, String bytes) {
@@ -50,7 +50,7 @@ public enum ImageFormat {
         }
     }
 
-    /// The bytes of each mark as the characters of ISO 8859-1.
+    /// The bytes of each magic number, as ISO 8859-1 characters.
     private static final List<Mark> MARKS = List.of(
             new Mark(QCOW, 0, "QFI\u00fb\0\0\0\u0001"),
             new Mark(QCOW2, 0, "QFI\u00fb"),
@@ -89,7 +89,7 @@ public enum ImageFormat {
         return new String(tail, StandardCharsets.ISO_8859_1).contains("koly\0\0\0") ? DMG : RAW;
     }
 
-    /// The format that an image beginning with these bytes is taken for.
+    /// Probes the format of an image from its first bytes.
     public static ImageFormat of(byte[] head) {
         String text = new String(head, StandardCharsets.ISO_8859_1);
         return MARKS.stream()

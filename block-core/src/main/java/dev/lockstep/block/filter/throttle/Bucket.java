@@ -21,7 +21,7 @@ final class Bucket {
         lastNanos = nowNanos;
     }
 
-    /// How long from now until something may be added, in nanoseconds; 0 if it may now.
+    /// Returns the nanoseconds until a request may be admitted; 0 if it may be admitted now.
     long waitNanos(long nowNanos) {
         if (!rate.isLimited()) {
             return 0;

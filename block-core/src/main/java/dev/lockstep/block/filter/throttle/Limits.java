@@ -10,16 +10,16 @@ public record Limits(Split requests, Split bytes, long requestBytes) {
     /// No limits.
     public static final Limits NONE = new Limits(Split.UNLIMITED, Split.UNLIMITED, 0);
 
-    /// A limit on everything, or limits on reads and on writes.
+    /// A total limit, or separate limits for reads and writes.
     ///
-    /// @param total of reads and writes together
-    /// @param reads of reads alone
-    /// @param writes of writes, zeroes and discards alone
+    /// @param total the limit for reads and writes together
+    /// @param reads the limit for reads
+    /// @param writes the limit for writes, zeroes and discards
     public record Split(Rate total, Rate reads, Rate writes) {
         /// No limit.
         public static final Split UNLIMITED = new Split(Rate.UNLIMITED, Rate.UNLIMITED, Rate.UNLIMITED);
 
-        /// @throws IllegalArgumentException if there is a total and one of the others
+        /// @throws IllegalArgumentException if a total limit is combined with a read or write limit
         public Split {
             if (total.isLimited() && (reads.isLimited() || writes.isLimited())) {
                 throw new IllegalArgumentException(

@@ -227,7 +227,7 @@ public final class ImageBitmaps implements BitmapKeeper {
         if (edited) {
             replaceDirectory(tables, kept);
         } else {
-            // The flags change in place: a bitmap that is half saved says that it is in use.
+            // The flags are updated in place, so a partially saved bitmap is marked as in use.
             Directory flagged = new Directory(directory.offset(), entries(kept, Map.of()));
             directory = flagged.replacing(directory, file);
         }
@@ -270,7 +270,7 @@ public final class ImageBitmaps implements BitmapKeeper {
             next.write(file);
         }
         tables.commit();
-        // Until this is durable, a crash may leave the one or the other.
+        // Until this is durable, a crash may leave either version.
         doubtful = next;
         BitmapsExtension extension = next.extension();
         tables.header().update(h -> h.withBitmaps(extension));

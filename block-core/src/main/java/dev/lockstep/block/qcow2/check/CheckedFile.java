@@ -12,8 +12,8 @@ import dev.lockstep.block.qcow2.layout.SnapshotEntry;
 import java.nio.ByteBuffer;
 import java.util.List;
 
-/// The image's file, its header, and the two lists that the header points to. What lies beyond the
-/// end of the file reads as zeroes.
+/// The image's file, its header, and the two tables that the header points to. Reads beyond the end of the file
+/// return zeroes.
 final class CheckedFile {
     private final Gate file;
     private Header header;
@@ -56,7 +56,7 @@ final class CheckedFile {
         return file.size();
     }
 
-    /// How many clusters the file has; the last may be cut short.
+    /// The number of clusters in the file; the last may be incomplete.
     long clusters() {
         long size = file.size();
         return (size >> header.clusterBits()) + ((size & (header.clusterBytes() - 1)) == 0 ? 0 : 1);

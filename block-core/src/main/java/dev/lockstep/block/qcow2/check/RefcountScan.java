@@ -7,7 +7,7 @@ import dev.lockstep.block.qcow2.layout.Header;
 import dev.lockstep.block.qcow2.layout.RefcountBlock;
 import java.nio.ByteBuffer;
 
-/// Reads the refcount table and its blocks. A block that the table has twice is read once.
+/// Reads the refcount table and its blocks. A block that the table references twice is read once.
 final class RefcountScan {
     /// The table is read in pieces.
     static final int PIECE_BYTES = 1 << 20;

@@ -14,7 +14,8 @@ final class TableReferences {
 
     private final MemoryBudget budget;
 
-    /// Cluster number and weight; after [#merge] sorted, each cluster once, with its weight apart.
+    /// Cluster numbers with their weights. After [#merge] they are sorted and unique, and the weights are stored
+    /// separately.
     private long[] words = new long[1024];
 
     private long[] weights = new long[0];

@@ -38,7 +38,7 @@ final class TableWalk {
         return lost;
     }
 
-    /// Whether a table could not be read, so that what it refers to was not counted.
+    /// Whether a table was unreadable, so that its references were not counted.
     boolean incomplete() {
         return incomplete;
     }

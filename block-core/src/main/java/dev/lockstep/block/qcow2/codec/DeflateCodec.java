@@ -51,7 +51,7 @@ final class DeflateCodec implements ClusterCodec {
         } catch (DataFormatException e) {
             throw damaged(String.valueOf(e.getMessage()));
         } finally {
-            // Lets go of the buffer too.
+            // Also releases the buffer.
             inflater.reset();
         }
     }

@@ -136,7 +136,7 @@ final class Libz {
         public void close() {
             try {
                 int result = (int) deflateEnd.invokeExact(stream);
-                // Z_DATA_ERROR where a stream was given up halfway, which is no error here.
+                // Z_DATA_ERROR only means that the stream was unfinished, which is expected here.
                 assert result <= Z_OK;
             } catch (Throwable e) {
                 throw unexpected(e);

@@ -36,8 +36,7 @@ record ImagePlan(long luks, long refcountTable, long refcountBlocks, long l1, lo
         long data = mapped && here ? guest : 0;
         long refcountTable = 1;
         long refcountBlocks = 1;
-        // The blocks count themselves and the table: each round adds what the last one was short
-        // of.
+        // The refcount blocks also count themselves and the table, so iterate until the size is sufficient.
         for (boolean enough = false; !enough; ) {
             long total = HEADER + luks + refcountTable + refcountBlocks + l1 + l2 + data;
             long blocks = Math.ceilDiv(total, (long) geometry.refcountsPerBlock());

@@ -7,7 +7,7 @@ import dev.lockstep.block.qcow2.layout.Geometry;
 import dev.lockstep.block.qcow2.layout.L2Entry;
 import java.nio.ByteBuffer;
 
-/// Writes tables one after the other, in large pieces.
+/// Writes tables sequentially, in large requests.
 public final class TableWriter {
     /// Large enough that a request's fixed costs do not matter.
     private static final int PIECE_BYTES = 1 << 20;

@@ -28,23 +28,23 @@ public record BitmapEntry(
         int granularityBits,
         ByteBuffer extraData) {
 
-    /// An entry with the shortest name.
+    /// The size of an entry with the shortest name.
     static final int BYTES_MIN = 32;
 
     /// QEMU's limits.
     public static final int NAME_BYTES_MAX = 1023;
 
-    /// A bit stands for at least 512 bytes.
+    /// The minimum granularity: 512 bytes.
     public static final int GRANULARITY_BITS_MIN = 9;
 
-    /// A bit stands for at most 2 GiB.
+    /// The maximum granularity: 2 GiB.
     public static final int GRANULARITY_BITS_MAX = 31;
 
-    /// The longest bitmap table: 128 Mi entries of 8 bytes would be 1 GiB; its bitmap may have no
-    /// more than [#BITMAP_BYTES_MAX].
+    /// The maximum length of a bitmap table. The bitmap itself is limited by [#BITMAP_BYTES_MAX]; 128 Mi entries of
+    /// 8 bytes would take 1 GiB.
     public static final int TABLE_ENTRIES_MAX = 1 << 27;
 
-    /// The longest bitmap: 512 MiB.
+    /// The maximum size of a bitmap: 512 MiB.
     public static final long BITMAP_BYTES_MAX = 512L << 20;
 
     private static final int FIXED_BYTES = 24;

@@ -6,10 +6,10 @@ package dev.lockstep.block.qcow2.layout;
 /// @param directoryBytes the directory's size
 /// @param directoryOffset its file offset, a multiple of the cluster size
 public record BitmapsExtension(int count, long directoryBytes, long directoryOffset) {
-    /// QEMU supports no more in one image.
+    /// QEMU's limit for one image.
     public static final int COUNT_MAX = 65535;
 
-    /// Room for as many entries of the greatest length: 24 bytes and a name of 1023, padded.
+    /// Enough for the maximum number of entries of the maximum size: 24 bytes and a 1023-byte name, padded.
     public static final long DIRECTORY_BYTES_MAX = COUNT_MAX * 1048L;
 
     /// The length of the extension's data.

@@ -7,7 +7,7 @@ package dev.lockstep.block.qcow2.layout;
 /// @param extended whether L2 entries have 16 bytes and describe 32 subclusters
 /// @param refcountOrder log2 of the refcount width in bits, 0 to 6
 public record Geometry(int clusterBits, boolean extended, int refcountOrder) {
-    /// How many parts a cluster has where entries are extended.
+    /// The number of subclusters in a cluster with extended L2 entries.
     public static final int SUBCLUSTERS = 32;
 
     /// The smallest cluster: 512 bytes.
@@ -36,17 +36,17 @@ public record Geometry(int clusterBits, boolean extended, int refcountOrder) {
         return (bytes + clusterBytes() - 1) >>> clusterBits;
     }
 
-    /// The number of the cluster that a byte is in.
+    /// Returns the number of the cluster that contains an offset.
     public long cluster(long offset) {
         return offset >>> clusterBits;
     }
 
-    /// The first byte of the cluster that a byte is in.
+    /// Rounds an offset down to a cluster boundary.
     public long clusterStart(long offset) {
         return offset & -clusterBytes();
     }
 
-    /// The first cluster boundary at or after a byte.
+    /// Rounds an offset up to a cluster boundary.
     public long clusterEnd(long offset) {
         return (offset + clusterBytes() - 1) & -clusterBytes();
     }
@@ -66,7 +66,7 @@ public record Geometry(int clusterBits, boolean extended, int refcountOrder) {
         return (long) l2Entries() << clusterBits;
     }
 
-    /// How many L1 entries a disk of so many bytes needs.
+    /// Returns the number of L1 entries that a disk of the given size needs.
     public long l1Entries(long diskBytes) {
         return Math.ceilDiv(diskBytes, l2Coverage());
     }

@@ -52,7 +52,7 @@ public record Header(
         List<UnknownExtension> unknownExtensions,
         ByteBuffer unknownFields) {
 
-    /// What an image begins with: `QFI\xfb`.
+    /// The magic number: `QFI\xfb`.
     public static final int MAGIC = 0x514649fb;
 
     /// The number of bytes that [#clusterBytes] needs.
@@ -64,7 +64,7 @@ public record Header(
     /// 32 MiB of entries of 8 bytes.
     public static final int L1_ENTRIES_MAX = (32 << 20) / Long.BYTES;
 
-    /// The refcount table is never larger.
+    /// The maximum size of the refcount table.
     public static final int REFCOUNT_TABLE_BYTES_MAX = 8 << 20;
 
     /// Refcounts have at most 64 bits.
@@ -73,10 +73,10 @@ public record Header(
     /// Refcounts of version 2, and by default, have 16 bits.
     public static final int REFCOUNT_ORDER_DEFAULT = 4;
 
-    /// The longest name of a backing file.
+    /// The maximum length of a backing file name.
     public static final int BACKING_FILE_BYTES_MAX = 1023;
 
-    /// The most internal snapshots.
+    /// The maximum number of internal snapshots.
     public static final int SNAPSHOTS_MAX = 65536;
 
     /// Copies the mutable arguments.
@@ -85,7 +85,7 @@ public record Header(
         unknownFields = new UnknownExtension(0, unknownFields).data();
     }
 
-    /// What the header of version 3 has after the compression type, from position to limit.
+    /// Returns the version 3 fields after the compression type, from position to limit.
     @Override
     public ByteBuffer unknownFields() {
         return unknownFields.duplicate();
@@ -148,7 +148,7 @@ public record Header(
         return features.has(feature);
     }
 
-    /// The arithmetic of the image.
+    /// Returns the image's cluster and table geometry.
     public Geometry geometry() {
         return new Geometry(clusterBits, has(Feature.EXTENDED_L2), refcountOrder);
     }

@@ -56,13 +56,13 @@ public final class HeaderBuilder {
         return this;
     }
 
-    /// A cluster has `1 << bits` bytes.
+    /// Sets the cluster size to `1 << bits` bytes.
     public HeaderBuilder clusterBits(int bits) {
         clusterBits = bits;
         return this;
     }
 
-    /// The length of the guest's disk.
+    /// Sets the virtual disk size.
     public HeaderBuilder size(long bytes) {
         size = bytes;
         return this;
@@ -89,7 +89,7 @@ public final class HeaderBuilder {
         return this;
     }
 
-    /// All feature bits at once.
+    /// Sets all feature bits.
     public HeaderBuilder features(Features changed) {
         features = changed;
         return this;
@@ -101,32 +101,32 @@ public final class HeaderBuilder {
         return this;
     }
 
-    /// A refcount has `1 << order` bits.
+    /// Sets the refcount width to `1 << order` bits.
     public HeaderBuilder refcountOrder(int order) {
         refcountOrder = order;
         return this;
     }
 
-    /// How compressed clusters are compressed, and the feature bit that goes with it.
+    /// Sets the compression type and the corresponding feature bit.
     public HeaderBuilder compression(CompressionType type) {
         compression = type;
         return feature(Feature.COMPRESSION_TYPE, type != CompressionType.DEFLATE);
     }
 
-    /// The backing file and its format as they are recorded.
+    /// Sets the recorded backing file name and format.
     public HeaderBuilder backing(@Nullable String file, @Nullable String format) {
         backingFile = file;
         backingFormat = format;
         return this;
     }
 
-    /// The recorded name of the external data file.
+    /// Sets the recorded name of the external data file.
     public HeaderBuilder externalDataFile(@Nullable String name) {
         externalDataFile = name;
         return this;
     }
 
-    /// Where the LUKS header is, if the clusters are encrypted.
+    /// Sets the position of the LUKS header of an encrypted image.
     public HeaderBuilder encryption(@Nullable EncryptionExtension extension) {
         encryption = extension;
         return this;

@@ -102,7 +102,7 @@ final class HeaderExtensions {
         return new BitmapsExtension((int) count, bytes, offset);
     }
 
-    /// The names that the image itself gives to incompatible bits.
+    /// The names of incompatible feature bits, from the image's feature name table.
     String featureNames(long bits) {
         return LongStream.range(0, Long.SIZE)
                 .filter(bit -> (bits >>> bit & 1) != 0)

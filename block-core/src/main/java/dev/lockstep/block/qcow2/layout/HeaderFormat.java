@@ -2,7 +2,7 @@ package dev.lockstep.block.qcow2.layout;
 
 /// Constants shared by the header reader and writer; see "Header" in the specification.
 final class HeaderFormat {
-    /// Where each field of the header begins.
+    /// The offsets of the header's fields.
     static final int BACKING_FILE_OFFSET = 8;
 
     static final int BACKING_FILE_SIZE = 16;
@@ -22,13 +22,13 @@ final class HeaderFormat {
     static final int HEADER_LENGTH = 100;
     static final int COMPRESSION_TYPE = 104;
 
-    /// All of version 2's header.
+    /// The size of a version 2 header.
     static final int V2_BYTES = 72;
 
-    /// The least that version 3 has.
+    /// The minimum size of a version 3 header.
     static final int V3_BYTES = 104;
 
-    /// Version 3 with the compression type, padded; what follows is not known here.
+    /// The size of a version 3 header with the compression type, padded. Later fields are unknown.
     static final int KNOWN_BYTES = 112;
 
     /// Type and length of an extension.

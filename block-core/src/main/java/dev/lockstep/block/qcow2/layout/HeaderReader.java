@@ -76,7 +76,7 @@ final class HeaderReader {
         return bytes;
     }
 
-    /// @return where the extensions end at the latest
+    /// @return the offset beyond which no extension may reach
     private int backingFile(HeaderBuilder builder, int headerBytes) throws BlockException {
         long offset = head.getLong(HeaderFormat.BACKING_FILE_OFFSET);
         if (offset == 0) {

@@ -3,7 +3,7 @@ package dev.lockstep.block.qcow2.layout;
 /// What the bits of an L1 or L2 entry mean. An extended entry has a second word: the bitmap of its
 /// subclusters. (qcow2.txt, "Cluster mapping".)
 public final class L2Entry {
-    /// The refcount of what the entry points to is exactly one, so that it may be written in place.
+    /// The COPIED flag: the referenced cluster has a refcount of exactly one, so it may be written in place.
     public static final long COPIED = 1L << 63;
 
     /// The cluster is compressed.
@@ -26,12 +26,12 @@ public final class L2Entry {
 
     private L2Entry() {}
 
-    /// Where the cluster or table begins, 0 if there is none.
+    /// Returns the offset of the cluster or table, or 0 if there is none.
     public static long offset(long word) {
         return word & OFFSET_MASK;
     }
 
-    /// Whether what the entry points to may be written in place.
+    /// Whether the referenced cluster may be written in place.
     public static boolean isCopied(long word) {
         return (word & COPIED) != 0;
     }
@@ -53,16 +53,16 @@ public final class L2Entry {
         return sectors * 512 - (int) (compressedOffset(word, clusterBits) & 511);
     }
 
-    /// The entry of a compressed cluster.
+    /// Returns the entry of a compressed cluster.
     ///
-    /// @param offset where its bytes begin, no need to be aligned
-    /// @param bytes how many there are, at least 1
+    /// @param offset the file offset of the compressed data, which need not be aligned
+    /// @param bytes its length, at least 1
     public static long compressed(long offset, int bytes, int clusterBits) {
         long sectors = ((offset + bytes - 1) >>> 9) - (offset >>> 9);
         return COMPRESSED | (sectors << compressedShift(clusterBits)) | offset;
     }
 
-    /// The first byte that the entry of a compressed cluster cannot point to.
+    /// Returns the lowest offset that the entry of a compressed cluster cannot represent.
     public static long compressedLimit(int clusterBits) {
         return 1L << Math.min(56, compressedShift(clusterBits));
     }

@@ -34,7 +34,7 @@ public final class RefcountBlock {
             Arrays.setAll(refcounts, index -> get(block, index, order));
             return refcounts;
         }
-        // The usual width, taken all at once.
+        // A bulk read for the default width.
         short[] words = new short[count];
         block.asShortBuffer().get(words);
         for (int index = 0; index < count; index++) {

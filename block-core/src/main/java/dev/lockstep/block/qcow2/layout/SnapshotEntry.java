@@ -35,25 +35,25 @@ public record SnapshotEntry(
         OptionalLong icount,
         ByteBuffer unknownExtra) {
 
-    /// An entry without extra data, id or name.
+    /// The size of an entry without extra data, ID or name.
     public static final int BYTES_MIN = 40;
 
-    /// The longest table, as in QEMU: 65536 entries of 1 KiB.
+    /// The maximum size of the table, as in QEMU: 65536 entries of 1 KiB.
     public static final int TABLE_BYTES_MAX = 64 << 20;
 
-    /// The most extra data that an entry can have, as in QEMU.
+    /// The maximum size of an entry's extra data, as in QEMU.
     private static final int EXTRA_BYTES_MAX = 1024;
 
-    /// The size of the state, where 32 bits are too few.
+    /// Extra data with the 64-bit size of the VM state.
     private static final int EXTRA_STATE_BYTES = 8;
 
-    /// The largest state that needs no extra data.
+    /// The largest VM state that needs no extra data.
     private static final long STATE_BYTES_MAX = 0xffff_ffffL;
 
-    /// Sizes of the state and the disk; the least that version 3 has.
+    /// Extra data with the sizes of the VM state and the disk; the minimum in version 3.
     private static final int EXTRA_V3_BYTES = 16;
 
-    /// With the instruction count; what follows is not known here.
+    /// Extra data with the instruction count. Later fields are unknown.
     private static final int EXTRA_KNOWN_BYTES = 24;
 
     /// The instruction count's value when there is none.
@@ -93,7 +93,7 @@ public record SnapshotEntry(
         return entries;
     }
 
-    /// How long a table is that [#parseTable] has read.
+    /// Returns the size in bytes of a table that [#parseTable] has read.
     public static int tableBytes(ByteBuffer table, Header header) {
         ByteBuffer bytes = table.slice();
         long end = 0;

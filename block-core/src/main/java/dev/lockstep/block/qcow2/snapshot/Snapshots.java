@@ -165,7 +165,7 @@ public final class Snapshots {
     /// Writes all cached metadata and marks the image dirty.
     private void begin() throws BlockException {
         tables.commit();
-        // What the first one unmapped is given back only now.
+        // This frees the clusters that the first commit unmapped.
         tables.commit();
         if (header.current().version() >= 3) {
             header.mark(Feature.DIRTY, true);

@@ -89,7 +89,7 @@ final class Commit {
                     changed.awaitUninterruptibly();
                 }
             }
-            // A later one that has ended meanwhile covers this too, and tells how it stands.
+            // A later commit that has finished meanwhile covers this one too, and supplies its result.
             BlockException cause = failure;
             if (cause != null) {
                 throw cause.again();

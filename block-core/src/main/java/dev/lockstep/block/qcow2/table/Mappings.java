@@ -24,7 +24,7 @@ public final class Mappings {
     /// Marks an L2 table that has cached slices but is not allocated yet. Never written to the file.
     private static final long PENDING = 1L << 62;
 
-    /// Some 16 MiB of memory; in clusters of 64 KiB they map 128 TiB.
+    /// About 16 MiB of memory, which maps 128 TiB with 64 KiB clusters.
     private static final int GUARDED_MAX = 1 << 18;
 
     /// Guards: changes to slices and to the set of slices, `l1`, `dirtySlices` and `unmapped`.
@@ -81,7 +81,7 @@ public final class Mappings {
         return absent > 0 ? new Mapping.Unallocated(absent) : map(slice(offset), offset, length);
     }
 
-    /// Like [#lookup] if that takes neither waiting nor reading, else null.
+    /// Like [#lookup], but returns null if it would have to wait or read.
     public @Nullable Mapping lookupNow(long offset, long length) throws BlockException {
         long absent = absentBytes(offset, length);
         if (absent > 0) {
@@ -95,7 +95,7 @@ public final class Mappings {
         return map(slice, offset, length);
     }
 
-    /// The entry of the cluster that a byte is in.
+    /// Returns the entry of the cluster that contains an offset.
     public Entry entry(long offset) throws BlockException {
         return absentBytes(offset, 1) > 0 ? Entry.NONE : entryOf(slice(offset), offset);
     }
@@ -463,7 +463,7 @@ public final class Mappings {
         return (offset >>> geometry.clusterBits()) / sliceEntries;
     }
 
-    /// Where the slice ends that maps a byte.
+    /// Returns the end of the range that the slice for an offset maps.
     private long sliceEnd(long offset) {
         return ((sliceNumber(offset) + 1) * sliceEntries) << geometry.clusterBits();
     }

@@ -45,7 +45,7 @@ final class RefcountTable {
 
     /// Reads the table.
     ///
-    /// @param cachedBlocks how many blocks are kept in memory at least
+    /// @param cachedBlocks the minimum number of cached blocks
     RefcountTable(
             HostFile file,
             Geometry geometry,
@@ -71,34 +71,34 @@ final class RefcountTable {
         }
     }
 
-    /// How many blocks it has room for.
+    /// Returns the table's capacity in refcount blocks.
     int length() {
         return table.length;
     }
 
-    /// Where it lies, in clusters.
+    /// Returns the table's position, in clusters.
     HostRange place() {
         long clusters = geometry.clusters((long) table.length * Long.BYTES);
         return new HostRange(geometry.cluster(tableOffset), clusters);
     }
 
-    /// Whether more has changed than should be kept in memory.
+    /// Whether the dirty metadata exceeds its memory limit.
     boolean isFull() {
         return full;
     }
 
-    /// Whether there is a block that counts a cluster.
+    /// Whether a refcount block covers the cluster.
     boolean counts(long cluster) throws BlockException {
         return block(cluster) != null;
     }
 
-    /// The count of a cluster; 0 if no block counts it.
+    /// Returns a cluster's refcount; 0 if no block covers it.
     long get(long cluster) throws BlockException {
         CachedBlock cached = block(cluster);
         return cached == null ? 0 : RefcountBlock.get(cached.bytes, index(cluster), geometry.refcountOrder());
     }
 
-    /// How many of the clusters that a block counts are in use.
+    /// Returns how many of the clusters that a block covers are in use.
     int used(int number) throws BlockException {
         CachedBlock cached = block((long) number * perBlock);
         int used = 0;
@@ -108,7 +108,7 @@ final class RefcountTable {
         return used;
     }
 
-    /// Sets the count of a cluster that has a block.
+    /// Sets the refcount of a cluster that a block covers.
     void set(long cluster, long count) throws BlockException {
         CachedBlock cached = block(cluster);
         if (cached == null) {
@@ -157,7 +157,7 @@ final class RefcountTable {
         oldTables.add(before);
     }
 
-    /// The number of the block that counts a cluster.
+    /// Returns the number of the block that covers a cluster.
     int blockNumber(long cluster) throws BlockException {
         long number = cluster / perBlock;
         if (number >= Header.REFCOUNT_TABLE_BYTES_MAX / Long.BYTES) {

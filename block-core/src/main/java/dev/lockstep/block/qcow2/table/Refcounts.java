@@ -60,9 +60,9 @@ public final class Refcounts {
         usedEnd = neverUsed;
     }
 
-    /// Allocates up to `count` clusters, one after the other.
+    /// Allocates up to `count` contiguous clusters.
     ///
-    /// @throws BlockException with `NO_SPACE` if there is no room
+    /// @throws BlockException with `NO_SPACE` if they cannot be allocated
     public Allocated allocate(long count) throws BlockException {
         lock.lock();
         try {
@@ -77,9 +77,9 @@ public final class Refcounts {
         }
     }
 
-    /// Allocates exactly `count` clusters, one after the other, for a table.
+    /// Allocates exactly `count` contiguous clusters for a table.
     ///
-    /// @throws BlockException with `NO_SPACE` if there is no room
+    /// @throws BlockException with `NO_SPACE` if they cannot be allocated
     public HostRange allocateTable(long count) throws BlockException {
         lock.lock();
         try {
@@ -130,8 +130,7 @@ public final class Refcounts {
 
     /// Adds to the refcounts of some clusters.
     ///
-    /// @throws BlockException if a refcount would be negative or not fit its bits; those before it
-    ///     are changed
+    /// @throws BlockException if a refcount would underflow or overflow; the preceding refcounts stay changed
     public void add(HostRange range, long change) throws BlockException {
         lock.lock();
         try {
@@ -157,7 +156,7 @@ public final class Refcounts {
         }
     }
 
-    /// How often a cluster is referenced.
+    /// Returns a cluster's refcount.
     public long get(long cluster) throws BlockException {
         lock.lock();
         try {
@@ -167,7 +166,7 @@ public final class Refcounts {
         }
     }
 
-    /// Whether at least so many clusters are in use.
+    /// Whether at least the given number of clusters is in use.
     public boolean countsAtLeast(long clusters) throws BlockException {
         long left = clusters;
         for (int block = 0; left > 0 && (long) block * perBlock < usedEnd; block++) {
@@ -214,7 +213,7 @@ public final class Refcounts {
         }
     }
 
-    /// Whether more has changed than should be kept in memory.
+    /// Whether the dirty metadata exceeds its memory limit.
     public boolean isFull() {
         return table.isFull();
     }
@@ -310,7 +309,7 @@ public final class Refcounts {
         file.grow(range.end() << geometry.clusterBits());
     }
 
-    /// Sets the refcounts of claimed clusters, whose blocks are there, to one.
+    /// Sets the refcounts of claimed clusters to one. Their refcount blocks must exist.
     private void occupy(HostRange range) throws BlockException {
         long end = range.end();
         for (long cluster = range.cluster(); cluster < end; cluster++) {
@@ -378,7 +377,7 @@ public final class Refcounts {
     /// Moves the refcount table to a larger area.
     private void growTable(int number, HostRange reserved) throws BlockException {
         int perCluster = geometry.clusterBytes() / Long.BYTES;
-        // Half as much again, and what the new table itself may need to be counted.
+        // Grow by 50 %, plus the blocks that the new table itself may need.
         long wanted = Math.max(number + 1L, table.length() + table.length() / 2L) + perCluster;
         wanted += Math.ceilDiv(wanted, perCluster) / perBlock + 2;
         long clusters = Math.ceilDiv(wanted, perCluster);

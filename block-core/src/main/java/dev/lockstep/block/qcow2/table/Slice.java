@@ -23,10 +23,10 @@ final class Slice {
     /// Whether it was accessed since the last eviction scan. Races are harmless.
     private boolean used = true;
 
-    /// It differs from what is in the file. Guarded by the lock of [Mappings].
+    /// Whether the slice differs from the file. Guarded by the lock of [Mappings].
     private boolean dirty;
 
-    /// A commit that may fail is about to write it. Guarded by the lock of [Mappings].
+    /// Whether a commit, which may fail, is about to write the slice. Guarded by the lock of [Mappings].
     private boolean committing;
 
     Slice(long number, int words) {

@@ -76,7 +76,7 @@ public final class Tables {
         return dataFile;
     }
 
-    /// The arithmetic of the image.
+    /// Returns the image's cluster and table geometry.
     public Geometry geometry() {
         return geometry;
     }
@@ -86,12 +86,12 @@ public final class Tables {
         return header;
     }
 
-    /// What guest clusters map to.
+    /// Returns the mappings of guest clusters.
     public Mappings mappings() {
         return mappings;
     }
 
-    /// How often host clusters are referenced.
+    /// Returns the refcounts of host clusters.
     public Refcounts refcounts() {
         return refcounts;
     }

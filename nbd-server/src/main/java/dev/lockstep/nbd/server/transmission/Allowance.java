@@ -10,13 +10,13 @@ public final class Allowance {
     /// Two requests of the largest size, so that one is read while the other is written.
     public static final long CONNECTION_BYTES_MAX = 64L << 20;
 
-    /// Each has a virtual thread; no client is known to keep more than 128 in flight.
+    /// The maximum number of requests in flight, each on a virtual thread. No known client uses more than 128.
     public static final int CONNECTION_REQUESTS_MAX = 1024;
 
     /// Four connections at their limit.
     static final long SERVER_BYTES_MAX = 4 * CONNECTION_BYTES_MAX;
 
-    /// What a request costs beside its buffer: the virtual thread, its stack, the request itself.
+    /// The memory cost of a request besides its buffer: the virtual thread, its stack and the request object.
     static final int REQUEST_BYTES = 1 << 10;
 
     private final AtomicLong serverBytes;

@@ -1,6 +1,6 @@
 package dev.lockstep.nbd.server.transmission;
 
-/// What the transmission phase needs of its connection. Called on the connection's event loop.
+/// The connection, as the transmission phase uses it. Called on the connection's event loop.
 public interface Client {
     /// The event that asks a connection to finish its requests in flight and close.
     enum Finish {

@@ -21,7 +21,7 @@ final class CompletedRequests {
         }
     }
 
-    /// Takes all of them, linked in the order in which they were pushed.
+    /// Removes all requests, and returns them linked in the order in which they were pushed.
     @Nullable
     Request takeAll() {
         Request newest = top.getAndSet(null);

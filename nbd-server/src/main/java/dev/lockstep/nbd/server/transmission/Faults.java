@@ -55,7 +55,7 @@ public final class Faults {
         }
     }
 
-    /// What was decided for one request.
+    /// The fault decision for one request.
     final class Verdict {
         private final Injected rule;
 

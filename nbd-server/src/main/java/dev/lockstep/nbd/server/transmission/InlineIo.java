@@ -15,22 +15,21 @@ import io.netty.buffer.ByteBuf;
 /// remainder. As with any unacknowledged write, the first pages of an interrupted write may have reached the
 /// device.
 final class InlineIo {
-    /// The most that is done in one piece, about 25 us of copying: whole pages that fill a buffer
-    /// of the loop but for the page with the headers.
+    /// The maximum size of an inline piece, about 25 us of copying: the loop's buffer minus one page for headers.
     static final int PIECE_BYTES = LoopBuffers.REPLY_BYTES - 4096;
 
-    /// A piece of a write is at least this much, or all that remains: less would cost more calls
-    /// than waiting for the socket to give more.
+    /// The minimum size of a piece of a write, except the last. Smaller pieces would cost more in system calls than
+    /// waiting for more data.
     static final int WRITE_PIECE_BYTES_MIN = 64 << 10;
 
-    /// A piece of a write that is not the last ends with a page, since a device takes whole pages.
+    /// Every piece of a write except the last ends at a page boundary, since devices work in whole pages.
     private static final int PAGE_MASK = 4096 - 1;
 
     /// A large write that the device declines has cost an extra copy, so this many following ones skip the fast
     /// path.
     private static final int LARGE_WRITES_SPARED = 16;
 
-    /// In place of the length of a piece that was written: see [Outcome].
+    /// Result codes returned in place of the length of a written piece; see [Outcome].
     static final int LACKS_BYTES = 0;
 
     static final int DECLINED = -1;
@@ -78,7 +77,7 @@ final class InlineIo {
         return loop.turns.isSpent(player, bytesOfTurn);
     }
 
-    /// Reads one piece straight behind the header of its reply.
+    /// Reads one piece directly into the reply buffer, after its header.
     Outcome read(RequestHeader header) throws BlockException {
         if (header.length == 0) {
             outbox.nothing(header.cookie, header.origin);
@@ -152,21 +151,21 @@ final class InlineIo {
         return payload.end();
     }
 
-    /// Whether most of the payload of the request is better left in the socket for now.
+    /// Whether most of the request's payload should stay in the socket for now.
     boolean leavesPayload(RequestHeader header) {
         return header.type == NbdProtocol.CMD_WRITE
                 && header.length > PIECE_BYTES
                 && (spares(header) || outbox.isPlain());
     }
 
-    /// Whether the payload of the request goes to a buffer of its own.
+    /// Whether the request's payload needs a separate buffer.
     private boolean spares(RequestHeader header) {
         return header.type == NbdProtocol.CMD_WRITE
                 && header.length > PIECE_BYTES
                 && (header.isFua() || largeWritesSpared > 0);
     }
 
-    /// Writes one piece straight from what the socket gave, and replies after the last.
+    /// Writes one piece directly from the received data, and replies after the last.
     Outcome write(RequestHeader header, ByteBuf bytes) throws BlockException {
         if (header.length == 0) {
             outbox.success(header.cookie, header.origin);

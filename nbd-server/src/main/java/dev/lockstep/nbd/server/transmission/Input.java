@@ -11,11 +11,10 @@ final class Input {
     private final Channel channel;
     private final LoopBuffers buffers;
 
-    /// Bytes that were read and not decoded: the beginning of a request, or all of them while the
-    /// connection waits.
+    /// Bytes that were read but not decoded: a partial request, or all input while the connection is suspended.
     private @Nullable ByteBuf carry;
 
-    /// What the socket was last read into; it begins with what was carried over.
+    /// The buffer of the last socket read. It begins with the carried-over bytes.
     private @Nullable ByteBuf last;
 
     Input(Channel channel, LoopBuffers buffers) {
@@ -23,9 +22,9 @@ final class Input {
         this.buffers = buffers;
     }
 
-    /// The buffer for the next read, retained for it.
+    /// Returns the retained buffer for the next read.
     ///
-    /// @param headersOnly a large payload is expected, which is to go to a buffer of its own
+    /// @param headersOnly whether a large payload is expected, which should be read into a separate buffer
     ByteBuf next(boolean headersOnly) {
         ByteBuf left = carry;
         int kept = left == null ? 0 : left.readableBytes();
@@ -37,7 +36,7 @@ final class Input {
         return input;
     }
 
-    /// Returns everything that waits to be decoded, now that the socket has given `input`.
+    /// Returns all undecoded bytes, including the newly received `input`.
     ByteBuf received(ByteBuf input) {
         ByteBuf left = carry;
         if (left == null) {
@@ -51,7 +50,7 @@ final class Input {
         return left.discardSomeReadBytes().writeBytes(input);
     }
 
-    /// Keeps what was not decoded beyond this tick.
+    /// Carries the undecoded bytes over to the next tick.
     void keep(ByteBuf input) {
         int left = input.readableBytes();
         if (left == 0) {
@@ -66,7 +65,7 @@ final class Input {
         }
     }
 
-    /// What was kept, or null.
+    /// Returns the carried-over bytes, or null.
     @Nullable
     ByteBuf kept() {
         return carry;
@@ -80,13 +79,13 @@ final class Input {
         }
     }
 
-    /// A part of `input` as a device takes it, valid until the next call.
+    /// Returns a view of a part of `input` for a device call, valid until the next call.
     ByteBuffer view(ByteBuf input, int index, int length) {
         return isSame(input, buffers.input.bytes) ? buffers.input.view(index, length) : input.nioBuffer(index, length);
     }
 
-    /// An empty buffer, retained, that holds what was kept and more. The largest is needed only
-    /// where the peer has ended its stream while the connection waits: then its socket is read to
+    /// Returns an empty, retained buffer that is larger than the carried-over bytes. The largest size is needed
+    /// only if the peer shuts down its output while the connection is suspended, because the socket is then read to
     /// the end.
     private ByteBuf bufferFor(int kept, boolean headersOnly) {
         if (kept > LoopBuffers.INPUT_BYTES / 2) {

@@ -3,7 +3,7 @@ package dev.lockstep.nbd.server.transmission;
 /// Decides whether to linger before closing, because the client may still send. Closing a socket with unread input
 /// resets the connection, which loses undelivered replies. Confined to the connection's loop.
 final class Linger {
-    /// How long a client that was just answered may take to send its next request.
+    /// How long to wait for a client's next request after a reply.
     static final int SECONDS = 1;
 
     /// How long the replies to a client with several requests in flight may stay in the socket.
@@ -22,7 +22,7 @@ final class Linger {
         }
     }
 
-    /// The server ends the connection. Each reply that the client awaits may bring another request.
+    /// Starts a server-initiated close. Each outstanding reply may prompt the client to send another request.
     void interrupt(int inFlight, long nowNanos) {
         interrupted |= inFlight > 0 || nowNanos - busyUntilNanos < 0;
     }

@@ -12,35 +12,34 @@ import org.jspecify.annotations.Nullable;
 /// The buffers and the scheduler that all connections of one event loop share. Only one connection runs at a time.
 /// Confined to the loop's thread.
 public final class LoopBuffers {
-    /// What one read takes from a socket: 32 writes of 4 KiB, or two of 64 KiB, with their headers.
-    /// Half of it holds the most that is kept while a write lacks bytes: less than the smallest
-    /// piece of one, and a page (see [InlineIo]).
+    /// The size of one socket read: 32 writes of 4 KiB, or two of 64 KiB, with their headers. Half of it holds the
+    /// most that is carried over for an incomplete write, which is less than the minimum piece plus a page (see
+    /// [InlineIo]).
     ///
-    /// It and [#REPLY_BYTES] are no more because the bytes pass a core's cache three times: in the
-    /// page cache, here, and in the socket's queue. With 256 KiB, of which some are in use at once,
-    /// that was more than 1 MiB, and cost a quarter more processor time at 64 KiB a request.
+    /// This size and [#REPLY_BYTES] are kept small because the data passes through a core's cache three times: in
+    /// the page cache, here, and in the socket's queue. With several 256 KiB buffers in use, the working set
+    /// exceeds 1 MiB and 64 KiB requests cost 25 % more CPU time.
     static final int INPUT_BYTES = 144 << 10;
 
-    /// What is read when a large payload is expected next: a few headers, so that the payload
-    /// itself goes to its own buffer and is not copied.
+    /// The size of a read when a large payload is expected. It covers only a few headers, so that the payload is
+    /// read into its own buffer without a copy.
     static final int HEADER_INPUT_BYTES = 1 << 10;
 
-    /// What replies may take before they leave: 32 reads of 4 KiB, or two of 64 KiB, and a page for
-    /// their headers.
+    /// The size of a batch of replies: 32 reads of 4 KiB, or two of 64 KiB, plus a page for their headers.
     public static final int REPLY_BYTES = (128 << 10) + 4096;
 
     static final int PAGE_BYTES = 4 << 10;
 
-    /// Spare reply buffers kept: one is enough while clients read their replies at once, a few are
-    /// in the kernel's queue otherwise.
+    /// The number of spare reply buffers. One suffices while clients read their replies promptly; otherwise a few
+    /// are queued for the kernel.
     private static final int SPARES_MAX = 4;
 
-    /// Buffers begin so far into a page. With the header of a reply in between, what is read from a
-    /// file would begin a few bytes into it, where copying is slow ([CopyBuffers#allocate]).
+    /// The offset of a buffer within its page. Without it, file data after a reply header would begin a few bytes
+    /// into a page, where copying is slow ([CopyBuffers#allocate]).
     static final int INTO_PAGE_BYTES = 64;
 
-    /// Pipes in use at once. Each takes two descriptors, and a part of what a user's pipes may
-    /// hold; a client that reads slowly keeps two, and the others go on with copies.
+    /// The maximum number of pipes in use. Each takes two descriptors and a part of the user's pipe memory quota. A
+    /// slow client holds two; when none is left, data is copied instead.
     private static final int PIPES_MAX = 16;
 
     private static final FastThreadLocal<LoopBuffers> CURRENT = new FastThreadLocal<>() {
@@ -66,7 +65,7 @@ public final class LoopBuffers {
     /// The number of pipes, in use and spare.
     private int pipes;
 
-    /// Pieces done inline since the loop last asked.
+    /// The number of pieces completed inline since the loop last read this counter.
     private int requests;
 
     private LoopBuffers() {}
@@ -76,7 +75,7 @@ public final class LoopBuffers {
         return CURRENT.get();
     }
 
-    /// A request, or a piece of one, was done on this loop.
+    /// Records that a request, or a piece of one, was completed on this loop.
     void countRequest() {
         requests++;
     }
@@ -132,7 +131,7 @@ public final class LoopBuffers {
         spares.forEach(spare -> spare.bytes.release());
     }
 
-    /// A direct buffer with a second view of the same memory, so that device calls need no new one.
+    /// A direct buffer with a reusable second view, so that device calls need not allocate one.
     static final class Shared {
         final ByteBuf bytes;
         private final ByteBuffer view;
@@ -144,7 +143,7 @@ public final class LoopBuffers {
             view = bytes.nioBuffer(0, capacity);
         }
 
-        /// The given bytes. The buffer is valid until the next call.
+        /// Returns a view of the given bytes, valid until the next call.
         ByteBuffer view(int index, int length) {
             return view.limit(index + length).position(index);
         }

@@ -30,18 +30,17 @@ public final class LoopPacing implements SelectStrategy {
     /// client.
     private static final int POOR_TICKS_MAX = 8;
 
-    /// Requests between two trials. One takes as long as sixteen requests: a hundredth of the time
-    /// of a client that has but one in flight.
+    /// The number of requests between two trials. A trial takes as long as 16 requests, which costs a client at
+    /// queue depth 1 about 1 % of its time.
     private static final int TRIAL_INTERVAL = 1024;
 
-    /// What clients are taken to need for a request: the leanest spends 6 us. The upper bound is
-    /// one for naps too, since a client with one request in flight may be among those that have
-    /// many.
+    /// The bounds of the assumed client time per request; the fastest client needs 6 us. The upper bound also
+    /// limits naps, since a client at queue depth 1 may share the loop with deeper queues.
     private static final long CLIENT_NANOS_MIN = 2_000;
 
     private static final long CLIENT_NANOS_MAX = 12_000;
 
-    /// What a thread sleeps beyond the time it asked for.
+    /// The timer slack: how much longer a thread sleeps than requested.
     private static final long OVERSLEPT_NANOS = 15_000;
 
     private static final Logger LOG = LoggerFactory.getLogger(LoopPacing.class);
@@ -58,7 +57,7 @@ public final class LoopPacing implements SelectStrategy {
     /// The estimated time that the clients need for one request.
     private long clientNanos;
 
-    /// Requests since polling began, and when that was.
+    /// The number of requests since polling began, and its start time.
     private int polled;
 
     private long polledSinceNanos = System.nanoTime();
@@ -104,7 +103,7 @@ public final class LoopPacing implements SelectStrategy {
         return switch (mode) {
             case POLLING -> afterPolling(requests);
             case TRYING -> {
-                // A client with this many in flight is never without replies while we nap.
+                // A client with this queue depth does not run out of replies during a nap.
                 boolean many = requests >= BATCH * 3 / 2;
                 mode = many ? Mode.NAPPING : Mode.POLLING;
                 yield many ? BATCH * clientNanos : 0;
@@ -137,7 +136,7 @@ public final class LoopPacing implements SelectStrategy {
             mode = Mode.POLLING;
             return 0;
         }
-        // The clients have been at work on the replies during the tick as well.
+        // The clients have also been processing replies during the tick.
         return BATCH * clientNanos - (System.nanoTime() - tickBeganNanos);
     }
 

@@ -16,11 +16,11 @@ import org.jspecify.annotations.Nullable;
 /// The outgoing replies of one connection. Small replies are appended to a shared buffer and sent together at the
 /// end of the tick; large ones are sent from their own buffers. Confined to the event loop.
 final class Outbox {
-    /// Up to here copying a reply is cheaper than one more buffer for the kernel to gather.
+    /// Up to this size, copying a reply is cheaper than adding a buffer to the gathering write.
     private static final int COPY_BYTES_MAX = 8 << 10;
 
-    /// Shared buffers that the kernel has not taken: at this many, no more requests are decoded.
-    /// One is being sent and the next is ready; more would not stay in the core's cache.
+    /// The number of unsent shared buffers at which decoding pauses. One is being sent and the next is ready; more
+    /// would not fit into the core's cache.
     private static final int BACKLOG_MAX = 2;
 
     /// Notified when the kernel has accepted a reply whose memory was reserved.
@@ -51,7 +51,7 @@ final class Outbox {
         this.noPromise = channel.voidPromise();
     }
 
-    /// The shared buffer, with room for `bytes` more. The caller puts a whole reply or nothing.
+    /// Returns the shared buffer, with space for `bytes` more. The caller appends a whole reply or nothing.
     Shared room(int bytes) {
         Shared current = small;
         if (current != null && current.bytes.writableBytes() < bytes) {
@@ -69,21 +69,20 @@ final class Outbox {
         replies.success(room(NbdProtocol.EXTENDED_REPLY_BYTES).bytes, cookie, origin);
     }
 
-    /// Answers a read of no bytes.
+    /// Replies to a zero-length read.
     void nothing(long cookie, long origin) {
         replies.nothing(room(NbdProtocol.EXTENDED_REPLY_BYTES).bytes, cookie, origin);
     }
 
-    /// Answers with an error.
+    /// Replies with an error.
     ///
-    /// @param at where it failed, everything before being done, or [Replies#NOWHERE]
+    /// @param at the offset of the failure, before which everything succeeded, or [Replies#NOWHERE]
     void error(long cookie, long origin, int error, String message, long at) {
         ByteBuf out = room(replies.errorBytesMax).bytes;
         replies.error(out, cookie, origin, error, message, at);
     }
 
-    /// Sends a whole reply and releases its buffer. What was held for it is released once the
-    /// kernel has it.
+    /// Sends a whole reply and releases its buffer. Its memory quota is released once the kernel has accepted it.
     void reply(ByteBuf reply, long cost) {
         if (reply.readableBytes() <= COPY_BYTES_MAX) {
             room(reply.readableBytes()).bytes.writeBytes(reply);
@@ -100,7 +99,8 @@ final class Outbox {
         releases.released(cost);
     }
 
-    /// Hands everything to the kernel. What it does not take at once counts as held.
+    /// Writes all queued replies to the socket. What the kernel does not accept immediately counts against the
+    /// memory quota.
     void flush() {
         Shared sent = small;
         if (sent == null) {
@@ -133,7 +133,7 @@ final class Outbox {
         return channel instanceof UnixChannel && channel.pipeline().get(SslHandler.class) == null;
     }
 
-    /// Sends a reply that a pipe holds, after all before it.
+    /// Sends a reply from a pipe, after all earlier replies.
     void lent(PagePipe pipe) {
         flush();
         int cost = pipe.held();
@@ -143,7 +143,7 @@ final class Outbox {
         }
     }
 
-    /// The descriptor of a socket that is plain.
+    /// The socket's descriptor, if the connection has no TLS.
     int socket() {
         return ((UnixChannel) channel).fd().intValue();
     }
@@ -151,7 +151,7 @@ final class Outbox {
     private void awaitKernel(int cost) {
         releases.hold(cost);
         backlog++;
-        // Completed in order, so after the bytes before it.
+        // Writes complete in order, so this one completes after the preceding bytes.
         channel.writeAndFlush(Unpooled.EMPTY_BUFFER).addListener(_ -> {
             backlog--;
             releases.released(cost);
@@ -176,7 +176,7 @@ final class Outbox {
         channel.writeAndFlush(Unpooled.EMPTY_BUFFER).addListener(_ -> action.run());
     }
 
-    /// Drops what was not sent.
+    /// Drops the unsent replies.
     void discard() {
         Shared unsent = small;
         if (unsent != null) {

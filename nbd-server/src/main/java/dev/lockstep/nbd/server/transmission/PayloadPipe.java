@@ -12,7 +12,7 @@ import org.jspecify.annotations.Nullable;
 /// The bytes that were read together with the header, and the first bytes after a wait, are already in a buffer and
 /// are copied into the pipe.
 final class PayloadPipe {
-    /// The least that makes a piece wherever it begins, since it ends with a page.
+    /// The minimum number of bytes that yields a piece at any offset, given that a piece ends at a page boundary.
     private static final int PIECE_BYTES_MIN = InlineIo.WRITE_PIECE_BYTES_MIN + LoopBuffers.PAGE_BYTES;
 
     private final Gate gate;
@@ -44,10 +44,10 @@ final class PayloadPipe {
         return pipe;
     }
 
-    /// Writes a piece as soon as the socket has enough for one.
+    /// Writes a piece as soon as the socket has enough data.
     ///
-    /// @param payload what [#pipeFor] gave
-    /// @return how many bytes were written, or [InlineIo#LACKS_BYTES] or [InlineIo#DECLINED]
+    /// @param payload the pipe that [#pipeFor] returned
+    /// @return the number of bytes written, or [InlineIo#LACKS_BYTES] or [InlineIo#DECLINED]
     int write(PagePipe payload, RequestHeader header, ByteBuf bytes) throws BlockException {
         int buffered = (int) Math.min(bytes.readableBytes(), header.length - payload.held());
         if (buffered > 0) {
@@ -70,7 +70,7 @@ final class PayloadPipe {
         return written == 0 ? InlineIo.DECLINED : written;
     }
 
-    /// Moves what the pipe holds to the buffer of a request that takes over.
+    /// Moves the pipe's contents to the buffer of the request that continues on the slow path.
     void moveTo(ByteBuf payload) {
         PagePipe held = pipe;
         if (held != null) {

@@ -4,9 +4,9 @@ package dev.lockstep.nbd.server.transmission;
 enum Phase {
     /// Requests are taken.
     OPEN,
-    /// No more requests are taken; those in flight are answered.
+    /// No more requests are accepted; those in flight are completed.
     FINISHING,
-    /// The last replies are on their way, then the socket is closed.
+    /// The last replies are being sent, after which the socket is closed.
     FAREWELL,
     /// The last replies are sent and the client is expected to disconnect; further input is discarded.
     ENDED,

@@ -12,7 +12,7 @@ import org.jspecify.annotations.Nullable;
 public final class Receiver implements RecvByteBufAllocator, RecvByteBufAllocator.ExtendedHandle {
     /// The supplier of buffers in the transmission phase.
     public interface Source {
-        /// The buffer for the next read, retained for it.
+        /// Returns the retained buffer for the next read.
         ByteBuf nextInput();
 
         /// Whether to read again in this tick after a read that filled its buffer.
@@ -22,10 +22,10 @@ public final class Receiver implements RecvByteBufAllocator, RecvByteBufAllocato
     /// Enough for the options that clients send in one piece.
     private static final int HANDSHAKE_BYTES = 1 << 10;
 
-    /// Four records of TLS, with room for what their headers take.
+    /// Four TLS records, including their headers.
     private static final int TLS_BYTES = (64 << 10) + 1024;
 
-    /// Reads of such a buffer in one tick: as many as take the time of a turn to decrypt.
+    /// The number of reads in one tick. Decrypting them takes about as long as one turn.
     private static final int TLS_READS_PER_TICK = 4;
 
     private @Nullable Source source;
@@ -40,7 +40,7 @@ public final class Receiver implements RecvByteBufAllocator, RecvByteBufAllocato
         source = newSource;
     }
 
-    /// Whole records of TLS are read, and decrypted elsewhere.
+    /// Reads whole TLS records, which another handler decrypts.
     public void useTls() {
         bytes = TLS_BYTES;
         readsPerTick = TLS_READS_PER_TICK;

@@ -25,22 +25,22 @@ import java.nio.charset.StandardCharsets;
 /// A reply is identified by its request's cookie and, with extended headers, by the request's original offset
 /// (`origin`).
 final class Replies {
-    /// The longest error message sent: enough for one sentence.
+    /// The maximum length of an error message: enough for one sentence.
     private static final int MESSAGE_BYTES_MAX = 512;
 
     /// The position of an error that has no offset.
     static final long NOWHERE = -1;
 
-    /// Whether replies are in chunks: reads may be answered in several, and holes left out.
+    /// Whether replies are structured, so that a read may be answered in several chunks and holes omitted.
     final boolean chunked;
 
-    /// What precedes the bytes read in a reply of one piece.
+    /// The size of the header of an unfragmented read reply.
     final int readHeaderBytes;
 
     /// The header of one chunk.
     final int chunkBytes;
 
-    /// Room that any error reply fits into.
+    /// The maximum size of an error reply.
     final int errorBytesMax;
 
     final boolean extended;
@@ -53,12 +53,12 @@ final class Replies {
         errorBytesMax = chunkBytes + 4 + 2 + MESSAGE_BYTES_MAX + 8;
     }
 
-    /// What precedes the bytes in a chunk of data.
+    /// The size of the header of a data chunk.
     int dataHeaderBytes() {
         return chunkBytes + OFFSET_DATA_BYTES;
     }
 
-    /// A chunk that stands for zeroes.
+    /// The size of a hole chunk.
     int holeBytes() {
         return chunkBytes + OFFSET_HOLE_BYTES;
     }
@@ -72,7 +72,7 @@ final class Replies {
         }
     }
 
-    /// Puts the answer to a read of no bytes.
+    /// Appends the reply to a zero-length read.
     void nothing(ByteBuf out, long cookie, long origin) {
         if (chunked) {
             chunk(out, REPLY_FLAG_DONE, REPLY_TYPE_NONE, cookie, origin, 0);
@@ -81,9 +81,9 @@ final class Replies {
         }
     }
 
-    /// Puts what precedes `length` bytes read: a chunk of them, or the header of a simple reply.
+    /// Appends the header for `length` bytes of read data: that of a data chunk or of a simple reply.
     ///
-    /// @param flags [NbdProtocol#REPLY_FLAG_DONE] if they are the last of their reply
+    /// @param flags [NbdProtocol#REPLY_FLAG_DONE] if this is the last data of the reply
     void data(ByteBuf out, int flags, long cookie, long origin, long offset, int length) {
         if (chunked) {
             int bytes = OFFSET_DATA_BYTES + length;
@@ -94,7 +94,7 @@ final class Replies {
         }
     }
 
-    /// Puts a chunk that stands for zeroes.
+    /// Appends a hole chunk.
     void hole(ByteBuf out, int flags, long cookie, long origin, long offset, int length) {
         chunk(out, flags, REPLY_TYPE_OFFSET_HOLE, cookie, origin, OFFSET_HOLE_BYTES);
         out.writeLong(offset);
@@ -125,7 +125,7 @@ final class Replies {
         }
     }
 
-    /// Puts the header of a chunk with `length` bytes after it.
+    /// Appends the header of a chunk with a payload of `length` bytes.
     void chunk(ByteBuf out, int flags, int type, long cookie, long origin, int length) {
         out.writeInt(extended ? EXTENDED_REPLY_MAGIC : STRUCTURED_REPLY_MAGIC);
         out.writeShort(flags);

@@ -33,14 +33,14 @@ import org.slf4j.LoggerFactory;
 /// One slow-path request. It is decoded on the event loop, executed on its own virtual thread, and answered on the
 /// event loop. Only one thread accesses it at a time.
 final class Request implements Runnable {
-    /// What CACHE reads at a time.
+    /// The size of each read that a CACHE request issues.
     private static final int CACHE_STEP_BYTES = 1 << 20;
 
-    /// The most that one CACHE reads; it is a hint, and the rest of the range is left alone.
+    /// The limit for one CACHE request. The command is a hint, so the rest of the range is ignored.
     private static final long CACHE_BYTES_MAX = NbdProtocol.PAYLOAD_BYTES_MAX;
 
-    /// Where in a reply's buffer the bytes read are: on a page of their own, after the one that
-    /// their header ends.
+    /// The offset of the read data in a reply's buffer. The data starts at a page boundary, directly after its
+    /// header.
     static final int READ_AT = LoopBuffers.PAGE_BYTES;
 
     /// The most that is zeroed or discarded in one step. Between steps the gate can be quiesced, and a disconnected
@@ -49,7 +49,7 @@ final class Request implements Runnable {
 
     private static final Logger LOG = LoggerFactory.getLogger(Request.class);
 
-    /// What the requests of one connection have in common.
+    /// The state that all requests of a connection share.
     interface Owner {
         /// Returns the gate that executes the requests.
         Gate gate();
@@ -63,7 +63,7 @@ final class Request implements Runnable {
         /// Returns whether the client has disconnected. Thread-safe.
         boolean isGone();
 
-        /// Called on the request's own thread, as its last act.
+        /// Called on the request's thread, just before it exits.
         void completed(Request request);
     }
 
@@ -97,8 +97,8 @@ final class Request implements Runnable {
     @Nullable
     Request next;
 
-    /// @param contexts what a BLOCK_STATUS is about
-    /// @param buffer of [#bufferBytes] bytes or more, or null where that is 0
+    /// @param contexts the metadata contexts of a BLOCK_STATUS request
+    /// @param buffer at least [#bufferBytes] bytes, or null if that is 0
     Request(
             RequestHeader header,
             List<Selected> contexts,
@@ -133,7 +133,7 @@ final class Request implements Runnable {
         };
     }
 
-    /// What a request takes of the allowance.
+    /// Returns the request's charge against the memory quota.
     static long cost(RequestHeader header) {
         int statusBytes =
                 header.type == CMD_BLOCK_STATUS ? StatusReply.bytesMax((header.flags & CMD_FLAG_REQ_ONE) != 0) : 0;
@@ -172,7 +172,7 @@ final class Request implements Runnable {
         }
     }
 
-    /// Puts the reply out and releases the buffer. On the event loop.
+    /// Queues the reply and releases the buffer. Called on the event loop.
     void answer(Outbox outbox) {
         ByteBuf bytes = buffer;
         buffer = null;
@@ -196,13 +196,13 @@ final class Request implements Runnable {
         outbox.released(cost);
     }
 
-    /// Where a request that is about a range has failed.
+    /// Returns the offset at which the request failed.
     private long failedAt() {
         boolean hasRange = type != CMD_FLUSH && type != CMD_RESIZE;
         return hasRange && at < offset + length ? at : Replies.NOWHERE;
     }
 
-    /// Whether it has changed the size of the export.
+    /// Whether the request has resized the export.
     boolean hasResized() {
         return type == CMD_RESIZE && error == 0;
     }
@@ -245,8 +245,7 @@ final class Request implements Runnable {
         }
     }
 
-    /// Reads the bytes and puts their header before them. What turns out to be zeroes is not sent,
-    /// where the client understands that.
+    /// Reads the data and prepends its header. Zero ranges are sent as holes if the client supports that.
     private void read(ByteBuf reply) throws BlockException {
         int bytes = (int) length;
         gate.read(offset, reply.nioBuffer(READ_AT, bytes));
@@ -273,7 +272,7 @@ final class Request implements Runnable {
         }
     }
 
-    /// A fast zero fails at its first step or is carried through.
+    /// A fast zero either fails at its first step or runs to completion.
     private void zero() throws BlockException {
         long end = offset + length;
         Set<WriteFlag> zeroFlags = zeroFlags();
@@ -308,7 +307,7 @@ final class Request implements Runnable {
         }
     }
 
-    /// ENOTSUP is for fast zeroes alone.
+    /// ENOTSUP is allowed only for fast zeroes.
     private int errno(Kind kind) {
         int errno = NbdErrors.errno(kind, type);
         boolean fast = (flags & CMD_FLAG_FAST_ZERO) != 0;

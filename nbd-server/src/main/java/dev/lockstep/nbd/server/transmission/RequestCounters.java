@@ -25,9 +25,9 @@ final class RequestCounters {
         this.statistics = statistics;
     }
 
-    /// A request was taken from the input.
+    /// Records that a request was decoded.
     ///
-    /// @return when it began
+    /// @return its start time
     long begins() {
         if (!ticking) {
             ticking = true;
@@ -36,7 +36,7 @@ final class RequestCounters {
         return tickBeganNanos;
     }
 
-    /// The event loop has done all of a read or a write.
+    /// Records a read or a write that completed inline.
     void doneInline(RequestHeader header) {
         boolean read = header.type == NbdProtocol.CMD_READ;
         long bytes = header.offset - header.origin;

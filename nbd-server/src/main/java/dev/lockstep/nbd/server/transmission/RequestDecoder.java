@@ -8,16 +8,16 @@ import java.util.List;
 
 /// Decodes the requests of one connection, and rejects invalid ones. Confined to the event loop.
 final class RequestDecoder {
-    /// What precedes the context ids in the payload of BLOCK_STATUS: the length of the range.
+    /// The size of the range length that precedes the context IDs in a BLOCK_STATUS payload.
     private static final int FILTER_LENGTH_BYTES = 8;
 
     /// The result of decoding one request.
     enum Outcome {
-        /// It is in the header. The payload of a write is next in the bytes.
+        /// The header holds a request. The payload of a write follows in the input.
         TAKEN,
         /// More bytes are needed.
         LACKS_BYTES,
-        /// It was answered with an error; the next one may follow.
+        /// The request was rejected with an error reply; decoding may continue.
         REFUSED,
         /// The stream is not valid NBD and cannot be resynchronised.
         GARBAGE
@@ -33,10 +33,10 @@ final class RequestDecoder {
     private final Outbox outbox;
     private String garbage = "";
 
-    /// The header is taken, its filter is not.
+    /// The header has been decoded, but its context filter has not.
     private boolean awaitsFilter;
 
-    /// Payload still to be thrown away, and then the refusal to be sent.
+    /// The payload bytes still to be skipped, and the error to send afterwards.
     private long skip;
 
     private int skipError;
@@ -85,9 +85,9 @@ final class RequestDecoder {
         return rules.hasFilter(header) ? takeFilter(bytes) : Outcome.TAKEN;
     }
 
-    /// Answers with an error, once what is left of the payload has been thrown away.
+    /// Replies with an error after the rest of the payload has been skipped.
     ///
-    /// @param at where it failed, or [Replies#NOWHERE]
+    /// @param at the offset of the failure, or [Replies#NOWHERE]
     Outcome refuse(ByteBuf bytes, long payloadLeft, int error, String message, long at) {
         skip = payloadLeft;
         skipError = error;
@@ -107,8 +107,8 @@ final class RequestDecoder {
         return Outcome.REFUSED;
     }
 
-    /// Takes the payload of a BLOCK_STATUS: the length of its range and ids of contexts, each of
-    /// which was agreed on and is named once.
+    /// Decodes a BLOCK_STATUS payload: the range length and the context IDs. Each ID must have been negotiated and
+    /// occur only once.
     private Outcome takeFilter(ByteBuf bytes) {
         long payload = header.length;
         long ids = (payload - FILTER_LENGTH_BYTES) / Integer.BYTES;

@@ -14,16 +14,16 @@ final class RequestHeader {
     long cookie;
     long offset;
 
-    /// Of the range that it is about, or of a write's payload.
+    /// The length of the range, or of a write's payload.
     long length;
 
-    /// The offset as the client gave it.
+    /// The offset as the client sent it.
     long origin;
 
-    /// When it was taken, by [System#nanoTime].
+    /// The [System#nanoTime] at which the request was decoded.
     long beganNanos;
 
-    /// Fills this from the next bytes.
+    /// Decodes the header from the next bytes.
     void take(ByteBuf input, boolean extended) {
         magic = input.readInt();
         flags = input.readUnsignedShort();

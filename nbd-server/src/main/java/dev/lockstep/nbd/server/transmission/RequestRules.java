@@ -42,7 +42,7 @@ final class RequestRules {
     private final int blockMask;
     private long size;
 
-    /// The most that `size` ever was.
+    /// The largest value that `size` has had.
     private long largest;
 
     RequestRules(Transmission agreed) {
@@ -62,7 +62,7 @@ final class RequestRules {
         largest = Math.max(largest, bytes);
     }
 
-    /// What every request begins with.
+    /// Returns the magic number of a request.
     int magic() {
         return extended ? NbdProtocol.EXTENDED_REQUEST_MAGIC : NbdProtocol.REQUEST_MAGIC;
     }
@@ -75,12 +75,12 @@ final class RequestRules {
         return follows ? header.length : 0;
     }
 
-    /// Whether the payload tells which contexts BLOCK_STATUS is about.
+    /// Whether a BLOCK_STATUS request has a payload that selects its contexts.
     boolean hasFilter(RequestHeader header) {
         return header.type == CMD_BLOCK_STATUS && (header.flags & CMD_FLAG_PAYLOAD_LEN) != 0;
     }
 
-    /// Returns the error that refuses this request, or 0. Of a request with a filter, the range is
+    /// Returns the error with which to reject this request, or 0. The range of a request with a context filter is
     /// not known yet; see [#rangeRefusal].
     int refusal(RequestHeader header) {
         int type = header.type;
@@ -100,7 +100,7 @@ final class RequestRules {
         return hasFilter(header) ? 0 : rangeRefusal(header);
     }
 
-    /// Returns the error that refuses the range of this request, or 0.
+    /// Returns the error with which to reject this request's range, or 0.
     int rangeRefusal(RequestHeader header) {
         int type = header.type;
         long offset = header.offset;

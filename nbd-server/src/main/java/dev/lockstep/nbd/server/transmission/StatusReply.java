@@ -13,8 +13,8 @@ import java.util.List;
 /// Builds the reply to one BLOCK_STATUS, with a chunk for each context. Adjacent extents with equal flags are
 /// merged, and extents are multiples of the advertised minimum block size.
 final class StatusReply {
-    /// What all chunks of a reply hold together, far below what the protocol allows: 32768 extents
-    /// are 512 KiB, and the client asks again from where they end.
+    /// The maximum number of extents in all chunks of a reply: 32768, or 512 KiB, which is far below the protocol's
+    /// limit. The client queries again from where they end.
     private static final int EXTENTS_MAX = 32 << 10;
 
     /// The maximum number of context queries for one chunk, each of which may return a partial result. The client
@@ -29,15 +29,15 @@ final class StatusReply {
     private final ByteBuf out = Unpooled.buffer();
     private int limit;
 
-    /// Extents that were put in the chunk at hand.
+    /// The number of extents in the current chunk.
     private int count;
 
-    /// The extent that the next may still be joined to; none if its length is 0.
+    /// The pending extent, which the next one may extend; none if its length is 0.
     private long lastLength;
 
     private long lastFlags;
 
-    /// The beginning of a block that is not whole yet; none if its length is 0.
+    /// The first part of an incomplete block; none if its length is 0.
     private int partBytes;
 
     private long partFlags;
@@ -49,12 +49,12 @@ final class StatusReply {
         this.blockBytes = blockBytes;
     }
 
-    /// The most that the extents of a reply take.
+    /// Returns the maximum size of the extents of a reply.
     static int bytesMax(boolean oneExtent) {
         return oneExtent ? 0 : EXTENTS_MAX * EXTENDED_EXTENT_BYTES;
     }
 
-    /// Makes the whole reply.
+    /// Builds the whole reply.
     ByteBuf make(List<Selected> contexts, boolean oneExtent) throws BlockException {
         limit = oneExtent ? 1 : EXTENTS_MAX / contexts.size();
         int left = contexts.size();
@@ -65,7 +65,7 @@ final class StatusReply {
         return out;
     }
 
-    /// Puts a chunk. Its header comes last, since it tells the length.
+    /// Appends a chunk. Its header is written last, since it contains the length.
     private void put(Selected selected, int flags) throws BlockException {
         count = 0;
         lastLength = 0;
@@ -105,7 +105,7 @@ final class StatusReply {
         putLast();
     }
 
-    /// Adds whole blocks as they are, and joins the parts of a block whose bytes are not alike.
+    /// Adds whole blocks unchanged, and merges the flags within a block that has mixed status.
     private void add(MetaContext context, long length, long flags) {
         long left = length;
         if (partBytes > 0) {

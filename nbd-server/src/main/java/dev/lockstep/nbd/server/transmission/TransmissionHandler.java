@@ -23,10 +23,10 @@ import org.jspecify.annotations.Nullable;
 /// All methods run on the connection's event loop, except [#completed].
 public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         implements Receiver.Source, Outbox.Releases, Request.Owner, Turns.Player {
-    /// Reads of the socket in one tick, which matters only while a large payload arrives.
+    /// The maximum number of socket reads in one tick, which matters only while a large payload arrives.
     private static final int READS_PER_TICK = 8;
 
-    /// How long a client that has ended may take to read its last replies.
+    /// How long a client that has ended the session may take to read its last replies.
     private static final int LAST_REPLIES_TIMEOUT_SECONDS = 10;
 
     private final Client connection;
@@ -67,7 +67,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     /// Nothing is decoded until [#play].
     private boolean waiting;
 
-    /// Its next turn will come.
+    /// The connection is already queued for its next turn.
     private boolean queued;
 
     private boolean inputEnded;
@@ -333,7 +333,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         return decoder.refuse(bytes, payloadLeft, error, message, at) == RequestDecoder.Outcome.REFUSED;
     }
 
-    /// Hands what is left of the request to a virtual thread, as soon as the allowance lets it.
+    /// Passes the rest of the request to a virtual thread, as soon as the memory quota allows.
     private boolean dispatch(ByteBuf bytes) {
         long cost = Request.cost(header);
         if (!allowance.admit(cost)) {
@@ -438,7 +438,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         return phase == Phase.OPEN;
     }
 
-    /// Takes no more requests.
+    /// Stops accepting requests.
     ///
     /// @return false, since nothing more is to be decoded
     private boolean finish() {
@@ -452,7 +452,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         return false;
     }
 
-    /// A read of which the client has some chunks is in flight too.
+    /// A read whose reply has been partly sent also counts as in flight.
     private void completeReply() {
         if (decoding && header.type == NbdProtocol.CMD_READ) {
             long cost = Request.cost(header);

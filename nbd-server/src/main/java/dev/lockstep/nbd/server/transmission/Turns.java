@@ -6,26 +6,27 @@ import java.util.ArrayDeque;
 import java.util.concurrent.TimeUnit;
 import org.jspecify.annotations.Nullable;
 
-/// Round-robin scheduling of the connections of one event loop. A connection that has used up the
-/// bytes of its turn queues up here. Confined to the loop's thread.
+/// Round-robin scheduling of the connections of one event loop. A connection that has used up the bytes of its turn
+/// is queued here. Confined to the loop's thread.
 ///
-/// A connection is *light* if it ended one of the last 64 turns with nothing left to do. Without
-/// short turns it would wait for each reply until every busy connection had had a long one.
+/// A connection is *light* if it was idle at the end of one of the last 64 turns. Without short turns, each of its
+/// replies would wait until every busy connection had had a long turn.
 ///
-/// - **With no other light connection** a turn is 256 KiB, and the loop polls its sockets after every
-///   fourth. Turns in between are tasks, which a loop runs before it polls; polling after each costs
-///   a quarter of the rate at 1 MiB.
-/// - **With one** a turn is 64 KiB, and the loop polls after each. So a light connection waits for one
-///   short turn at most, however many are busy. These are not starved: what the others may do before
-///   they go on is less than a turn.
+/// - **With no other light connection**, a turn is 256 KiB, and the loop polls its sockets after every fourth turn.
+///   The turns in between are tasks, which the loop runs before it polls. Polling after each turn costs 25 % of the
+///   throughput with 1 MiB requests.
+/// - **With a light connection**, a turn is 64 KiB, and the loop polls after each. A light connection thus waits
+///   for at most one short turn, however many are busy. Busy connections are not starved, because the others do
+///   less than one turn's work before they continue.
 final class Turns {
-    /// What one connection may do in a turn, some 100 us: more would not stay in the core's cache.
+    /// The bytes that a connection may transfer in one turn, which take about 100 us. More would not fit into the
+    /// core's cache.
     private static final int LONG_BYTES = 256 << 10;
 
     /// The limit of a turn while another connection is light, about 20 us: as long as ten polls of the sockets.
     static final int SHORT_BYTES = 64 << 10;
 
-    /// Long turns before the loop looks at its sockets.
+    /// The number of long turns between two polls of the sockets.
     private static final int LONG_IN_A_ROW = 4;
 
     /// The number of turns for which a connection counts as light: a few milliseconds, which covers a client's
@@ -46,17 +47,17 @@ final class Turns {
     /// The last connection that ended a turn idle.
     private @Nullable Player lastLight;
 
-    /// The turn until which `lastLight` is light, and that until which any other one is.
+    /// The turn until which `lastLight` counts as light, and the turn until which any other connection does.
     private long lightUntil;
 
     private long othersLightUntil;
 
-    /// Whether `player` has done all it may in one turn.
+    /// Whether `player` has used up its turn.
     boolean isSpent(Player player, int bytes) {
         return bytes >= SHORT_BYTES && (bytes >= LONG_BYTES || hasLightNeighbour(player));
     }
 
-    /// The most that `player` does in one piece.
+    /// Returns the maximum size of one piece for `player`.
     int pieceBytes(Player player) {
         return hasLightNeighbour(player) ? SHORT_BYTES : InlineIo.PIECE_BYTES;
     }
@@ -66,7 +67,7 @@ final class Turns {
         return hasLightNeighbour(player) ? SHORT_BYTES : PagePipe.LENT_BYTES_MAX;
     }
 
-    /// The turn of `player` is over.
+    /// Ends the turn of `player`.
     ///
     /// @param idle whether it has nothing left to do
     void ended(Player player, boolean idle) {
@@ -80,7 +81,7 @@ final class Turns {
         }
     }
 
-    /// Queues `player` up for its next turn.
+    /// Queues `player` for its next turn.
     void await(Player player, EventLoop loop) {
         queue.add(player);
         schedule(loop);

@@ -16,7 +16,7 @@ import java.nio.ByteBuffer;
 /// ([dev.lockstep.block.CopyBuffers#allocate]), and such a client is faster with copied replies. The server cannot
 /// know the client's alignment, so it times both methods.
 final class ZeroCopyReads {
-    /// For less, copying is cheaper.
+    /// Below this size, copying is cheaper.
     private static final int BYTES_MIN = 64 << 10;
 
     /// The bytes of one timed lap, which takes a millisecond or two.

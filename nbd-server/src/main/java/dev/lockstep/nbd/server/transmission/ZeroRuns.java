@@ -17,8 +17,8 @@ import java.util.List;
 /// show that it is not zero, while a file system such as tmpfs may walk its whole map. Scanning also finds zeroes
 /// that were written as data.
 public final class ZeroRuns {
-    /// A hole is a multiple of this in a read, but for the end: large enough that its header is
-    /// nothing beside the bytes saved, and that a reply has few chunks.
+    /// The granularity of holes in a read reply, except at its end. It makes a hole's header negligible and keeps
+    /// the number of chunks small.
     public static final int PIECE_BYTES = 64 << 10;
 
     /// The unit of holes within a read of at most one piece.
@@ -77,10 +77,10 @@ public final class ZeroRuns {
         return bytes.equals(ZEROES.slice(0, bytes.remaining()));
     }
 
-    /// Makes the whole reply of a read.
+    /// Builds the whole reply to a read.
     ///
-    /// @param read the bytes read, at [Request#READ_AT]; its indices are where their header begins.
-    ///     It becomes a part of the result
+    /// @param read the data, at [Request#READ_AT], with its indices at the start of the header. It becomes a part
+    ///     of the result
     static ByteBuf reply(Replies replies, Request request, Gate gate, int blockBytes, ByteBuf read)
             throws BlockException {
         int at = Request.READ_AT;
@@ -113,7 +113,7 @@ public final class ZeroRuns {
         return reply;
     }
 
-    /// Puts the chunk of the bytes from index `from` to before `to`, but for data themselves.
+    /// Appends the chunk for the bytes in `[from, to)`. For a data chunk, appends only the header.
     private static void put(Replies replies, Request request, ByteBuf out, boolean zero, int from, int to) {
         int at = Request.READ_AT;
         int flags = to == at + request.length ? NbdProtocol.REPLY_FLAG_DONE : 0;
