@@ -59,7 +59,7 @@ public interface BlockDevice extends Closeable {
     default void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
         if (flags.contains(WriteFlag.FAST)) {
             throw BlockException.at(
-                    BlockException.Kind.UNSUPPORTED, this, "zero", offset, length, "it is not faster than a write");
+                    BlockException.Kind.UNSUPPORTED, this, "zero", offset, length, "a fast zero is not possible");
         }
         Zeroes.write(offset, length, (at, zeroes) -> write(at, zeroes, WriteFlag.NONE));
         if (flags.contains(WriteFlag.FUA)) {

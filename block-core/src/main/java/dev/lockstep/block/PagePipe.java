@@ -82,7 +82,7 @@ public final class PagePipe implements Closeable {
         for (int left = direct.remaining(); left > 0; ) {
             int done = (int) READ.call(errno, out, address, left, 0, 0, 0);
             if (done <= 0) {
-                throw new IllegalStateException("a pipe holds less than was put into it");
+                throw new IllegalStateException("short read from a pipe");
             }
             address += done;
             left -= done;

@@ -140,9 +140,9 @@ public record NewFile(String name, Options tree, Inherited inherited) {
             // Another process created it first. The image lock decides which of the two may use it.
             return () -> {};
         } catch (NoSuchFileException e) {
-            throw new IOException("cannot make %s: its folder does not exist".formatted(path), e);
+            throw new IOException("cannot create %s: its directory does not exist".formatted(path), e);
         } catch (IOException e) {
-            throw new IOException("cannot make %s: %s".formatted(path, FileErrors.reason(e)), e);
+            throw new IOException("cannot create %s: %s".formatted(path, FileErrors.reason(e)), e);
         }
     }
 }

@@ -140,7 +140,7 @@ public sealed interface NewImage permits NewLuks, NewOfFormat, NewOverlay, NewQc
         if (format == null) {
             throw new BlockException(
                     Kind.INVALID,
-                    "no image of the format '%s' can be made; there are raw, %s"
+                    "cannot create an image of the format '%s'; supported formats: raw, %s"
                             .formatted(name, String.join(", ", Formats.names())));
         }
         return format;

@@ -36,7 +36,7 @@ public record NewLuks(long bytes, NewLock lock, NewRaw.Preallocation preallocati
         long bytes = options.bytes("size", -1);
         options.finish();
         if (bytes < 0) {
-            throw options.invalid("say how long the image is to be: SIZE is missing");
+            throw options.invalid("SIZE is missing; specify the size of the image");
         }
         return new NewLuks((bytes + SECTOR_BYTES - 1) & -SECTOR_BYTES, lock, preallocation);
     }

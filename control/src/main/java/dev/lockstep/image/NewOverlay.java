@@ -28,7 +28,7 @@ record NewOverlay(MapHeader header) implements NewImage {
         long size = options.bytes("size", -1);
         options.finish();
         if (backing == null) {
-            throw options.invalid("an overlay has an image below it: name it with -b");
+            throw options.invalid("an overlay needs a backing file; specify it with -b");
         }
         long bytes = below.length(options, size, backing, format);
         return new NewOverlay(MapHeader.create(

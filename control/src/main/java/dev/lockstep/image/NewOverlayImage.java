@@ -87,7 +87,7 @@ public final class NewOverlayImage {
                     below == null
                             ? "cannot create an image of the format '%s' here: create it first and use mode=existing"
                                     .formatted(format)
-                            : "an overlay is a qcow2 or a qed image, not one of the format '%s'".formatted(format));
+                            : "an overlay must have the format qcow2 or qed, not '%s'".formatted(format));
         }
         Options file = file(image);
         String name = file.find("filename") instanceof Text(String given) ? given : "json:" + JsonOptions.text(file);

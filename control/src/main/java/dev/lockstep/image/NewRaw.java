@@ -43,7 +43,7 @@ public record NewRaw(long bytes, Preallocation preallocation, boolean announced,
 
     static NewRaw read(OptionReader options) throws BlockException {
         if (options.has("backing_file")) {
-            throw options.invalid("a raw image has no backing file: leave -b out");
+            throw options.invalid("a raw image cannot have a backing file; omit -b");
         }
         boolean announced = options.has("preallocation");
         Preallocation preallocation = options.choice("preallocation", Preallocation.class, Preallocation.OFF);
@@ -51,7 +51,7 @@ public record NewRaw(long bytes, Preallocation preallocation, boolean announced,
         long bytes = options.bytes("size", -1);
         options.finish();
         if (bytes < 0) {
-            throw options.invalid("say how long the image is to be: SIZE is missing");
+            throw options.invalid("SIZE is missing; specify the size of the image");
         }
         return new NewRaw(bytes, preallocation, announced, hints);
     }
@@ -86,7 +86,7 @@ public record NewRaw(long bytes, Preallocation preallocation, boolean announced,
         if (gate.size() < length) {
             throw new BlockException(
                     Kind.NO_SPACE,
-                    "%s has only %d of the %d bytes, and its length is fixed"
+                    "%s has only %d of the %d bytes, and its size is fixed"
                             .formatted(gate.description(), gate.size(), length));
         }
         gate.zero(0, Math.min(SECTOR_BYTES, gate.size()), WriteFlag.NONE);

@@ -160,7 +160,7 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
         }
         throw new BlockException(
                 Kind.INVALID,
-                "neither %s nor an image below it has a bitmap '%s'"
+                "neither %s nor its backing files have a bitmap '%s'"
                         .formatted(image().device().description(), name));
     }
 

@@ -394,7 +394,7 @@ class ImgIT {
     @Test
     void an_error_gives_only_the_reason() {
         assertEquals(
-                "lockstep img create: cannot make /sys/image: Permission denied",
+                "lockstep img create: cannot create /sys/image: Permission denied",
                 img("create -q -f raw /sys/image 1M").expectErrorLine());
         assertEquals(
                 "lockstep img info: '{\"driver\":\"qcow2\"' is not valid JSON: Unexpected end-of-input:"

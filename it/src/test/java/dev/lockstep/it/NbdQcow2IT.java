@@ -179,7 +179,7 @@ class NbdQcow2IT {
         Files.writeString(Path.of(bochs), "Bochs Virtual HD Image" + "\0".repeat(1002));
         refused("cannot open the backing file 'gone' of " + missing, missing);
         refused("the image has no snapshot 'none'", "-l", "none", top);
-        refused("has a bitmap 'none'", "-B", "none", top);
+        refused("have a bitmap 'none'", "-B", "none", top);
         refused("not a qcow2 image", "-f", "qcow2", bochs);
         refused("'bogus'", "--image-opts", "driver=qcow2,bogus=1,file.filename=" + top);
         String loop = directory.resolve("loop").toString();

@@ -137,7 +137,7 @@ class ServerCommandIT {
         client.destroy();
         client.waitFor();
         await().atMost(Duration.ofMinutes(1)).until(() -> !server.isAlive());
-        assertFalse(Files.exists(socket.getParent()), socket + " stays behind");
+        assertFalse(Files.exists(socket.getParent()), socket + " was not removed");
     }
 
     /// The file of the listening socket that was handed to a server.

@@ -316,7 +316,9 @@ public final class DirtyBitmap extends PersistentBitmap {
 
     BlockException busy() {
         return new BlockException(
-                Kind.INVALID, "the bitmap '%s' is in use by an export or a job: end that first".formatted(name));
+                Kind.INVALID,
+                "the bitmap '%s' is in use by an export or a job; remove the export or wait for the job first"
+                        .formatted(name));
     }
 
     private void checkConsistent() throws BlockException {

@@ -171,15 +171,15 @@ public final class DirtyBitmaps {
         long unit = granularity == 0 ? defaultGranularity : granularity;
         int unitBits = Long.numberOfTrailingZeros(unit);
         int nameBytes = name.getBytes(StandardCharsets.UTF_8).length;
-        require(find(name) == null, "there is a bitmap '%s' already".formatted(name));
+        require(find(name) == null, "the bitmap '%s' already exists".formatted(name));
         require(
                 nameBytes > 0 && nameBytes <= NAME_BYTES_MAX,
-                "a bitmap's name has 1 to %d bytes, not %d".formatted(NAME_BYTES_MAX, nameBytes));
+                "a bitmap's name must have 1 to %d bytes, not %d".formatted(NAME_BYTES_MAX, nameBytes));
         require(
                 Long.bitCount(unit) == 1
                         && unitBits >= DirtyBitmap.GRANULARITY_BITS_MIN
                         && unitBits <= DirtyBitmap.GRANULARITY_BITS_MAX,
-                "the granularity is a power of two from 512 to 2G, not %d".formatted(unit));
+                "the granularity must be a power of two from 512 to 2G, not %d".formatted(unit));
         if (persistent) {
             keeper(name).checkAddition(unitBits, (int)
                     bitmaps.stream().filter(DirtyBitmap::isPersistent).count());
@@ -223,7 +223,7 @@ public final class DirtyBitmaps {
         source.checkFree();
         require(
                 sourceSize == size,
-                "'%s' is about a disk of %d bytes, and '%s' about one of %d: they cannot be merged"
+                "cannot merge bitmaps of different sizes: '%s' covers %d bytes and '%s' covers %d"
                         .formatted(name, size, source.name(), sourceSize));
         ClusterBitmap bits = new ClusterBitmap(bitmap.bits().size());
         bits.setAll(bitmap.bits());

@@ -60,7 +60,7 @@ public final class Concatenation implements BlockDevice, Located {
 
     @Override
     public String description() {
-        return "%d devices one after the other".formatted(parts.size());
+        return "concatenation of %d devices".formatted(parts.size());
     }
 
     @Override

@@ -69,7 +69,7 @@ interface Blocks {
                 try {
                     int done = cipher.update(bytes, offset, length, bytes, offset);
                     if (done != length) {
-                        throw new IllegalStateException("a cipher keeps whole blocks back");
+                        throw new IllegalStateException("the cipher did not return all blocks");
                     }
                 } catch (ShortBufferException e) {
                     throw new IllegalStateException(e);

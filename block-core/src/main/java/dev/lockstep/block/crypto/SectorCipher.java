@@ -46,7 +46,7 @@ public final class SectorCipher extends AesXts {
 
     private static void crypt(Pool<SectorEngine> engines, long offset, ByteBuffer source, ByteBuffer target) {
         if ((offset | source.remaining()) % SECTOR_BYTES != 0) {
-            throw new IllegalArgumentException("sectors are encrypted whole");
+            throw new IllegalArgumentException("only whole sectors can be encrypted");
         }
         SectorEngine engine = engines.take();
         try {

@@ -139,7 +139,7 @@ record Child(
                     "compressed write",
                     offset,
                     length,
-                    "it is not one of whole units of %d bytes".formatted(unit));
+                    "the request is not aligned to %d bytes".formatted(unit));
         }
         return target.compress(offset, source);
     }
@@ -259,7 +259,7 @@ record Child(
                 }
             }
         } else if (flags.contains(WriteFlag.FAST)) {
-            throw BlockException.at(Kind.UNSUPPORTED, device, "zero", offset, length, "it is not faster than a write");
+            throw BlockException.at(Kind.UNSUPPORTED, device, "zero", offset, length, "a fast zero is not possible");
         }
         Zeroes.write(offset, length, (at, zeroes) -> aligned.write(at, zeroes, WriteFlag.NONE));
         if (flags.contains(WriteFlag.FUA)) {

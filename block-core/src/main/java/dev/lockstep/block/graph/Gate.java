@@ -289,7 +289,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
     public void resize(long bytes) throws BlockException {
         target.checkChange("resize", 0, 0);
         if (!(target.device() instanceof Resizable resizable)) {
-            throw new BlockException(Kind.UNSUPPORTED, "%s: its length is fixed".formatted(description()));
+            throw new BlockException(Kind.UNSUPPORTED, "%s: its size is fixed".formatted(description()));
         }
         drain();
         try {
@@ -313,7 +313,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
             return;
         }
         if (!(target.device() instanceof Resizable resizable)) {
-            throw new BlockException(Kind.NO_SPACE, "%s: it cannot become longer".formatted(description()));
+            throw new BlockException(Kind.NO_SPACE, "%s: it cannot grow".formatted(description()));
         }
         if (resizable.growsByResize()) {
             growDrained(bytes);

@@ -24,7 +24,7 @@ public interface Resizable {
     default void grow(long bytes) throws BlockException {
         throw new BlockException(
                 BlockException.Kind.NO_SPACE,
-                "the device below cannot become longer than it is: make it %d bytes long first".formatted(bytes));
+                "the underlying device cannot grow; extend it to %d bytes first".formatted(bytes));
     }
 
     /// Whether the device can grow only through [#resize], with no request in flight. An image

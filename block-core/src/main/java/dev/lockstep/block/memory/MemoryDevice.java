@@ -144,7 +144,7 @@ public final class MemoryDevice implements BlockDevice, Reopenable {
     @Override
     public Hold hold() throws BlockException {
         throw new BlockException(
-                Kind.UNSUPPORTED, "%s: it cannot be opened anew, since it would be empty".formatted(name));
+                Kind.UNSUPPORTED, "%s: it cannot be reopened, because its contents would be lost".formatted(name));
     }
 
     @Override

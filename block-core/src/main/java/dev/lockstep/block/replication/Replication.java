@@ -88,11 +88,11 @@ public final class Replication implements AutoCloseable {
 
     private void checkStart(Disk disk, Mode mode) throws BlockException {
         if (disk.device().mode() != mode) {
-            throw disk.invalid(
-                    "it is a %s, and has to be started as one".formatted(disk.isSecondary() ? "secondary" : "primary"));
+            throw disk.invalid("the node is a %s, and must be started in that mode"
+                    .formatted(disk.isSecondary() ? "secondary" : "primary"));
         }
         if (disk.device().stage() == Stage.RUNNING) {
-            throw disk.invalid("replication is running already");
+            throw disk.invalid("replication is already running");
         }
         Node top = names.apply(disk.device().topId());
         if (disk.isSecondary() && (top == null || !reaches(top, disk.node()))) {

@@ -19,7 +19,7 @@ public final class ReplicationOpener {
         Mode mode = options.choice(MODE, Mode.class, Mode.PRIMARY);
         if (mode == Mode.PRIMARY) {
             if (options.has(TOP_ID)) {
-                throw options.invalid("'%s' is for a secondary: leave it out".formatted(options.whole(TOP_ID)));
+                throw options.invalid("'%s' applies only to a secondary; omit it".formatted(options.whole(TOP_ID)));
             }
             Edge copy = options.child("file");
             return () -> new ReplicationDevice(copy.gate(), mode, "");

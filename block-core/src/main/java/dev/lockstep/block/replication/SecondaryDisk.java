@@ -85,7 +85,7 @@ final class SecondaryDisk {
         if (found == null) {
             throw invalid(
                     parent,
-                    "it has no '%s': below a secondary are an active, a hidden and a secondary disk".formatted(role));
+                    "it has no '%s'; a secondary needs an active, a hidden and a secondary disk".formatted(role));
         }
         return found;
     }

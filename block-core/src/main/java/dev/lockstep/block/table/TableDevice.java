@@ -224,8 +224,7 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
             boolean whole =
                     map.marksZeroes() && map.blockStart(at) == at && (next == size() || map.blockStart(next) == next);
             if (run.kind() == Run.Kind.DATA || !(whole || image.readsAsZero(at, next - at))) {
-                throw BlockException.at(
-                        Kind.UNSUPPORTED, this, "zero", offset, length, "it would not be faster than a write");
+                throw BlockException.at(Kind.UNSUPPORTED, this, "zero", offset, length, "a fast zero is not possible");
             }
             at = next;
         }

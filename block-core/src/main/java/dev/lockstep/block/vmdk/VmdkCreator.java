@@ -158,7 +158,7 @@ record VmdkCreator(NewDisk disk) {
             requireRecordable(value);
         }
         if (!Descriptor.localPath(backing).equals(backing)) {
-            throw invalid("'%s' would be taken for a Windows path; write ./%s".formatted(backing, backing));
+            throw invalid("'%s' would be parsed as a Windows path; use ./%s".formatted(backing, backing));
         }
         boolean ascii = StandardCharsets.US_ASCII.newEncoder().canEncode(extents + backing);
         String[] parent = {"ffffffff"};

@@ -66,7 +66,7 @@ final class JobWatch implements QmpClient.Listener {
             case "pending" -> print(id, "waits for 'lockstep ctl job-finalize id=%s'".formatted(id));
             case "concluded" ->
                 printEnd(id, "", job == null ? "" : job.path("error").asText());
-            default -> print(id, "has ended");
+            default -> print(id, "has finished");
         }
     }
 

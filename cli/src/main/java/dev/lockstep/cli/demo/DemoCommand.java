@@ -26,13 +26,13 @@ public final class DemoCommand implements Callable<Integer> {
     @Option(
             names = "--size",
             paramLabel = "BYTES",
-            description = "The disks' size; K, M and G are understood. Default: 32M.")
+            description = "The size of the disks, with an optional suffix K, M or G. Default: 32M.")
     private Converters.Bytes size = new Converters.Bytes(Demo.SIZE_DEFAULT_BYTES);
 
     @Override
     public Integer call() throws IOException, InterruptedException {
         if (size.count() < Demo.SIZE_MIN_BYTES || size.count() > Demo.SIZE_MAX_BYTES) {
-            throw new UsageError("--size is between 16M and 1G");
+            throw new UsageError("--size must be between 16M and 1G");
         }
         try (DemoStage stage = new DemoStage()) {
             new Demo(stage, (int) size.count()).run();

@@ -175,7 +175,7 @@ final class DemoStage implements AutoCloseable {
         try (Stream<Path> files = Files.walk(folder)) {
             files.sorted(Comparator.reverseOrder()).forEach(DemoStage::delete);
         } catch (IOException | UncheckedIOException e) {
-            System.err.println("lockstep demo: " + folder + " stays behind: " + reason(e));
+            System.err.println("lockstep demo: " + folder + " could not be removed: " + reason(e));
         }
     }
 

@@ -77,7 +77,7 @@ final class BenchCommand implements Callable<Integer> {
     @Option(
             names = {"-s", "--buffer-size"},
             paramLabel = "SIZE",
-            description = "A request's length. Default: 4k.")
+            description = "The request size. Default: 4k.")
     private String buffer = "4k";
 
     @Option(

@@ -14,23 +14,23 @@ import java.util.List;
 /// @param defaults the disk options from the command line
 record FileVerbs(DiskOptions defaults) {
     private static final String OPEN_DETAILS = """
-         -r: for reading only
-         -s: what is written goes to a temporary file
-         -C: what is read from images below it is written to it
+         -r: open read-only
+         -s: redirect writes to a temporary snapshot
+         -C: enable copy-on-read
          -n: the same as -t none
-         -U: others may write to it meanwhile
+         -U: allow other processes to write to the image
          -t: the cache mode
-         -d: what discards do: ignore or unmap
-         -o: options of the driver, with commas between
-         -i: how files are read and written past the page cache
+         -d: the discard mode: ignore or unmap
+         -o: comma-separated driver options
+         -i: the I/O engine for direct I/O: threads, native or io_uring
          -k: the same as -i native
         """;
 
     private static final String REOPEN_DETAILS = """
-         -r: for reading only
-         -w: for reading and writing
-         -c: with this cache mode
-         -o: with these options of the driver
+         -r: open read-only
+         -w: open read-write
+         -c: the new cache mode
+         -o: the new driver options
         """;
 
     List<Verb> all() {

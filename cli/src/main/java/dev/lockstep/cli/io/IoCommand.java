@@ -25,8 +25,8 @@ import picocli.CommandLine.Parameters;
         description = {
             "Read and write a disk by hand or by script, with qemu-io's options, commands and output.",
             "",
-            "Commands come from -c, or one a line from standard input. The status is 1 if any of"
-                    + " them has failed. 'lockstep io -c help' lists them."
+            "Commands come from -c, or from standard input, one per line. The exit status is 1 if any of"
+                    + " them fails. 'lockstep io -c help' lists them."
         },
         footer = {
             "",
@@ -47,13 +47,13 @@ public final class IoCommand implements Callable<Integer> {
     @Option(
             names = {"-c", "--cmd"},
             paramLabel = "COMMAND",
-            description = "Carry out this command, instead of what standard input says.")
+            description = "Run this command instead of reading standard input. May be repeated.")
     private List<String> commands = List.of();
 
     @Option(
             names = {"-f", "--format"},
             paramLabel = "FMT",
-            description = "The disk's format. Default: found out by looking.")
+            description = "The image format. Default: probe it.")
     private @Nullable String format;
 
     @Option(names = "--image-opts", description = "FILE is a list of options, as in driver=raw,file.filename=PATH.")
@@ -61,17 +61,17 @@ public final class IoCommand implements Callable<Integer> {
 
     @Option(
             names = {"-r", "--read-only"},
-            description = "Open it for reading only.")
+            description = "Open the image read-only.")
     private boolean readOnly;
 
     @Option(
             names = {"-s", "--snapshot"},
-            description = "Leave FILE as it is: what is written goes to a temporary file.")
+            description = "Do not modify FILE. Writes go to a temporary file.")
     private boolean snapshot;
 
     @Option(
             names = {"-C", "--copy-on-read"},
-            description = "Write to FILE what is read from the images below it.")
+            description = "Copy data that is read from backing files into FILE.")
     private boolean copyOnRead;
 
     @Option(
@@ -82,25 +82,25 @@ public final class IoCommand implements Callable<Integer> {
     @Option(
             names = {"-t", "--cache"},
             paramLabel = "MODE",
-            description = "writethrough (the default), writeback, none, directsync or unsafe.")
+            description = "The cache mode: writethrough (the default), writeback, none, directsync or unsafe.")
     private String cache = "writethrough";
 
     @Option(
             names = {"-d", "--discard"},
             paramLabel = "MODE",
-            description = "What discards do: unmap (the default) or ignore.")
+            description = "How to handle discard requests: unmap (the default) or ignore.")
     private String discard = "unmap";
 
     @Option(
             names = {"-U", "--force-share"},
-            description = "Let others write to the disk meanwhile; with -r.")
+            description = "With -r: allow other processes to write to the image.")
     private boolean forceShare;
 
     @Option(
             names = {"-i", "--aio"},
             paramLabel = "MODE",
-            description = "How files are read and written past the page cache: threads, native or"
-                    + " io_uring, as with 'lockstep nbd --aio'.")
+            description =
+                    "The I/O engine for direct I/O: threads, native or" + " io_uring, as with 'lockstep nbd --aio'.")
     private @Nullable String aio;
 
     @Option(
@@ -110,13 +110,13 @@ public final class IoCommand implements Callable<Integer> {
 
     @Option(
             names = {"-m", "--misalign"},
-            description = "Taken, and makes no difference.")
+            description = "Ignored; accepted for compatibility with qemu-io.")
     private boolean ignored;
 
     @Option(
             names = {"-T", "--trace"},
             paramLabel = "WHAT",
-            description = "Taken, and makes no difference: -v logs more.")
+            description = "Ignored; accepted for compatibility with qemu-io. Use -v for more logging.")
     @SuppressWarnings("UnusedVariable")
     private @Nullable String trace;
 

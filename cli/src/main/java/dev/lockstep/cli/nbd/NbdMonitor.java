@@ -42,7 +42,7 @@ final class NbdMonitor implements Closeable {
     void check() {
         if (address != null && !address.isLoopback()) {
             throw new UsageError(
-                    "--monitor %s could be reached from other hosts, and nothing protects it: give a".formatted(address)
+                    "--monitor %s would be reachable from other hosts without authentication; use a".formatted(address)
                             + " Unix socket or a loopback address");
         }
     }

@@ -211,13 +211,13 @@ public final class CopyCommands {
         jobs.requireFree(target.name(), target.name());
         if (target.device().capabilities().readOnly()) {
             throw new QmpException(
-                    "Node '%s' is read-only: reopen it for writing, or copy to another".formatted(target.name()));
+                    "Node '%s' is read-only: reopen it for writing, or copy to another node".formatted(target.name()));
         }
         for (EdgeReport edge : names.graph().edges()) {
             Node above = edge.parent();
             if (edge.target().equals(target) && above != null && above.driver().equals("copy-before-write")) {
-                throw new QmpException(
-                        "Node '%s' is part of a backup: wait for its end, or copy to another".formatted(target.name()));
+                throw new QmpException("Node '%s' is part of a backup: wait until it completes, or copy to another node"
+                        .formatted(target.name()));
             }
         }
     }

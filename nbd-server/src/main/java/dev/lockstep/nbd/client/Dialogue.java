@@ -200,7 +200,7 @@ final class Dialogue {
     /// @param export the export that the option named
     static BlockException refused(OptionReply.Refusal refusal, String export) {
         String words = Incoming.printable(refusal.message());
-        String why = words.isEmpty() ? "" : " (the server says: %s)".formatted(words);
+        String why = words.isEmpty() ? "" : " (server message: %s)".formatted(words);
         return switch (refusal.type()) {
             case NbdProtocol.REP_ERR_UNKNOWN ->
                 new BlockException(Kind.INVALID, "the server has no export '%s'%s".formatted(export, why));

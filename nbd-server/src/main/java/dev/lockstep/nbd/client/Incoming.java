@@ -202,7 +202,7 @@ final class Incoming {
         }
         List<StatusExtent> extents = readExtents(request, (int) count, wide);
         if (!export.hasContext(context) || request.statuses.put(context, extents) != null) {
-            throw new ProtocolException("extents of a context that was not asked for, or twice");
+            throw new ProtocolException("extents of an unrequested or duplicate context");
         }
     }
 
@@ -278,8 +278,8 @@ final class Incoming {
     private static String serverSays(int errno, @Nullable String message) {
         String name = NbdErrors.name(errno);
         return message == null || message.isEmpty()
-                ? "the server says " + name
-                : "the server says %s (%s)".formatted(name, message);
+                ? "the server returned " + name
+                : "the server returned %s (%s)".formatted(name, message);
     }
 
     /// Removes control characters from a server's message.

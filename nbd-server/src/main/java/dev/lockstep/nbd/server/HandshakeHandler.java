@@ -129,7 +129,7 @@ final class HandshakeHandler extends ByteToMessageDecoder {
             }
             case Negotiation.Haggling _, Negotiation.Leaving _ -> decodeOption(context, in);
             case Negotiation.StartingTls _ -> {
-                state = new Negotiation.Closed("bytes in the clear");
+                state = new Negotiation.Closed("plaintext data");
                 connection.drop("it sent data between STARTTLS and the TLS handshake");
             }
             case Negotiation.Transmission _ -> {}

@@ -17,7 +17,7 @@ public final class TlsFailure {
 
     private static final String GONE = "the peer disconnected";
 
-    static final String NOT_TLS = "the other side does not use TLS; configure TLS on both sides or on neither";
+    static final String NOT_TLS = "the peer does not use TLS; configure TLS on both sides or on neither";
 
     private TlsFailure() {}
 

@@ -102,7 +102,7 @@ class HandshakeTest {
             wire.answer(wire.option(), no);
             wire.answer(wire.option(), no);
         });
-        handshakeFails(Kind.DENIED, "(the server says: not you)", wire -> {
+        handshakeFails(Kind.DENIED, "(server message: not you)", wire -> {
             wire.greet();
             OptionReply no = new OptionReply.Refusal(NbdProtocol.REP_ERR_POLICY, "not you");
             wire.answer(wire.option(), no);

@@ -158,9 +158,9 @@ class HostileExtendedTest {
     @Test
     void an_unrequested_or_repeated_context() throws Exception {
         assertStatusDisconnects(
-                "a context that was not asked for",
+                "unrequested or duplicate context",
                 (wire, request) -> wire.wideStatus(true, request.cookie(), 99, 1, BYTES, 0));
-        assertStatusDisconnects("or twice", (wire, request) -> {
+        assertStatusDisconnects("duplicate context", (wire, request) -> {
             long cookie = request.cookie();
             wire.wideStatus(false, cookie, FakeServer.CONTEXT, 1, BYTES, 0);
             wire.wideStatus(true, cookie, FakeServer.CONTEXT, 1, BYTES, 0);

@@ -235,7 +235,7 @@ class HostileServerTest {
                 extents,
                 (wire, request) -> wire.chunk(DONE, NbdProtocol.REPLY_TYPE_NONE, request.cookie(), new byte[0]));
         assertDisconnects(
-                "a context that was not asked for",
+                "unrequested or duplicate context",
                 true,
                 extents,
                 (wire, request) -> wire.status(request.cookie(), 99, BYTES, 0));

@@ -109,7 +109,7 @@ final class BlkdebugDevice extends BlockFilter implements StepObserver, Breakpoi
                     "zero",
                     offset,
                     end - offset,
-                    "it is not one of whole units of %d bytes".formatted(unit));
+                    "the request is not aligned to %d bytes".formatted(unit));
         }
         writeZeroes(offset, first, flags);
         for (long at = first; at < last; ) {

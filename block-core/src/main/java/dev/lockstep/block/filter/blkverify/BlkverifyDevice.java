@@ -80,7 +80,7 @@ final class BlkverifyDevice extends FilterDevice {
                 "read",
                 offset,
                 length,
-                "contents mismatch at offset 0x%x: %s has something else there".formatted(where, raw.description()));
+                "contents mismatch at offset 0x%x: %s has different data".formatted(where, raw.description()));
         LOG.error("blkverify: {}", failure.getMessage());
         return failure;
     }

@@ -29,7 +29,7 @@ public final class CopyBeforeWriteOpener {
         return () -> {
             Gate disk = file.gate();
             if (target.gate().size() != disk.size()) {
-                throw options.invalid("%s has %d bytes and the disk has %d: the target must be as long"
+                throw options.invalid("%s has %d bytes and the disk has %d: the sizes must be equal"
                         .formatted(target.gate().description(), target.gate().size(), disk.size()));
             }
             BufferOverlay before = new BufferOverlay(
@@ -39,7 +39,7 @@ public final class CopyBeforeWriteOpener {
                 Node marked = file.nodeBeside(node);
                 if (marked == null || marked.device().size() != disk.size()) {
                     throw options.invalid(
-                            "there is no node '%s' of the disk's length: name the one that has bitmap '%s'"
+                            "there is no node '%s' of the disk's size; specify the node that has the bitmap '%s'"
                                     .formatted(node, name));
                 }
                 DirtyBitmap bitmap = marked.bitmaps().existing(name);

@@ -50,7 +50,7 @@ final class SnapshotAccessDevice extends FilterDevice {
     private void requireKept(long offset, long length) throws BlockException {
         Gate _ = source.snapshot();
         if (source.isDiscarded(offset, length)) {
-            throw BlockException.at(Kind.DENIED, this, "read", offset, length, "some of it was discarded");
+            throw BlockException.at(Kind.DENIED, this, "read", offset, length, "a part of the range was discarded");
         }
     }
 

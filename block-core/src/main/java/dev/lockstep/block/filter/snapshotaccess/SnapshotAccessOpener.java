@@ -19,7 +19,7 @@ public final class SnapshotAccessOpener {
                 return new SnapshotAccessDevice(file.gate(), source, common.unmap() && !common.readOnly());
             }
             throw options.invalid(
-                    "'%s' keeps no snapshot: it has to be a copy-before-write filter".formatted(options.whole("file")));
+                    "'%s' has no snapshot; it must be a copy-before-write filter".formatted(options.whole("file")));
         };
     }
 }

@@ -17,17 +17,16 @@ public record Rate(long average, long burst, long burstSeconds) {
     /// @throws IllegalArgumentException if they are inconsistent
     public Rate {
         if (average < 0 || average > MAX || burst < 0 || burst > MAX) {
-            throw new IllegalArgumentException("a rate is a number from 0 to %d".formatted(MAX));
+            throw new IllegalArgumentException("a rate must be a number from 0 to %d".formatted(MAX));
         }
         if (burst > 0 && burst < average) {
-            throw new IllegalArgumentException("the rate of a burst is less than the average");
+            throw new IllegalArgumentException("the burst rate is less than the average rate");
         }
         if (burst > 0 && average == 0) {
             throw new IllegalArgumentException("a burst needs an average rate as well");
         }
         if (burstSeconds < 1 || (burst == 0 && burstSeconds > 1)) {
-            throw new IllegalArgumentException(
-                    "the length of a burst is a number of seconds, and needs its rate as well");
+            throw new IllegalArgumentException("a burst length must be a number of seconds, and requires a burst rate");
         }
         if (burst > 0 && burstSeconds > MAX / burst) {
             throw new IllegalArgumentException("the bursts are too long");

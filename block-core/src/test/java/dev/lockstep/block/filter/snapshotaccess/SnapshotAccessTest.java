@@ -121,9 +121,9 @@ class SnapshotAccessTest {
 
     @Test
     void an_unsuitable_source_or_target_is_rejected_with_a_reason() throws Exception {
-        assertTrue(refusal("driver=snapshot-access,file.driver=memory").contains("'file' keeps no snapshot"));
+        assertTrue(refusal("driver=snapshot-access,file.driver=memory").contains("'file' has no snapshot"));
         Files.write(directory.resolve("target"), new byte[512]);
-        assertTrue(refusal(options(target())).contains("the target must be as long"));
+        assertTrue(refusal(options(target())).contains("the sizes must be equal"));
     }
 
     private static String refusal(String options) {

@@ -161,7 +161,7 @@ public final class LoopPacing implements SelectStrategy {
             Path thread = Path.of("/proc/thread-self").toRealPath().getFileName();
             Files.writeString(Path.of("/proc", thread.toString(), "timerslack_ns"), "1");
         } catch (IOException e) {
-            LOG.debug("naps take longer than asked for: {}", e.toString());
+            LOG.debug("cannot reduce the timer slack: {}", e.toString());
         }
     }
 }
