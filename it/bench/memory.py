@@ -1,17 +1,17 @@
-"""Memory that is as good for all who are measured."""
+"""Gives every benchmarked program equally warm memory."""
 import os, tempfile, time
 
 MIB_OF_ONES = b"\xff" * (1 << 20)
 
-# A virtual machine gives free memory back to its host some two seconds after it became free, which takes time from whoever runs then.
+# A virtual machine returns memory to its host about two seconds after it is freed, which slows down the process that is running then.
 GIVEN_BACK_SECONDS = 2.5
 
 
 def touch(folder, length):
-    """Writes a file of twice `length` bytes and deletes it, so that whoever writes that many next gets memory that was in use just now.
+    """Writes and deletes a file of twice `length` bytes, so that the next writer of `length` bytes gets recently used memory.
 
-    Whoever is the first to write to memory that the host has taken back waits for it: 4 GiB have taken 0.7 s after such a call, and
-    6 s after a pause of ten seconds. So this is called before each of those who take turns, when the last one's files are deleted.
+    The first write to memory that the host has reclaimed is slow: 4 GiB take 0.7 s after this call, and 6 s after a ten-second pause.
+    Call this before each program's run, after deleting the files of the previous one.
     """
     if length == 0:
         return

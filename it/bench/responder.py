@@ -1,17 +1,17 @@
-"""What `it/bench/nbd` puts in a server's place, to see how fast its client is."""
+"""A stub NBD server with which `it/bench/nbd` measures the limit of its client."""
 import os, signal, socket, struct
 
 
 class Responder:
-    """A server of no bytes in particular: it answers reads with zeroes, throws writes away and has no disk, until the `with` ends.
+    """A context manager for a server without a disk. It answers reads with zeroes and discards writes.
 
-    It polls, so that a client need not wake it, and waits some 50 us for so many requests at once, so that it and its client
-    do not wake each other for every single one. It serves one client at a time.
+    It polls, so that the client need not wake it. It waits about 50 us for a batch of requests, to avoid a wake-up for each one.
+    It serves one client at a time.
     """
 
     READ, WRITE = 0, 1
-    OK = bytes.fromhex("6744669800000000")  # of a simple reply
-    DATA = bytes.fromhex("668e33ef00010001")  # of a structured reply with one chunk of data, its last
+    OK = bytes.fromhex("6744669800000000")  # the header of a simple reply
+    DATA = bytes.fromhex("668e33ef00010001")  # the header of a structured reply with a single data chunk
 
     def __init__(self, folder, bytes_exported, at_once):
         self.socket = os.path.join(folder, f"responder{at_once}.sock")
@@ -43,7 +43,7 @@ class Responder:
                     self.answer(client)
 
     def shake_hands(self, client):
-        """The fixed newstyle handshake, as far as libnbd takes it."""
+        """Performs the part of the fixed newstyle handshake that libnbd needs."""
         have_option = 0x49484156454F5054
         client.sendall(b"NBDMAGIC" + struct.pack(">QH", have_option, 3))
         client.recv(4, socket.MSG_WAITALL)
@@ -54,7 +54,7 @@ class Responder:
             def reply(kind, data=b""):
                 client.sendall(struct.pack(">QIII", 0x3E889045565A9, option, kind, len(data)) + data)
 
-            if option == 7:  # GO: the size, and that there are flags, flush and several connections
+            if option == 7:  # GO: the size, with the flags HAS_FLAGS, SEND_FLUSH and CAN_MULTI_CONN
                 reply(3, struct.pack(">HQH", 0, self.bytes_exported, 1 | 4 | 1 << 8))
             if option in (7, 8):  # STRUCTURED_REPLY
                 reply(1)
