@@ -48,7 +48,7 @@ class StoredStateTest {
 
     /// States in which `colo secondary` without `--force` is rejected or continues as a primary.
     private static final Set<String> NO_SECONDARY =
-            Set.of("primary, alone, clean", "failing over, buffers in memory", "promoted");
+            Set.of("primary, standalone, clean", "failing over, buffers in memory", "promoted");
 
     private static final Map<String, Optional<DurableRecord>> OURS = StoredStates.of(new Nonce(2, 2));
     private static final Map<String, Optional<DurableRecord>> THEIRS = StoredStates.of(new Nonce(3, 3));
@@ -93,7 +93,7 @@ class StoredStateTest {
     }
 
     static Stream<Cell> failovers() {
-        return Cell.under("Failing over a secondary that was started again").stream();
+        return Cell.under("Failing over a secondary after its restart").stream();
     }
 
     @ParameterizedTest(name = "{0}")
@@ -107,7 +107,7 @@ class StoredStateTest {
             return;
         }
         try (Side node = secondary(cell, force)) {
-            boolean expectPrimary = cell.outcome().startsWith("serves on as the primary");
+            boolean expectPrimary = cell.outcome().startsWith("continues as the primary");
             assertEquals(
                     expectPrimary ? Role.PRIMARY : Role.SECONDARY, node.status().role());
             String state = node.status().state().label();
@@ -134,11 +134,11 @@ class StoredStateTest {
         if (cell.isRefused()) {
             assertRefused(cell.reason(), () -> start("P", SyncMode.UNSPECIFIED, force));
             assertEquals(before, fixture.stored("P"));
-        } else if (cell.outcome().endsWith("ends")) {
+        } else if (cell.outcome().endsWith("exits")) {
             assertRefused("", () -> start("P", SyncMode.UNSPECIFIED, force));
             assertEquals(before, fixture.stored("P"));
         } else {
-            assertTrue(cell.outcome().endsWith("serves alone"), cell.outcome());
+            assertTrue(cell.outcome().endsWith("serves without it"), cell.outcome());
             try (Side node = fixture.primary("P", SyncMode.UNSPECIFIED, force)) {
                 assertEquals(NodeFixture.PRIMARY_BYTE, NodeFixture.guestReads(node));
                 await().atMost(TIMEOUT).until(() -> node.status().state() == State.DEGRADED);
@@ -251,7 +251,7 @@ class StoredStateTest {
     @ParameterizedTest
     @EnumSource(FailoverTo.class)
     void a_record_of_durable_buffers_is_not_trusted_without_them(FailoverTo to) throws Exception {
-        store("S", OURS, "secondary, open, buffers on disk");
+        store("S", OURS, "secondary, unclean, buffers on disk");
         try (Side node = fixture.secondary("S", false)) {
             assertThrows(BlockException.class, () -> NodeFixture.guestReads(node));
             assertRefused("", () -> node.failover(to, false));
@@ -265,7 +265,7 @@ class StoredStateTest {
 
     @Test
     void missing_durable_buffers_are_not_trusted() throws Exception {
-        Optional<DurableRecord> record = store("S", OURS, "secondary, open, buffers on disk");
+        Optional<DurableRecord> record = store("S", OURS, "secondary, unclean, buffers on disk");
         fixture.buffer(record.orElseThrow().at(record.get().epoch() + 1));
         try (Side node = fixture.durableSecondary("S", false)) {
             assertThrows(BlockException.class, () -> NodeFixture.guestReads(node));

@@ -39,16 +39,19 @@ class StatesDocumentTest {
 
     private static String introduction() {
         return """
-            # Stored states and what becomes of them
+            # Stored states and their outcomes
 
-            Checked against the code by `StatesDocumentTest`. A disk's state file holds one of the states
-            in the first column. *Clean* means that the side was stopped cleanly, *open* that it was not.
+            These tables show what each command does for each state that a node's state file can hold.
+            [Replication concepts](replication-concepts.md) explains the terms.
 
-            *Buffers on disk* are those of `--durable`. If a start does not find them, because it is not
-            durable or its folder is another one, it reads the record as if it said "buffers in memory".
+            | term | meaning |
+            |---|---|
+            | clean, unclean | whether the node was stopped cleanly |
+            | paired, standalone | whether a primary was last replicating, or serving without its peer |
+            | buffers on disk | the checkpoint buffers of `--durable`. If the node does not find them at start-up, for example because `--durable` is missing or `--buffers` has changed, the row "buffers in memory" applies |
 
-            Each cell of the first four tables is shown on the running program by `StoredStateTest`,
-            which reads its expectations here.\
+            `StatesDocumentTest` generates this page from the state machine, and `StoredStateTest` checks
+            the first four tables against running nodes.\
             """;
     }
 
@@ -73,10 +76,10 @@ class StatesDocumentTest {
         return switch (decision) {
             case StartDecision.Join(boolean alone) ->
                 alone
-                        ? "asks its secondary to join; out of reach: serves alone"
-                        : "asks its secondary to join; out of reach: ends";
+                        ? "connects to the secondary; if it is unreachable, serves without it"
+                        : "connects to the secondary; if it is unreachable, exits";
             case StartDecision.Follow(State state) -> "`" + state.label() + "`, waits for a primary";
-            case StartDecision.ServeOn(State state) -> "serves on as the primary, `" + state.label() + "`";
+            case StartDecision.ServeOn(State state) -> "continues as the primary, `" + state.label() + "`";
             case StartDecision.Refuse(String reason) -> "refused: " + first(reason);
         };
     }
@@ -88,21 +91,21 @@ class StatesDocumentTest {
                         ? "## Joining with `--sync full` and without `--force`\n\n"
                         : "## Joining without `--sync`\n\n");
         table.append("""
-            Rows: what the primary has stored; columns: the secondary. Both belong to one pair, and whoever
-            went alone or was promoted did so in a generation of its own.
+            Rows are the primary's stored state, and columns the secondary's. Both disks belong to the same pair.
+            A standalone or promoted node has started its own generation.
 
             | primary \\ secondary\
             """);
         Map<String, Optional<DurableRecord>> columns = StoredStates.of(OTHER);
         Map<String, Optional<DurableRecord>> rows = StoredStates.of(NEXT);
-        columns.keySet().removeIf(name -> name.endsWith("on disk") || name.contains("alone, open"));
+        columns.keySet().removeIf(name -> name.endsWith("on disk") || name.contains("standalone, unclean"));
         columns.keySet().forEach(name -> table.append(" | ").append(name));
         table.append(" |\n|---").append("|---".repeat(columns.size())).append('|');
         for (String name : List.of(
                 "nothing",
                 "primary, paired, clean",
-                "primary, paired, open",
-                "primary, alone, clean",
+                "primary, paired, unclean",
+                "primary, standalone, clean",
                 "secondary, clean",
                 "promoted")) {
             Optional<DurableRecord> ours = rows.getOrDefault(name, Optional.empty());
@@ -117,15 +120,15 @@ class StatesDocumentTest {
 
     private static String cell(JoinDecision decision) {
         return switch (decision) {
-            case JoinDecision.Resume resume -> "**goes on**";
-            case JoinDecision.Trust trust -> "goes on";
-            case JoinDecision.FullSync full -> "copies";
+            case JoinDecision.Resume resume -> "**resumes without a resync**";
+            case JoinDecision.Trust trust -> "resumes";
+            case JoinDecision.FullSync full -> "resynchronises";
             case JoinDecision.Refuse refuse -> "refused: " + first(refuse.reason());
         };
     }
 
     private static String failovers() {
-        StringBuilder table = new StringBuilder("## Failing over a secondary that was started again\n\n");
+        StringBuilder table = new StringBuilder("## Failing over a secondary after its restart\n\n");
         table.append("| stored | `--to checkpoint` | `--to latest` | `--to checkpoint --force` |");
         table.append(" `--to latest --force` |\n|---|---|---|---|---|");
         StoredStates.of(NEXT).forEach((name, record) -> {
@@ -148,7 +151,7 @@ class StatesDocumentTest {
                     table.append(" | ")
                             .append(Promotion.refusal(node, to, force)
                                     .map(it -> "refused: " + first(it))
-                                    .orElse("obeys"));
+                                    .orElse("promotes the node"));
                 }
             }
             table.append(" |");
@@ -163,7 +166,7 @@ class StatesDocumentTest {
 
     private static String states() {
         StringBuilder table = new StringBuilder("## States while running\n\n");
-        table.append("| state | a side in it | may become |\n|---|---|---|");
+        table.append("| state | meaning: the node ... | may become |\n|---|---|---|");
         for (State state : State.values()) {
             table.append("\n| `").append(state.label()).append("` | ").append(state.sentence());
             table.append(" | ");
