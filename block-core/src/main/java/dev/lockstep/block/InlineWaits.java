@@ -25,7 +25,7 @@ public final class InlineWaits {
     private static final int CALM_MAX = 7;
 
     /// How many probes must run alone after one that did not.
-    private static final int CROWD = 8;
+    private static final int CONTENTION_PENALTY = 8;
 
     /// The handed-over requests in flight.
     private final AtomicInteger underWay = new AtomicInteger();
@@ -41,7 +41,7 @@ public final class InlineWaits {
     /// The inline requests left before the next probe.
     private volatile int alone;
 
-    /// The consecutive probes that ran alone, minus [#CROWD] after one that did not.
+    /// The consecutive probes that ran alone, minus [#CONTENTION_PENALTY] after one that did not.
     private volatile int calm;
 
     /// When the last handed-over request started.
@@ -94,7 +94,7 @@ public final class InlineWaits {
     /// Records that a handed-over request has completed.
     public void ends() {
         if (underWay.decrementAndGet() == 0) {
-            int times = crowded ? -CROWD : Math.min(calm + 1, CALM_MAX);
+            int times = crowded ? -CONTENTION_PENALTY : Math.min(calm + 1, CALM_MAX);
             crowded = false;
             calm = times;
             alone = times > 0 && System.nanoTime() - beganNanos < NANOS ? 8 << times : 0;

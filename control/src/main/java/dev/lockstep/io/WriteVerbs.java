@@ -91,7 +91,7 @@ final class WriteVerbs {
         Set<WriteFlag> flags = flags(words);
         ByteBuffer bytes = words.has('z') ? null : bytes(words, (int) length);
         long nanos = session.timed("write", () -> put(session, words, offset, length, bytes, flags));
-        tell(session, words, offset, length, nanos);
+        printStatistics(session, words, offset, length, nanos);
     }
 
     /// A fast zero request may have any length.
@@ -152,7 +152,7 @@ final class WriteVerbs {
         ByteBuffer bytes = bytes(words, length);
         session.checkWritable();
         long nanos = session.timed("writev", () -> session.gate().write(offset, bytes, flags(words)));
-        tell(session, words, offset, length, nanos);
+        printStatistics(session, words, offset, length, nanos);
     }
 
     private static void aioWrite(Session session, Verb verb, Words words) throws CommandFailure {
@@ -176,11 +176,11 @@ final class WriteVerbs {
         long begin = System.nanoTime();
         session.asynchronously("aio_write", () -> {
             put(session, words, offset, length, bytes, flags(words));
-            tell(session, words, offset, length, System.nanoTime() - begin);
+            printStatistics(session, words, offset, length, System.nanoTime() - begin);
         });
     }
 
-    private static void tell(Session session, Words words, long offset, long length, long nanos) {
+    private static void printStatistics(Session session, Words words, long offset, long length, long nanos) {
         if (!words.has('q')) {
             session.print(Figures.report("wrote", offset, length, nanos, words.has('C')));
         }

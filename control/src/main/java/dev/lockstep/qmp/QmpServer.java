@@ -338,7 +338,7 @@ public final class QmpServer implements AutoCloseable {
     }
 
     private boolean isFull(Channel client) throws IOException {
-        if (connections.size() < CONNECTIONS_MAX || makeRoom()) {
+        if (connections.size() < CONNECTIONS_MAX || evictClient()) {
             return false;
         }
         LOG.warn("rejected a monitor client: {} are already connected", CONNECTIONS_MAX);
@@ -384,7 +384,7 @@ public final class QmpServer implements AutoCloseable {
 
     /// Disconnects the oldest client that has not negotiated, so that idle connections cannot lock
     /// others out of the monitor.
-    private boolean makeRoom() {
+    private boolean evictClient() {
         Optional<ServerConnection> silent = connections.stream()
                 .filter(connection -> !connection.isNegotiated())
                 .min(Comparator.comparingLong(ServerConnection::number));

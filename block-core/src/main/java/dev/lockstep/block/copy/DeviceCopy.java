@@ -150,8 +150,8 @@ public final class DeviceCopy {
             if (!reading.isEmpty()) {
                 order.end();
             }
-            reading.forEach(Request::giveUp);
-            writing.forEach(Request::giveUp);
+            reading.forEach(Request::awaitIdle);
+            writing.forEach(Request::awaitIdle);
             control.leave();
         }
     }
@@ -298,7 +298,7 @@ public final class DeviceCopy {
         }
 
         /// Waits until no request uses the buffer.
-        void giveUp() {
+        void awaitIdle() {
             while (!pending.isEmpty()) {
                 try {
                     pending.remove().await();

@@ -102,17 +102,17 @@ public interface Sink {
                 return;
             }
             for (long at = offset; at < offset + length; ) {
-                for (Extent there : target.extents(at, offset + length - at)) {
-                    zeroIfThere(there);
-                    at = there.end();
+                for (Extent extent : target.extents(at, offset + length - at)) {
+                    zeroIfAllocated(extent);
+                    at = extent.end();
                 }
             }
         }
 
         /// Skips ranges that no layer has allocated, which avoids terabytes of zero clusters.
-        private void zeroIfThere(Extent there) throws BlockException {
-            if (there.depth() != 0) {
-                target.zero(there.offset(), there.length(), WriteFlag.UNMAP);
+        private void zeroIfAllocated(Extent extent) throws BlockException {
+            if (extent.depth() != 0) {
+                target.zero(extent.offset(), extent.length(), WriteFlag.UNMAP);
             }
         }
 

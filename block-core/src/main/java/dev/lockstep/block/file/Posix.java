@@ -142,7 +142,7 @@ final class Posix {
             long iovec = scratch.iovec(address, length);
             return PREADV2.call(scratch.errno, fd, iovec, 1, offset, RWF_NOWAIT, 0);
         } finally {
-            scratch.giveBack();
+            scratch.release();
         }
     }
 
@@ -158,7 +158,7 @@ final class Posix {
             long result = SYSCALL.call(scratch.errno, SYS_CACHESTAT, fd, range, scratch.cacheStat(), 0, 0);
             return result == 0 && scratch.cachedPages() >= FileSpace.pages(offset, length);
         } finally {
-            scratch.giveBack();
+            scratch.release();
         }
     }
 
@@ -178,7 +178,7 @@ final class Posix {
         try {
             return function.call(scratch.errno, fd, address, length, offset, 0, 0);
         } finally {
-            scratch.giveBack();
+            scratch.release();
         }
     }
 
@@ -298,7 +298,7 @@ final class Posix {
             int result = (int) GETRUSAGE.call(scratch.errno, RUSAGE_THREAD, scratch.rusage(), 0, 0, 0, 0);
             return result < 0 ? -1 : scratch.voluntarySwitches();
         } finally {
-            scratch.giveBack();
+            scratch.release();
         }
     }
 
@@ -323,7 +323,7 @@ final class Posix {
         try {
             return SYSCALL.call(scratch.errno, SYS_IO_SUBMIT, context, count, list, 0, 0);
         } finally {
-            scratch.giveBack();
+            scratch.release();
         }
     }
 

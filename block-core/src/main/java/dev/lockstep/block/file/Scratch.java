@@ -63,7 +63,7 @@ final class Scratch {
         return OF_THREAD.get();
     }
 
-    /// Returns the platform thread's instance, or lends one until [#giveBack]. Returns null if none
+    /// Returns the platform thread's instance, or lends one until [#release]. Returns null if none
     /// is free.
     static @Nullable Scratch take() {
         Thread thread = Thread.currentThread();
@@ -80,7 +80,7 @@ final class Scratch {
         return null;
     }
 
-    void giveBack() {
+    void release() {
         if (place >= 0) {
             ToLend.ALL.set(place, this);
         }

@@ -94,7 +94,7 @@ final class Aligner implements BlockDevice {
                 offset += count;
             }
         } finally {
-            giveBack(bounce);
+            recycle(bounce);
         }
     }
 
@@ -120,7 +120,7 @@ final class Aligner implements BlockDevice {
                 offset += count;
             }
         } finally {
-            giveBack(bounce);
+            recycle(bounce);
         }
     }
 
@@ -253,7 +253,7 @@ final class Aligner implements BlockDevice {
                 : bounce;
     }
 
-    private void giveBack(ByteBuffer bounce) {
+    private void recycle(ByteBuffer bounce) {
         idle.add(bounce);
         permits.release();
     }

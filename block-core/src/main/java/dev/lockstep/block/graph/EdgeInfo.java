@@ -23,7 +23,7 @@ record EdgeInfo(
         String purpose,
         Access access,
         Node asked) {
-    EdgeInfo leadingTo(Node other) {
+    EdgeInfo withTarget(Node other) {
         return new EdgeInfo(number, gate, other, parent, user, purpose, access, asked);
     }
 
@@ -31,7 +31,7 @@ record EdgeInfo(
         return new EdgeInfo(number, gate, target, node, user, purpose, access, asked);
     }
 
-    EdgeInfo askingFor(Node other) {
+    EdgeInfo withRequested(Node other) {
         return new EdgeInfo(number, gate, target, parent, user, purpose, access, other);
     }
 

@@ -90,7 +90,7 @@ final class Edges {
         boolean _ = before.values()
                 .removeIf(use ->
                         !edges.contains(use.gate()) && !from.equals(use.parent()) && !target.equals(use.parent()));
-        edges.forEach(edge -> uses.computeIfPresent(edge, (_, use) -> use.leadingTo(target)));
+        edges.forEach(edge -> uses.computeIfPresent(edge, (_, use) -> use.withTarget(target)));
         share(target, from, Sharing.EVERY_WRITE, Sharing.INSERTED);
         share(from, target, Sharing.INSERTED, Sharing.EVERY_WRITE);
         try {
@@ -109,7 +109,7 @@ final class Edges {
 
     /// Records that edges made for `before` now count as made for `after`.
     void succeed(Node before, Node after) {
-        uses.replaceAll((_, use) -> use.asked().equals(before) ? use.askingFor(after) : use);
+        uses.replaceAll((_, use) -> use.asked().equals(before) ? use.withRequested(after) : use);
     }
 
     BypassCheck bypass() {

@@ -416,7 +416,7 @@ final class JobState implements CopyControl {
                 throw cause;
             }
             if (!received.contains(Verb.PAUSE)) {
-                judge(side, cause);
+                applyErrorPolicy(side, cause);
             }
             waitWhilePaused();
             return ignored == null;
@@ -426,7 +426,7 @@ final class JobState implements CopyControl {
     }
 
     /// The lock is held.
-    private void judge(Side side, BlockException cause) throws BlockException {
+    private void applyErrorPolicy(Side side, BlockException cause) throws BlockException {
         OnError wanted = side == Side.SOURCE ? terms.onSourceError() : terms.onTargetError();
         OnError action = wanted.against(cause.kind());
         LOG.warn("job {}: {}", job.id(), cause.getMessage());

@@ -38,7 +38,7 @@ public final class LuksDevice implements BlockDevice, Resizable {
         this.file = file;
         this.start = start;
         this.cipher = cipher;
-        size = there();
+        size = storedBytes();
     }
 
     /// Opens the payload of the LUKS volume at the start of `file`.
@@ -64,7 +64,7 @@ public final class LuksDevice implements BlockDevice, Resizable {
         return size;
     }
 
-    private long there() {
+    private long storedBytes() {
         return (file.size() - start) & -SectorCipher.SECTOR_BYTES;
     }
 
@@ -169,7 +169,7 @@ public final class LuksDevice implements BlockDevice, Resizable {
         if (growing.tryLock()) {
             try {
                 long before = file.size();
-                size = file.remeasure() > before ? there() : size;
+                size = file.remeasure() > before ? storedBytes() : size;
             } finally {
                 growing.unlock();
             }

@@ -182,7 +182,7 @@ public final class BeforeImageLog implements BeforeImages {
             }
             return true;
         } finally {
-            giveBack(buffer);
+            recycle(buffer);
         }
     }
 
@@ -412,7 +412,7 @@ public final class BeforeImageLog implements BeforeImages {
             target.put(buffer.slice(skip, Math.min(target.remaining(), buffer.limit() - skip)));
             return true;
         } finally {
-            giveBack(buffer);
+            recycle(buffer);
         }
     }
 
@@ -473,7 +473,7 @@ public final class BeforeImageLog implements BeforeImages {
         }
     }
 
-    private void giveBack(ByteBuffer buffer) {
+    private void recycle(ByteBuffer buffer) {
         CopyBuffers.giveBack(buffer);
         copies.release();
     }

@@ -166,12 +166,12 @@ final class ClusterEraser {
         if (!hasZero) {
             return Entry.NONE;
         }
-        boolean keeps = unmap ? keepsPlace(before) : before.isOwned();
+        boolean keeps = unmap ? staysAllocated(before) : before.isOwned();
         return keeps ? zero(before) : Entry.ZERO;
     }
 
     /// Returns whether a discarded cluster stays allocated (`discard-no-unref`).
-    private boolean keepsPlace(Entry before) {
+    private boolean staysAllocated(Entry before) {
         return image.keepsPlaces() && before.isOwned();
     }
 

@@ -76,7 +76,7 @@ public final class Pages {
             file.before(Step.L2_LOAD);
             file.read(offset, content);
             Page page = new Page(offset, form, content.flip());
-            makeRoom();
+            evictIfFull();
             pages.put(offset, page);
             return page;
         } finally {
@@ -85,7 +85,7 @@ public final class Pages {
     }
 
     /// Evicts pages if the cache is full, starting with those not accessed recently.
-    private void makeRoom() {
+    private void evictIfFull() {
         if (pages.size() < PAGES_MAX) {
             return;
         }

@@ -75,17 +75,17 @@ public final class TableMap implements BlockMap {
     /// Returns the file offset of a block's entry, or -1 if its lower table does not exist.
     ///
     /// @param upper the file offset of the upper or flat table
-    private long entryPlace(long upper, long block) throws BlockException {
+    private long entryOffset(long upper, long block) throws BlockException {
         long index = layout.index(block);
         int width = layout.form().bytes();
         if (levels.isFlat()) {
             return upper + index * width;
         }
         long table = layout.table(pages.entry(upper + index / levels.lowerEntries() * width));
-        return table == 0 ? -1 : lowerPlace(table, index, block);
+        return table == 0 ? -1 : lowerEntryOffset(table, index, block);
     }
 
-    private long lowerPlace(long table, long index, long block) throws BlockException {
+    private long lowerEntryOffset(long table, long index, long block) throws BlockException {
         int width = layout.form().bytes();
         if (table < 0 || table % width != 0 || table > limit - levels.lowerEntries() * width) {
             throw file.corrupt("the table of block %d has the invalid offset 0x%x".formatted(block, table));
@@ -95,14 +95,14 @@ public final class TableMap implements BlockMap {
 
     /// Returns the entry of a block.
     long entry(long block) throws BlockException {
-        long place = entryPlace(levels.offset(), block);
+        long place = entryOffset(levels.offset(), block);
         return place < 0 ? layout.absent() : pages.entry(place);
     }
 
     @Override
     public Run lookup(long guest, long max) throws BlockException {
         long block = guest / blockBytes();
-        long place = entryPlace(levels.offset(), block);
+        long place = entryOffset(levels.offset(), block);
         if (place < 0) {
             long coverage = levels.lowerEntries() * blockBytes();
             Run.Kind none = layout.kind(layout.absent());
@@ -147,7 +147,7 @@ public final class TableMap implements BlockMap {
                 if (table == 0) {
                     continue;
                 }
-                place = lowerPlace(table, index, block);
+                place = lowerEntryOffset(table, index, block);
             }
             if (pages.pageNow(place) == null) {
                 return null;
@@ -302,11 +302,11 @@ public final class TableMap implements BlockMap {
     }
 
     private void put(long upper, long block, long entry) throws BlockException {
-        long place = entryPlace(upper, block);
+        long place = entryOffset(upper, block);
         if (place < 0) {
             lock.lock();
             try {
-                place = entryPlace(upper, block);
+                place = entryOffset(upper, block);
                 place = place < 0 ? addTable(upper, block) : place;
             } finally {
                 lock.unlock();
@@ -333,7 +333,7 @@ public final class TableMap implements BlockMap {
 
     /// Returns how many blocks from `block` on belong to a lower table that does not exist, or 0.
     long blocksWithoutTable(long block) throws BlockException {
-        return levels.isFlat() || entryPlace(levels.offset(), block) >= 0 ? 0 : restOfTable(block);
+        return levels.isFlat() || entryOffset(levels.offset(), block) >= 0 ? 0 : restOfTable(block);
     }
 
     private long addTable(long upper, long block) throws BlockException {
@@ -341,7 +341,7 @@ public final class TableMap implements BlockMap {
         long index = layout.index(block);
         long table = take(levels.lowerEntries() * width);
         pages.setL1(upper + index / levels.lowerEntries() * width, table / levels.unit());
-        return lowerPlace(table, index, block);
+        return lowerEntryOffset(table, index, block);
     }
 
     @Override

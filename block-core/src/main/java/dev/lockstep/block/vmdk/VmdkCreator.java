@@ -23,14 +23,14 @@ record VmdkCreator(NewDisk disk) {
             text("adapter_type", "ide (the default), lsilogic, buslogic or legacyESX"),
             text("backing_file", "File name of a base image, which must be a VMDK"),
             text("backing_fmt", "vmdk"),
-            truth("compat6", "off", "Use virtual hardware version 6"),
+            booleanSetting("compat6", "off", "Use virtual hardware version 6"),
             new Setting("hwversion", Setting.Kind.TEXT, "undefined", "Virtual hardware version"),
             text(
                     "subformat",
                     "monolithicSparse (the default), monolithicFlat, twoGbMaxExtentSparse,"
                             + " twoGbMaxExtentFlat or streamOptimized"),
             text("toolsversion", "Version of VMware Tools in the guest"),
-            truth("zeroed_grain", null, "Allow table entries that mark a grain as zeroed"));
+            booleanSetting("zeroed_grain", null, "Allow table entries that mark a grain as zeroed"));
 
     private static final long SPLIT_BYTES = 2L << 30;
     private static final int SECTOR_BYTES = 512;
@@ -41,7 +41,7 @@ record VmdkCreator(NewDisk disk) {
         return new Setting(name, Setting.Kind.TEXT, null, help);
     }
 
-    private static Setting truth(String name, @Nullable String initial, String help) {
+    private static Setting booleanSetting(String name, @Nullable String initial, String help) {
         return new Setting(name, Setting.Kind.TRUTH, initial, help);
     }
 

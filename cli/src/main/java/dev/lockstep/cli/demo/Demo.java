@@ -44,32 +44,32 @@ final class Demo {
         DemoStage.Started b = startNode("b", "a");
         stage.run("colo", "failover", "--monitor", address("a.mon"));
         awaitRunning();
-        stage.say("a is the primary, and b is in sync");
+        stage.print("a is the primary, and b is in sync");
 
         try (DemoClient client = new DemoClient(b.uri(), model, random)) {
-            stage.say("a client on b writes; b forwards its requests to a: " + client.awaitProgress());
-            stage.say(
+            stage.print("a client on b writes; b forwards its requests to a: " + client.awaitProgress());
+            stage.print(
                     "$ kill -9 %d   # the primary crashes".formatted(a.server().pid()));
             a.server().kill();
             stage.run("colo", "failover", "--monitor", address("b.mon"));
-            stage.say("the client continues on the same connection: " + client.awaitProgress());
+            stage.print("the client continues on the same connection: " + client.awaitProgress());
 
             a = startNode("a", "b");
             awaitRunning();
-            stage.say("a is the secondary, and in sync again");
+            stage.print("a is the secondary, and in sync again");
             stage.run("colo", "switchover", "--monitor", address("b.mon"));
             awaitRunning();
-            stage.say("the client continues on the same connection: " + client.awaitProgress());
+            stage.print("the client continues on the same connection: " + client.awaitProgress());
             client.finish();
-            stage.say("the client has read all %d bytes back, and they are correct".formatted(model.length));
+            stage.print("the client has read all %d bytes back, and they are correct".formatted(model.length));
         }
         stage.run("colo", "status", "--monitor", address("a.mon"));
-        stage.say("$ kill %d %d".formatted(a.server().pid(), b.server().pid()));
+        stage.print("$ kill %d %d".formatted(a.server().pid(), b.server().pid()));
         a.server().terminate();
         b.server().terminate();
         verifyFile("a");
         verifyFile("b");
-        stage.say("done: no request failed, and nothing was lost that was promised");
+        stage.print("done: no request failed, and nothing was lost that was promised");
     }
 
     private void createDisks() throws IOException {
@@ -77,7 +77,7 @@ final class Demo {
         Arrays.fill(model, model.length / 3, 2 * (model.length / 3), (byte) 0);
         Files.write(stage.file("a.raw"), model);
         Files.write(stage.file("b.raw"), new byte[model.length]);
-        stage.say("two disks of %d bytes: %s contains data, %s is empty"
+        stage.print("two disks of %d bytes: %s contains data, %s is empty"
                 .formatted(model.length, stage.file("a.raw"), stage.file("b.raw")));
     }
 
@@ -102,7 +102,7 @@ final class Demo {
         if (wrong >= 0) {
             throw new IOException("%s differs from what the client wrote at byte %d".formatted(disk, wrong));
         }
-        stage.say("all %d bytes of %s are correct".formatted(model.length, disk));
+        stage.print("all %d bytes of %s are correct".formatted(model.length, disk));
     }
 
     /// Waits until both nodes are in sync.

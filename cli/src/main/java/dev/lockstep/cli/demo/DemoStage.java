@@ -102,14 +102,14 @@ final class DemoStage implements AutoCloseable {
     }
 
     /// Prints a line, prefixed with the elapsed time.
-    void say(String text) {
+    void print(String text) {
         double seconds = (System.nanoTime() - startNanos) / NANOS_PER_SECOND;
         System.out.printf("[%6.2f s] %s%n", seconds, text);
     }
 
     /// Starts a server and waits until it is ready.
     Started start(String... arguments) throws IOException, InterruptedException {
-        sayCommand(arguments);
+        printCommand(arguments);
         Path errors = file("server%d.err".formatted(servers.size()));
         Process process = new ProcessBuilder(command(arguments))
                 .redirectError(errors.toFile())
@@ -117,13 +117,13 @@ final class DemoStage implements AutoCloseable {
         Server server = new Server(process, errors);
         servers.add(server);
         String uri = server.awaitReady();
-        say("  %s%s".formatted(ServerProcess.READY, uri));
+        print("  %s%s".formatted(ServerProcess.READY, uri));
         return new Started(server, uri);
     }
 
     /// Runs a command, which must succeed, and prints its output.
     void run(String... arguments) throws IOException, InterruptedException {
-        sayCommand(arguments);
+        printCommand(arguments);
         Process process =
                 new ProcessBuilder(command(arguments)).redirectErrorStream(true).start();
         String said = new String(process.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
@@ -131,7 +131,7 @@ final class DemoStage implements AutoCloseable {
         if (status != 0) {
             throw new IOException(said.strip());
         }
-        said.lines().forEach(line -> say("  %s".formatted(line)));
+        said.lines().forEach(line -> print("  %s".formatted(line)));
     }
 
     @Override
@@ -147,8 +147,8 @@ final class DemoStage implements AutoCloseable {
         clean();
     }
 
-    private void sayCommand(String... arguments) {
-        say("$ ./lockstep %s".formatted(String.join(" ", arguments)));
+    private void printCommand(String... arguments) {
+        print("$ ./lockstep %s".formatted(String.join(" ", arguments)));
     }
 
     /// Returns the command that starts Lockstep: the launcher, which uses a start-up cache for each subcommand, or

@@ -24,8 +24,8 @@ final class VmDemo {
     void run() throws IOException, InterruptedException {
         CountingGuest.writeDisk(disk("a"));
         Files.write(disk("b"), new byte[(int) Files.size(disk("a"))]);
-        stage.say("Two hosts, a and b, are simulated in %s.".formatted(stage.file("")));
-        stage.say("The guest counts, writes each count to its disk, and compares the disk with its memory.");
+        stage.print("Two hosts, a and b, are simulated in %s.".formatted(stage.file("")));
+        stage.print("The guest counts, writes each count to its disk, and compares the disk with its memory.");
         DemoStage.Server first = start("a", "b");
         DemoStage.Server second = start("b", "a");
         command("failover", "a");
@@ -34,18 +34,18 @@ final class VmDemo {
         int lost;
         try (CountingGuest.Console console = console("a")) {
             int count = watch(console, "a");
-            stage.say("Host a dies: kill -9 %d ends its storage and its QEMU.".formatted(first.pid()));
+            stage.print("Host a dies: kill -9 %d ends its storage and its QEMU.".formatted(first.pid()));
             first.kill();
             lost = console.last(count);
         }
-        stage.say("The last count on a was %d. This pair has no arbiter, so the operator confirms the loss."
+        stage.print("The last count on a was %d. This pair has no arbiter, so the operator confirms the loss."
                 .formatted(lost));
         command("failover", "b");
         try (CountingGuest.Console console = console("b")) {
             int _ = watch(console, "b");
         }
 
-        stage.say("Host a returns. The guest is protected again while it runs, and then moves back.");
+        stage.print("Host a returns. The guest is protected again while it runs, and then moves back.");
         first = start("a", "b");
         command("status", "b", "--wait");
         command("switchover", "b");
@@ -55,14 +55,14 @@ final class VmDemo {
             int _ = watch(console, "a");
             last = console.powerOff();
         }
-        stage.say("The guest has powered off after count %d.".formatted(last));
+        stage.print("The guest has powered off after count %d.".formatted(last));
         first.terminate();
         second.terminate();
         CountingGuest.checkDisk(disk("a"), last);
         if (Files.mismatch(disk("a"), disk("b")) >= 0) {
             throw new IOException("the disks of the two hosts differ");
         }
-        stage.say(
+        stage.print(
                 "OK: the guest never found its disk at odds with its memory, and both disks hold its last 16 counts.");
     }
 
@@ -73,7 +73,7 @@ final class VmDemo {
         while (count < first + COUNTS) {
             count = console.next();
         }
-        stage.say("The guest counts on %s: %d, %d, ... %d.".formatted(host, first, first + 1, count));
+        stage.print("The guest counts on %s: %d, %d, ... %d.".formatted(host, first, first + 1, count));
         return count;
     }
 

@@ -108,14 +108,14 @@ final class BenchCommand implements Callable<Integer> {
         Inherited how = Images.inherited(!write, cache, forceShare).with(nativeAio ? Aio.NATIVE : aio);
         try (OpenImage opened = Images.openAs(image.spec(), how, cache)) {
             Gate gate = opened.connect(!write);
-            say(plan.announcement());
+            print(plan.announcement());
             long nanos = new Bench(gate, plan).run();
-            say("Run completed in %3.3f seconds.".formatted(nanos / NANOS_PER_SECOND));
+            print("Run completed in %3.3f seconds.".formatted(nanos / NANOS_PER_SECOND));
         }
         return 0;
     }
 
-    private void say(String text) {
+    private void print(String text) {
         if (!quiet) {
             System.out.println(text);
         }

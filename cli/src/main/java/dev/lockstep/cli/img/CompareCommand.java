@@ -94,9 +94,9 @@ final class CompareCommand implements Callable<Integer> {
                 return compare(left, right);
             }
         } catch (Unreadable e) {
-            return tell(e, NOT_READ);
+            return reportFailure(e, NOT_READ);
         } catch (IOException e) {
-            return tell(e, NOT_OPENED);
+            return reportFailure(e, NOT_OPENED);
         }
     }
 
@@ -109,7 +109,7 @@ final class CompareCommand implements Callable<Integer> {
         }
     }
 
-    private int tell(IOException e, int status) {
+    private int reportFailure(IOException e, int status) {
         System.err.println(spec.qualifiedName() + ": " + e.getMessage());
         return status;
     }
@@ -118,7 +118,7 @@ final class CompareCommand implements Callable<Integer> {
         Gate left = leftImage.connect(true);
         Gate right = rightImage.connect(true);
         if (strict && left.size() != right.size()) {
-            return say(DIFFERENT, "Strict mode: Image size mismatch!");
+            return printResult(DIFFERENT, "Strict mode: Image size mismatch!");
         }
         try {
             OptionalLong allocation = strict
@@ -126,7 +126,7 @@ final class CompareCommand implements Callable<Integer> {
                     : OptionalLong.empty();
             OptionalLong content = contentDifference(left, right);
             if (allocation.isPresent() && allocation.getAsLong() <= content.orElse(Long.MAX_VALUE)) {
-                return say(
+                return printResult(
                         DIFFERENT, "Strict mode: Offset %d block status mismatch!".formatted(allocation.getAsLong()));
             }
             long common = Math.min(left.size(), right.size());
@@ -134,8 +134,9 @@ final class CompareCommand implements Callable<Integer> {
                 System.out.println("Warning: Image size mismatch!");
             }
             return content.isPresent()
-                    ? say(DIFFERENT, "Content mismatch at offset %d!".formatted(content.getAsLong() & -SECTOR_BYTES))
-                    : say(EQUAL, "Images are identical.");
+                    ? printResult(
+                            DIFFERENT, "Content mismatch at offset %d!".formatted(content.getAsLong() & -SECTOR_BYTES))
+                    : printResult(EQUAL, "Images are identical.");
         } catch (IOException e) {
             throw new Unreadable(e);
         }
@@ -158,7 +159,7 @@ final class CompareCommand implements Callable<Integer> {
         }
     }
 
-    private int say(int status, String sentence) {
+    private int printResult(int status, String sentence) {
         if (!quiet) {
             System.out.println(sentence);
         }

@@ -72,7 +72,7 @@ final class MeasureCommand implements Callable<Integer> {
         if ((size == null) == (file == null)) {
             throw new BlockException(Kind.INVALID, "pass either --size SIZE or one FILE");
         }
-        tell(file == null ? Measure.of(null, target(Numbers.bytes("--size", String.valueOf(size)))) : ofCopy(file));
+        print(file == null ? Measure.of(null, target(Numbers.bytes("--size", String.valueOf(size)))) : ofCopy(file));
         return 0;
     }
 
@@ -90,7 +90,7 @@ final class MeasureCommand implements Callable<Integer> {
                 new NewBacking("measured", true, image.objects()));
     }
 
-    private void tell(Measure measure) {
+    private void print(Measure measure) {
         if (output == OutputForm.JSON) {
             ObjectNode json = Json.object();
             if (measure.bitmaps() >= 0) {

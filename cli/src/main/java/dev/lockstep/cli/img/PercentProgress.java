@@ -26,14 +26,14 @@ final class PercentProgress implements AutoCloseable {
         this.doneBytes = doneBytes;
         this.totalBytes = totalBytes;
         thread = wanted
-                ? Thread.ofVirtual().name("progress").start(this::tellUntilTheEnd)
+                ? Thread.ofVirtual().name("progress").start(this::printUntilDone)
                 : Thread.ofPlatform().daemon().name("progress").start(this::reportOnSignal);
     }
 
-    private void tellUntilTheEnd() {
+    private void printUntilDone() {
         try {
             do {
-                tell(percent());
+                print(percent());
             } while (!ended.await(PERIOD_MILLIS, TimeUnit.MILLISECONDS));
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();
@@ -52,7 +52,7 @@ final class PercentProgress implements AutoCloseable {
         return totalBytes == 0 ? 0 : WHOLE * doneBytes.getAsLong() / totalBytes;
     }
 
-    private static void tell(double percent) {
+    private static void print(double percent) {
         System.out.printf("    (%3.2f/100%%)\r", percent);
         System.out.flush();
     }
@@ -74,7 +74,7 @@ final class PercentProgress implements AutoCloseable {
             Thread.currentThread().interrupt();
         }
         if (complete) {
-            tell(WHOLE);
+            print(WHOLE);
         }
         System.out.println();
     }

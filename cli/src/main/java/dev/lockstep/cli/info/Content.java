@@ -18,14 +18,14 @@ final class Content {
     /// Describes a disk that begins with these bytes, or returns null if the content is unknown.
     static @Nullable String of(byte[] head) {
         try {
-            return askFile(head);
+            return identifyWithFile(head);
         } catch (IOException _) {
             ImageFormat format = ImageFormat.of(head);
             return format == ImageFormat.RAW ? null : format.label() + " image";
         }
     }
 
-    private static @Nullable String askFile(byte[] head) throws IOException {
+    private static @Nullable String identifyWithFile(byte[] head) throws IOException {
         Process file = new ProcessBuilder("file", "-b", "-")
                 .redirectError(Redirect.DISCARD)
                 .start();

@@ -111,7 +111,7 @@ public final class InfoCommand implements Callable<Integer> {
                     + "write, zero, structured-reply, extended-headers, block-status-payload, read-only, rotational"
                     + " or tls.")
     void ask(String what) {
-        askFor(what, true);
+        setTest(what, true);
     }
 
     /// Implements the options that test whether the server does not have a feature.
@@ -120,7 +120,7 @@ public final class InfoCommand implements Callable<Integer> {
             paramLabel = "WHAT",
             description = "Test for the absence of a feature.")
     void askContrary(String what) {
-        askFor(what, false);
+        setTest(what, false);
     }
 
     /// Accepts aliases of `--cannot`.
@@ -129,10 +129,10 @@ public final class InfoCommand implements Callable<Integer> {
             hidden = true,
             description = "Test for the absence of a feature.")
     void askContraryOtherwise(String what) {
-        askFor(what, false);
+        setTest(what, false);
     }
 
-    private void askFor(String what, boolean yes) {
+    private void setTest(String what, boolean yes) {
         question = what;
         expected = yes;
     }

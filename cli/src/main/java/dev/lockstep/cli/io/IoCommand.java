@@ -136,7 +136,7 @@ public final class IoCommand implements Callable<Integer> {
                 session.use(OpenDisk.open(file, "", options));
             }
             if (commands.isEmpty()) {
-                converse(session);
+                runInteractively(session);
             } else {
                 for (String command : commands) {
                     if (!session.isOver()) {
@@ -164,7 +164,7 @@ public final class IoCommand implements Callable<Integer> {
         return way == null ? options : options.withAio(way);
     }
 
-    private static void converse(Session session) throws IOException, InterruptedException {
+    private static void runInteractively(Session session) throws IOException, InterruptedException {
         BufferedReader input = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         while (!session.isOver()) {
             session.print(PROMPT);

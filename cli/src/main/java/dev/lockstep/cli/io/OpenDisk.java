@@ -23,7 +23,7 @@ import org.jspecify.annotations.Nullable;
 /// A disk opened from the command line or by the `open` command.
 final class OpenDisk implements Disk {
     /// The directory for snapshot files if TMPDIR is unset. They can grow large, so it should be disk-backed.
-    private static final String SNAPSHOT_FOLDER = "/var/tmp";
+    private static final String SNAPSHOT_DIRECTORY = "/var/tmp";
 
     private final String name;
     private final String driverOptions;
@@ -61,7 +61,7 @@ final class OpenDisk implements Disk {
                 image.cover(Options.EMPTY.with("driver", "copy-on-read"));
             }
             if (options.has(Flag.SNAPSHOT)) {
-                String folder = System.getenv().getOrDefault("TMPDIR", SNAPSHOT_FOLDER);
+                String folder = System.getenv().getOrDefault("TMPDIR", SNAPSHOT_DIRECTORY);
                 image.snapshot(BufferStore.inFolder(Path.of(folder)));
             }
             if (options.writeThrough() && !options.readOnly()) {

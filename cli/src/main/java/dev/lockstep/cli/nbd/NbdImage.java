@@ -30,7 +30,7 @@ import picocli.CommandLine.Option;
 /// The disk options of `lockstep nbd`. Also opens the disk.
 final class NbdImage {
     /// The directory for snapshot files unless TMPDIR is set. It is on a disk because the files may grow large.
-    private static final String SNAPSHOT_FOLDER = "/var/tmp";
+    private static final String SNAPSHOT_DIRECTORY = "/var/tmp";
 
     /// The values of `--discard`, in both of qemu-nbd's spellings.
     private enum Discard {
@@ -172,7 +172,7 @@ final class NbdImage {
         boolean done = false;
         try {
             if (snapshot) {
-                String folder = System.getenv().getOrDefault("TMPDIR", SNAPSHOT_FOLDER);
+                String folder = System.getenv().getOrDefault("TMPDIR", SNAPSHOT_DIRECTORY);
                 image.snapshot(BufferStore.inFolder(Path.of(folder)));
             }
             if (offset != null && offset.count() > 0) {

@@ -53,7 +53,7 @@ public final class ArgumentConverter {
             case Parameter.Type plain
             when value instanceof Text(String text) ->
                 switch (plain) {
-                    case BOOLEAN -> BooleanNode.valueOf(truth(text, path));
+                    case BOOLEAN -> BooleanNode.valueOf(parseBoolean(text, path));
                     case INTEGER -> LongNode.valueOf(number(text, path));
                     default -> JsonOptions.json(value);
                 };
@@ -67,7 +67,7 @@ public final class ArgumentConverter {
         return array;
     }
 
-    private static boolean truth(String text, String path) {
+    private static boolean parseBoolean(String text, String path) {
         return switch (text) {
             case "on", "yes", "true", "y" -> true;
             case "off", "no", "false", "n" -> false;

@@ -32,7 +32,7 @@ final class Connecting {
     }
 
     /// The exchange on a new connection, after the greeting and STARTTLS.
-    interface Talk<T> {
+    interface Exchange<T> {
         T over(Dialogue dialogue) throws IOException;
     }
 
@@ -40,20 +40,22 @@ final class Connecting {
     ///
     /// @param deadline applies to each of the two steps; with zero, connecting is limited by
     ///     [RemoteOptions#connectDeadline] and the exchange has no limit
-    static <T> T within(RemoteOptions options, Duration deadline, Talk<T> talk) throws BlockException {
+    static <T> T within(RemoteOptions options, Duration deadline, Exchange<T> exchange) throws BlockException {
         SocketChannel socket = connect(options, deadline.isZero() ? options.connectDeadline() : deadline);
         try {
-            return inTime(options, deadline, socket, () -> converse(options, new Dialogue(Link.of(socket)), talk));
+            return inTime(
+                    options, deadline, socket, () -> runDialogue(options, new Dialogue(Link.of(socket)), exchange));
         } catch (BlockException e) {
             NbdConnection.closeQuietly(socket);
             throw e;
         }
     }
 
-    private static <T> T converse(RemoteOptions options, Dialogue dialogue, Talk<T> talk) throws IOException {
+    private static <T> T runDialogue(RemoteOptions options, Dialogue dialogue, Exchange<T> exchange)
+            throws IOException {
         try {
             dialogue.startTls(options);
-            return talk.over(dialogue);
+            return exchange.over(dialogue);
         } catch (BlockException e) {
             dialogue.sendDisconnect();
             throw e;
@@ -73,7 +75,7 @@ final class Connecting {
     /// @param time zero for no limit; a long wait is then logged
     static <T> T inTime(RemoteOptions options, Duration time, Channel channel, Step<T> step) throws BlockException {
         Deadline deadline =
-                time.isZero() ? new Deadline(SILENCE, () -> tellOfSilence(options)) : Deadline.closing(time, channel);
+                time.isZero() ? new Deadline(SILENCE, () -> warnOfNoReply(options)) : Deadline.closing(time, channel);
         try (deadline) {
             return step.run();
         } catch (IOException e) {
@@ -86,7 +88,7 @@ final class Connecting {
         }
     }
 
-    private static void tellOfSilence(RemoteOptions options) {
+    private static void warnOfNoReply(RemoteOptions options) {
         LoggerFactory.getLogger(Connecting.class)
                 .warn(
                         "{}: no answer for {} s, still waiting; check that it is an NBD server and has not reached "

@@ -134,7 +134,7 @@ final class Connections {
             } catch (BlockException _) {
                 break;
             }
-            String lack = at(opened).export().lack(at(0).export());
+            String lack = at(opened).export().missingCapability(at(0).export());
             if (lack != null) {
                 throw cannotUse("on another connection " + lack);
             }
@@ -311,7 +311,7 @@ final class Connections {
         } catch (BlockException _) {
             return;
         }
-        String lack = fresh.export().lack(export);
+        String lack = fresh.export().missingCapability(export);
         if (lack != null) {
             fresh.close();
             fail(cannotUse("after reconnecting " + lack));

@@ -189,7 +189,7 @@ final class Dialogue {
         }
         try {
             send(OptionCodec.encode(new Option.Abort()));
-            link.sayClosed();
+            link.sendCloseNotify();
         } catch (IOException _) {
             // The server has already disconnected.
         }

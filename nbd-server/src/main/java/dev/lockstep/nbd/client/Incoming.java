@@ -272,10 +272,10 @@ final class Incoming {
         if (errno == NbdProtocol.ESHUTDOWN) {
             throw new ServerShutdown();
         }
-        request.fail(NbdErrors.kind(errno), serverSays(errno, message), null);
+        request.fail(NbdErrors.kind(errno), describeError(errno, message), null);
     }
 
-    private static String serverSays(int errno, @Nullable String message) {
+    private static String describeError(int errno, @Nullable String message) {
         String name = NbdErrors.name(errno);
         return message == null || message.isEmpty()
                 ? "the server returned " + name

@@ -36,7 +36,7 @@ interface Link extends ByteChannel, GatheringByteChannel {
     boolean isHostGone();
 
     /// Sends close_notify if the connection is encrypted.
-    default void sayClosed() {}
+    default void sendCloseNotify() {}
 
     /// A link over a connected socket, without TLS.
     static Link of(SocketChannel socket) {
@@ -81,7 +81,7 @@ interface Link extends ByteChannel, GatheringByteChannel {
         }
 
         @Override
-        public void sayClosed() {
+        public void sendCloseNotify() {
             tls.sayClosed();
         }
 
@@ -94,7 +94,7 @@ interface Link extends ByteChannel, GatheringByteChannel {
     /// A link without TLS.
     record Plain(SocketChannel socket) implements Link {
         /// The most that [#readWithin] reads: a few replies to writes.
-        private static final int MOMENT_BYTES = 256;
+        private static final int TIMED_READ_BYTES = 256;
 
         @Override
         public boolean isEncrypted() {
@@ -119,7 +119,7 @@ interface Link extends ByteChannel, GatheringByteChannel {
             }
             Socket timed = socket.socket();
             timed.setSoTimeout(Math.clamp(nanos / 1_000_000, 1, Integer.MAX_VALUE));
-            byte[] bytes = new byte[Math.min(target.remaining(), MOMENT_BYTES)];
+            byte[] bytes = new byte[Math.min(target.remaining(), TIMED_READ_BYTES)];
             try {
                 int count = timed.getInputStream().read(bytes);
                 target.put(bytes, 0, Math.max(count, 0));

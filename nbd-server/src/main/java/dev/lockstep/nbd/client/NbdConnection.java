@@ -316,7 +316,7 @@ public final class NbdConnection implements AutoCloseable {
         try (Deadline _ = Deadline.closing(DISCONNECT_TIMEOUT, link)) {
             send(goodbye);
             goodbye.await();
-            link.sayClosed();
+            link.sendCloseNotify();
         } catch (BlockException _) {
             // The connection was lost meanwhile, so DISC is unnecessary.
         }

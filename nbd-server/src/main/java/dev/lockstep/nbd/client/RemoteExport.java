@@ -91,7 +91,7 @@ public record RemoteExport(
 
     /// Describes what this export has lost compared with `before`, or returns null if nothing.
     @Nullable
-    String lack(RemoteExport before) {
+    String missingCapability(RemoteExport before) {
         if (size < before.size) {
             return "the export has %d bytes instead of %d".formatted(size, before.size);
         }

@@ -154,7 +154,7 @@ public final class RemoteServer implements AutoCloseable {
         } catch (BlockException _) {
             // Some servers disconnect without a reply, which the protocol allows.
         }
-        dialogue.link().sayClosed();
+        dialogue.link().sendCloseNotify();
         NbdConnection.closeQuietly(dialogue.link());
     }
 

@@ -236,17 +236,17 @@ public final class NbdServer implements AutoCloseable {
     ///
     /// This blocks while the device does not complete a request; fail its gate first in that case.
     public void closeConnections(Export export) throws InterruptedException {
-        for (Connection connection : hangUpOn(export)) {
+        for (Connection connection : disconnectClientsOf(export)) {
             connection.awaitEnd();
         }
     }
 
     /// Closes every connection that uses `export`, without waiting for their requests, which get no reply.
     public void hangUp(Export export) throws InterruptedException {
-        List<Connection> _ = hangUpOn(export);
+        List<Connection> _ = disconnectClientsOf(export);
     }
 
-    private List<Connection> hangUpOn(Export export) throws InterruptedException {
+    private List<Connection> disconnectClientsOf(Export export) throws InterruptedException {
         List<Connection> closed = new ArrayList<>();
         for (Connection connection : connections) {
             if (connection.closeIfUsing(export)) {

@@ -208,7 +208,7 @@ final class AskingServer extends DefaultTlsServer {
         super.notifyHandshakeComplete();
         X500Principal proved = shown;
         if (proved != null) {
-            session.proved(proved);
+            session.setPeer(proved);
         }
     }
 }

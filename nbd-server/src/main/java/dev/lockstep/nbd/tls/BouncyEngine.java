@@ -76,7 +76,7 @@ final class BouncyEngine extends SSLEngine {
             if (current.isHandshaking()) {
                 byte[] kept = new byte[record];
                 src.get(kept);
-                task = () -> shakeHands(current, kept);
+                task = () -> runHandshake(current, kept);
                 taskWasTaken = false;
                 return result(Status.OK, record, 0);
             }
@@ -92,7 +92,7 @@ final class BouncyEngine extends SSLEngine {
         }
     }
 
-    private void shakeHands(TlsProtocol with, byte[] record) {
+    private void runHandshake(TlsProtocol with, byte[] record) {
         lock.lock();
         try {
             offer(with, record, record.length);

@@ -12,7 +12,7 @@ final class BouncySession implements SSLSession {
     private volatile @Nullable Principal peer;
 
     /// Records the peer's authenticated identity.
-    void proved(Principal who) {
+    void setPeer(Principal who) {
         peer = who;
     }
 

@@ -101,7 +101,7 @@ final class PskPeers {
 
         @Override
         public void notifyHandshakeComplete() {
-            session.proved(new BouncySession.User(username));
+            session.setPeer(new BouncySession.User(username));
         }
     }
 
@@ -156,7 +156,7 @@ final class PskPeers {
         public void notifyHandshakeComplete() {
             String used = keys.used;
             if (used != null) {
-                session.proved(new BouncySession.User(used));
+                session.setPeer(new BouncySession.User(used));
             }
         }
     }

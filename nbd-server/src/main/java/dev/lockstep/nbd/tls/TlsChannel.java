@@ -95,7 +95,7 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
             if (begun) {
                 return;
             }
-            shakeHands();
+            runHandshake();
             if (!authorization.allows(identity())) {
                 throw new IOException("'%s' is not authorized".formatted(identity()));
             }
@@ -106,7 +106,7 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
         }
     }
 
-    private void shakeHands() throws IOException {
+    private void runHandshake() throws IOException {
         try {
             handshake();
         } catch (SSLException e) {

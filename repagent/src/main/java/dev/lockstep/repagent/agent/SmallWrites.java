@@ -14,7 +14,7 @@ final class SmallWrites {
     /// The largest small write. Copying it holds the lock for a few microseconds.
     static final int BYTES_MAX = 64 << 10;
 
-    private static final int ROOM_BYTES = 1 << 20;
+    private static final int CAPACITY_BYTES = 1 << 20;
     /// An upper bound for the header and command of a write.
     private static final int HEAD_BYTES = 128;
 
@@ -32,7 +32,7 @@ final class SmallWrites {
 
     /// Allocates a new buffer. All writes must have been taken.
     void renew() {
-        Payload next = Payload.room(ROOM_BYTES);
+        Payload next = Payload.room(CAPACITY_BYTES);
         release();
         memory = next;
         room = next.data().order(ByteOrder.LITTLE_ENDIAN);

@@ -47,7 +47,7 @@ final class MachineDisks implements Closeable {
         }
     }
 
-    LocalDirectory folder() {
+    LocalDirectory directory() {
         return folder;
     }
 

@@ -87,8 +87,9 @@ final class Verifier {
             for (ReplicaImage image : replica.images()) {
                 image.verify(checkedBytes::addAndGet, () -> cancelled);
             }
-            if (MachineRecord.isIn(disks.folder().path()) || !replica.images().isEmpty()) {
-                MachineRecord _ = MachineRecord.load(disks.folder());
+            if (MachineRecord.isIn(disks.directory().path())
+                    || !replica.images().isEmpty()) {
+                MachineRecord _ = MachineRecord.load(disks.directory());
             }
             failure = cancelled ? "the hub is stopping" : null;
         } catch (IOException e) {

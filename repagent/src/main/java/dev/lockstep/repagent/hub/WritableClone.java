@@ -50,11 +50,11 @@ final class WritableClone implements Closeable {
     static WritableClone forTest(String machine, MachineDisks disks, Segment start) throws IOException {
         return open(machine, "@test", disks, start, (volume, past, opened) -> {
             String name = volume.name() + ".test";
-            BlockDevice store = disks.folder().create(name);
+            BlockDevice store = disks.directory().create(name);
             Gate gate = new Gate(store);
             gate.resize(past.size());
             // The file disappears when it is closed.
-            disks.folder().delete(name);
+            disks.directory().delete(name);
             return new BufferOverlay(name, past, store, CLUSTER_BYTES, ByteBudget.unlimited());
         });
     }
@@ -79,14 +79,14 @@ final class WritableClone implements Closeable {
     /// Deletes the overlays of a recovered machine.
     static void forget(MachineDisks disks) throws IOException {
         for (Volume volume : disks.record().volumes()) {
-            disks.folder().delete(volume.name() + ".recovered.map");
-            disks.folder().delete(volume.name() + ".recovered.data");
+            disks.directory().delete(volume.name() + ".recovered.map");
+            disks.directory().delete(volume.name() + ".recovered.data");
         }
     }
 
     private static Gate file(MachineDisks disks, Closing opened, String name, boolean isNew) throws IOException {
-        return new Gate(
-                opened.add(isNew ? disks.folder().create(name) : disks.folder().open(name)));
+        return new Gate(opened.add(
+                isNew ? disks.directory().create(name) : disks.directory().open(name)));
     }
 
     private static WritableClone open(

@@ -158,7 +158,7 @@ final class BlkdebugDevice extends BlockFilter implements StepObserver, Breakpoi
     }
 
     private void check(IoType type, long offset, long length) throws BlockException {
-        HostError error = rules.judge(type, offset, length);
+        HostError error = rules.errorFor(type, offset, length);
         if (error != null) {
             throw BlockException.at(
                     error.kind(),

@@ -55,7 +55,7 @@ final class Rules {
 
     /// The error of the first active rule that matches a request, or null.
     @Nullable
-    HostError judge(IoType type, long offset, long length) {
+    HostError errorFor(IoType type, long offset, long length) {
         lock.lock();
         try {
             for (InjectError rule : active) {

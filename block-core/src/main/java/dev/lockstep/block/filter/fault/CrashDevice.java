@@ -129,7 +129,7 @@ public final class CrashDevice implements BlockDevice {
                 at += length;
             }
             if (fua || versions > VERSIONS_MAX) {
-                settle(versions > VERSIONS_MAX);
+                writeBack(versions > VERSIONS_MAX);
             }
         } finally {
             lock.unlock();
@@ -150,7 +150,7 @@ public final class CrashDevice implements BlockDevice {
         lock.lock();
         try {
             checkAlive();
-            settle(true);
+            writeBack(true);
         } finally {
             lock.unlock();
         }
@@ -175,7 +175,7 @@ public final class CrashDevice implements BlockDevice {
         return value;
     }
 
-    private void settle(boolean all) throws BlockException {
+    private void writeBack(boolean all) throws BlockException {
         if (all) {
             for (Map.Entry<Long, List<byte[]>> sector : cache.entrySet()) {
                 store(sector.getKey(), sector.getValue().getLast());

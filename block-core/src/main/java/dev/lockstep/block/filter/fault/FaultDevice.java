@@ -107,9 +107,9 @@ public final class FaultDevice extends ResizableFilter implements Abortable {
 
     @Override
     public List<Extent> extents(long offset, long length) throws BlockException {
-        disturb(Operation.EXTENTS, offset, length, false);
+        injectFaults(Operation.EXTENTS, offset, length, false);
         List<Extent> found = child.extents(offset, length);
-        disturb(Operation.EXTENTS, offset, length, true);
+        injectFaults(Operation.EXTENTS, offset, length, true);
         return found;
     }
 
@@ -146,9 +146,9 @@ public final class FaultDevice extends ResizableFilter implements Abortable {
     }
 
     private void run(Operation operation, long offset, long length, Request request) throws BlockException {
-        disturb(operation, offset, length, false);
+        injectFaults(operation, offset, length, false);
         request.run();
-        disturb(operation, offset, length, true);
+        injectFaults(operation, offset, length, true);
     }
 
     private boolean mayPick(Operation operation, long offset, long length) {
@@ -160,7 +160,7 @@ public final class FaultDevice extends ResizableFilter implements Abortable {
         return false;
     }
 
-    private void disturb(Operation operation, long offset, long length, boolean late) throws BlockException {
+    private void injectFaults(Operation operation, long offset, long length, boolean late) throws BlockException {
         for (Rule rule : rules) {
             if (rule.fault.late() == late && rule.counter.picks(operation, offset, length)) {
                 await(rule);

@@ -82,7 +82,7 @@ public record Trigger(
             }
             long before = seen.getAndIncrement();
             boolean due = before >= trigger.after && before - trigger.after < trigger.times;
-            if (!due || !falls(before)) {
+            if (!due || !isSelected(before)) {
                 return false;
             }
             picked.incrementAndGet();
@@ -95,7 +95,7 @@ public record Trigger(
         }
 
         /// A random decision that depends only on the seed and the request's number.
-        private boolean falls(long number) {
+        private boolean isSelected(long number) {
             return trigger.probability == 1
                     || new SplittableRandom(new SplittableRandom(trigger.seed).nextLong() + number).nextDouble()
                             < trigger.probability;

@@ -181,13 +181,13 @@ final class EntryScan implements L2Visitor {
         long offset = L2Entry.offset(entry.word);
         if (geometry.clusterStart(offset) != offset) {
             findings.corruption("the L2 entry at 0x%x is not aligned: 0x%x".formatted(entry.at, entry.word));
-            return withoutPlace(entry);
+            return withoutOffset(entry);
         }
         if (external) {
             return entry;
         }
         if (!references.add("a cluster", offset, geometry.clusterBytes(), tables)) {
-            return withoutPlace(entry);
+            return withoutOffset(entry);
         }
         long refcount = references.recorded(geometry.cluster(offset));
         if (active && L2Entry.isCopied(entry.word) != (refcount == 1)) {
@@ -199,7 +199,7 @@ final class EntryScan implements L2Visitor {
     }
 
     /// Removes the host offset. Zero and unallocated parts keep their state.
-    private Entry withoutPlace(Entry entry) {
+    private Entry withoutOffset(Entry entry) {
         if (geometry.extended()) {
             long data = entry.bitmap & L2Entry.ALL_ALLOCATED;
             lost += data == 0 ? 0 : 1;

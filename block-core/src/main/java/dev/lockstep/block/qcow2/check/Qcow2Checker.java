@@ -83,7 +83,7 @@ public final class Qcow2Checker {
         long lost = before.isClean() ? 0 : repair(repair, before);
         CheckResult after = before.isClean() ? before : scan(_ -> {}).result();
         if (after.isSound()) {
-            markSound();
+            markConsistent();
         }
         return after.since(before, lost);
     }
@@ -116,7 +116,7 @@ public final class Qcow2Checker {
         }
     }
 
-    private void markSound() throws BlockException {
+    private void markConsistent() throws BlockException {
         Header header = image.header();
         if (header.has(Feature.DIRTY) || header.has(Feature.CORRUPT)) {
             image.writeHeader(

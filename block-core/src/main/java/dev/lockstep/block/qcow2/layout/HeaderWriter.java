@@ -12,7 +12,7 @@ final class HeaderWriter {
     private static final int SECTOR_BYTES = 512;
 
     /// The smallest cluster that holds two long names and everything else.
-    private static final int ROOMY_BYTES = 4096;
+    private static final int SUFFICIENT_CLUSTER_BYTES = 4096;
 
     private static final int FEATURE_NAME_TABLE_BYTES = Feature.values().length * HeaderFormat.FEATURE_NAME_BYTES;
 
@@ -149,7 +149,7 @@ final class HeaderWriter {
     private void featureNames() {
         int end = fieldBytes + extensions.position() + HeaderFormat.EXTENSION_BYTES;
         int table = HeaderFormat.EXTENSION_BYTES + FEATURE_NAME_TABLE_BYTES;
-        boolean near = end + name.length <= SECTOR_BYTES || header.clusterBytes() < ROOMY_BYTES;
+        boolean near = end + name.length <= SECTOR_BYTES || header.clusterBytes() < SUFFICIENT_CLUSTER_BYTES;
         int beside = near ? name.length : 0;
         if (header.version() > 2 && end + table + beside <= SECTOR_BYTES) {
             writeFeatureNames();

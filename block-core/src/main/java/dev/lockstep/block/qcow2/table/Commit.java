@@ -143,7 +143,7 @@ final class Commit {
             if (!changes.tables().isEmpty()) {
                 header.beforeChanges();
             }
-            findPlaces(changes, places);
+            allocateTables(changes, places);
             counted = writeRefcounts();
             syncAll();
             if (!changes.tables().isEmpty()) {
@@ -157,7 +157,7 @@ final class Commit {
                 mappings.written(changes);
             } else {
                 mappings.putBack(changes);
-                giveBack(places);
+                freeClusters(places);
             }
         }
         if (!changes.unmapped().isEmpty()) {
@@ -200,9 +200,9 @@ final class Commit {
         space.free(new HostRange(range.cluster(), Math.min(counted, range.count())), why);
     }
 
-    private void findPlaces(DirtyTables changes, Map<Integer, Long> places) throws BlockException {
+    private void allocateTables(DirtyTables changes, Map<Integer, Long> places) throws BlockException {
         for (DirtyTables.Table table : changes.tables()) {
-            if (table.needsPlace()) {
+            if (table.needsAllocation()) {
                 HostRange place = refcounts.allocateTable(1);
                 places.put(table.index(), place.cluster() << geometry.clusterBits());
             }
@@ -210,7 +210,7 @@ final class Commit {
     }
 
     /// Frees the clusters of tables that could not be written.
-    private void giveBack(Map<Integer, Long> places) throws BlockException {
+    private void freeClusters(Map<Integer, Long> places) throws BlockException {
         for (var place : places.entrySet()) {
             if (L2Entry.offset(mappings.l1Word(place.getKey())) != place.getValue()) {
                 refcounts.release(new HostRange(geometry.cluster(place.getValue()), 1));

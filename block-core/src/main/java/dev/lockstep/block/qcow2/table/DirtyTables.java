@@ -16,7 +16,7 @@ record DirtyTables(List<Table> tables, List<Unmapped> unmapped) {
     /// @param parts its changed slices
     record Table(int index, long word, List<Part> parts) {
         /// Returns whether it must be allocated, because it is new or shared with a snapshot.
-        boolean needsPlace() {
+        boolean needsAllocation() {
             return !L2Entry.isCopied(word);
         }
 

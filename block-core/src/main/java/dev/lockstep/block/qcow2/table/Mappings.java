@@ -413,7 +413,7 @@ public final class Mappings {
                     : read(word, l1Index(offset), (int) (slice.number() % slicesPerTable));
             lock.lock();
             try {
-                slices.makeRoom();
+                slices.evictIfFull();
                 slice.load(content);
                 slices.keep(slice);
             } finally {

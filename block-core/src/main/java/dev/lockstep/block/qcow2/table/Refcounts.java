@@ -191,7 +191,7 @@ public final class Refcounts {
     }
 
     /// Scans for the end of the clusters in use, and returns its file offset.
-    long lookForEnd() throws BlockException {
+    long findEnd() throws BlockException {
         lock.lock();
         try {
             while (usedEnd > 0 && table.get(usedEnd - 1) == 0) {

@@ -52,7 +52,7 @@ final class SliceCache {
 
     /// Evicts the least recently used slices, approximately, until one more fits. Called before the
     /// insertion, so that the new slice is not itself evicted when all others are pinned.
-    void makeRoom() {
+    void evictIfFull() {
         for (int looked = 2 * clock.size(); clock.size() >= max && looked > 0; looked--) {
             Slice oldest = clock.removeFirst();
             if (oldest.takeUsed() || !oldest.canGo()) {

@@ -174,7 +174,7 @@ public final class Tables {
     /// flight.
     public void cut() throws BlockException {
         commitAll();
-        long end = refcounts.lookForEnd();
+        long end = refcounts.findEnd();
         if (file.size() > end && file.cut(end)) {
             refcounts.neverUsedFrom(end);
             bytesKept = end;

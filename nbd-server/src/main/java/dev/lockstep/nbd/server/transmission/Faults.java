@@ -68,7 +68,7 @@ public final class Faults {
         }
 
         /// Whether the device sees the request.
-        boolean carriesOut() {
+        boolean reachesDevice() {
             return rule.fault.late()
                     || switch (rule.fault.effect()) {
                         case ServerFault.Refuse _, ServerFault.Drop _ -> false;
@@ -128,11 +128,11 @@ public final class Faults {
 
     /// Decides which fault applies to a request. Called on the event loop.
     @Nullable
-    Verdict judge(RequestHeader header) {
-        return injected.isEmpty() ? null : judge(operation(header.type), header);
+    Verdict decide(RequestHeader header) {
+        return injected.isEmpty() ? null : decide(operation(header.type), header);
     }
 
-    private @Nullable Verdict judge(@Nullable Operation operation, RequestHeader header) {
+    private @Nullable Verdict decide(@Nullable Operation operation, RequestHeader header) {
         if (operation == null) {
             return null;
         }

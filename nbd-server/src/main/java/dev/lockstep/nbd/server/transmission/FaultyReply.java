@@ -31,10 +31,10 @@ final class FaultyReply extends ChannelOutboundHandlerAdapter {
 
     @Override
     public void write(ChannelHandlerContext context, Object message, ChannelPromise promise) {
-        context.write(message instanceof ByteBuf bytes ? spoil(bytes) : message, promise);
+        context.write(message instanceof ByteBuf bytes ? corrupt(bytes) : message, promise);
     }
 
-    private ByteBuf spoil(ByteBuf bytes) {
+    private ByteBuf corrupt(ByteBuf bytes) {
         int before = passed;
         int length = bytes.readableBytes();
         passed += length;

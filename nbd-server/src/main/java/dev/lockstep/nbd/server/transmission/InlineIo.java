@@ -30,7 +30,7 @@ final class InlineIo {
     private static final int LARGE_WRITES_SPARED = 16;
 
     /// Result codes returned in place of the length of a written piece; see [Outcome].
-    static final int LACKS_BYTES = 0;
+    static final int NEEDS_INPUT = 0;
 
     static final int DECLINED = -1;
 
@@ -39,7 +39,7 @@ final class InlineIo {
         /// The piece is complete, and the header describes the remainder.
         DONE,
         /// A write needs more bytes from the socket.
-        LACKS_BYTES,
+        NEEDS_INPUT,
         /// The device would block, or cannot determine whether it would.
         DECLINED
     }
@@ -180,8 +180,8 @@ final class InlineIo {
         }
         PagePipe pipe = payload.pipeFor(header, bytes);
         int written = pipe == null ? copy(header, bytes) : payload.write(pipe, header, bytes);
-        if (written == LACKS_BYTES) {
-            return Outcome.LACKS_BYTES;
+        if (written == NEEDS_INPUT) {
+            return Outcome.NEEDS_INPUT;
         }
         if (written == DECLINED) {
             if (header.length > PIECE_BYTES) {
@@ -199,10 +199,10 @@ final class InlineIo {
 
     /// Writes from the buffer that the socket was read into.
     ///
-    /// @return how many bytes were written, or [#LACKS_BYTES] or [#DECLINED]
+    /// @return how many bytes were written, or [#NEEDS_INPUT] or [#DECLINED]
     private int copy(RequestHeader header, ByteBuf bytes) throws BlockException {
         int length = pieceOf(header, Math.min(bytes.readableBytes(), PIECE_BYTES));
-        if (length == LACKS_BYTES) {
+        if (length == NEEDS_INPUT) {
             return length;
         }
         if (!gate.writeNow(header.offset, input.view(bytes, bytes.readerIndex(), length))) {
@@ -218,7 +218,7 @@ final class InlineIo {
             return (int) header.length;
         }
         int length = available - ((int) (header.offset + available) & PAGE_MASK);
-        return length < WRITE_PIECE_BYTES_MIN ? LACKS_BYTES : length;
+        return length < WRITE_PIECE_BYTES_MIN ? NEEDS_INPUT : length;
     }
 
     private void advance(RequestHeader header, int length) {

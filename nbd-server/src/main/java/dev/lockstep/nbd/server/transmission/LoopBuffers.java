@@ -93,7 +93,7 @@ public final class LoopBuffers {
     }
 
     /// Takes back a buffer that is no longer referenced.
-    void giveBack(Shared replies) {
+    void recycle(Shared replies) {
         replies.bytes.clear();
         if (spares.size() < SPARES_MAX) {
             spares.push(replies);
@@ -114,7 +114,7 @@ public final class LoopBuffers {
     }
 
     /// Takes back a pipe that is no longer in use.
-    void giveBack(PagePipe pipe) {
+    void recycle(PagePipe pipe) {
         if (pipe.held() == 0) {
             sparePipes.push(pipe);
         } else {

@@ -118,7 +118,7 @@ final class Outbox {
             channel.flush();
         }
         if (sent.bytes.refCnt() == 1) {
-            buffers.giveBack(sent);
+            buffers.recycle(sent);
             if (isAllTaken()) {
                 return;
             }
@@ -181,7 +181,7 @@ final class Outbox {
         Shared unsent = small;
         if (unsent != null) {
             small = null;
-            buffers.giveBack(unsent);
+            buffers.recycle(unsent);
         }
     }
 }

@@ -47,7 +47,7 @@ final class PayloadPipe {
     /// Writes a piece as soon as the socket has enough data.
     ///
     /// @param payload the pipe that [#pipeFor] returned
-    /// @return the number of bytes written, or [InlineIo#LACKS_BYTES] or [InlineIo#DECLINED]
+    /// @return the number of bytes written, or [InlineIo#NEEDS_INPUT] or [InlineIo#DECLINED]
     int write(PagePipe payload, RequestHeader header, ByteBuf bytes) throws BlockException {
         int buffered = (int) Math.min(bytes.readableBytes(), header.length - payload.held());
         if (buffered > 0) {
@@ -63,7 +63,7 @@ final class PayloadPipe {
             payload.receive(outbox.socket(), wanted);
         }
         int length = InlineIo.pieceOf(header, payload.held());
-        if (length == InlineIo.LACKS_BYTES) {
+        if (length == InlineIo.NEEDS_INPUT) {
             return length;
         }
         int written = gate.storeNow(header.offset, length, payload);
@@ -91,7 +91,7 @@ final class PayloadPipe {
         }
         int dropped = held.held();
         pipe = null;
-        loop.giveBack(held);
+        loop.recycle(held);
         return dropped;
     }
 }

@@ -149,7 +149,7 @@ final class Request implements Runnable {
         return bytes;
     }
 
-    boolean lacksPayload() {
+    boolean needsPayload() {
         return payload().readableBytes() < length;
     }
 
@@ -218,7 +218,7 @@ final class Request implements Runnable {
 
     private void execute(Faults.Verdict fault) throws BlockException {
         fault.await();
-        if (fault.carriesOut()) {
+        if (fault.reachesDevice()) {
             execute();
         }
         if (fault.effect() instanceof ServerFault.Refuse(int injected)) {

@@ -16,7 +16,7 @@ final class RequestDecoder {
         /// The header holds a request. The payload of a write follows in the input.
         TAKEN,
         /// More bytes are needed.
-        LACKS_BYTES,
+        NEEDS_INPUT,
         /// The request was rejected with an error reply; decoding may continue.
         REFUSED,
         /// The stream is not valid NBD and cannot be resynchronised.
@@ -62,7 +62,7 @@ final class RequestDecoder {
             return takeFilter(bytes);
         }
         if (bytes.readableBytes() < rules.headerBytes) {
-            return Outcome.LACKS_BYTES;
+            return Outcome.NEEDS_INPUT;
         }
         header.take(bytes, rules.extended);
         header.beganNanos = outbox.tally.begins();
@@ -101,7 +101,7 @@ final class RequestDecoder {
         bytes.skipBytes(now);
         skip -= now;
         if (skip > 0) {
-            return Outcome.LACKS_BYTES;
+            return Outcome.NEEDS_INPUT;
         }
         outbox.error(header.cookie, header.origin, skipError, skipMessage, skipAt);
         return Outcome.REFUSED;
@@ -117,7 +117,7 @@ final class RequestDecoder {
         }
         awaitsFilter = bytes.readableBytes() < payload;
         if (awaitsFilter) {
-            return Outcome.LACKS_BYTES;
+            return Outcome.NEEDS_INPUT;
         }
         header.length = bytes.readLong();
         List<Selected> chosen = new ArrayList<>();

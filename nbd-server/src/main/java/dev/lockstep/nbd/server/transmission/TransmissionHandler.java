@@ -268,7 +268,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
 
     private boolean take(ByteBuf bytes) {
         switch (decoder.next(bytes)) {
-            case LACKS_BYTES -> {
+            case NEEDS_INPUT -> {
                 return false;
             }
             case REFUSED -> {
@@ -282,7 +282,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
             case TAKEN -> faults.report(exportName, header);
         }
         decoding = true;
-        verdict = faults.judge(header);
+        verdict = faults.decide(header);
         expectLargePayload = inline.leavesPayload(header);
         return accept(bytes);
     }
@@ -316,7 +316,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
                     decoding = header.length > 0;
                     yield true;
                 }
-                case LACKS_BYTES -> false;
+                case NEEDS_INPUT -> false;
                 case DECLINED -> dispatch(bytes);
             };
         } catch (BlockException e) {
@@ -369,7 +369,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     }
 
     private void payloadGrew(Request request) {
-        if (!request.lacksPayload()) {
+        if (!request.needsPayload()) {
             incoming = null;
             start(request);
         }
@@ -413,7 +413,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
             } else if (request.verdict == null) {
                 request.answer(outbox);
             } else {
-                answerFaultily(request, request.verdict.effect());
+                replyWithFault(request, request.verdict.effect());
             }
             request = following;
         }
@@ -421,7 +421,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         checkEnd();
     }
 
-    private void answerFaultily(Request request, ServerFault.Effect effect) {
+    private void replyWithFault(Request request, ServerFault.Effect effect) {
         switch (effect) {
             case ServerFault.Drop _ -> {
                 request.discard();

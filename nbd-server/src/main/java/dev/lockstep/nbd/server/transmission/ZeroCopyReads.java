@@ -83,7 +83,7 @@ final class ZeroCopyReads {
         replies.data(out, flags, header.cookie, header.origin, header.offset, length);
         if (pipe.put(page.view(0, out.readableBytes())) < out.readableBytes()
                 || !gate.lendNow(header.offset, length, pipe)) {
-            loop.giveBack(pipe);
+            loop.recycle(pipe);
             // A device that cannot splice now should not be read twice, especially with direct I/O.
             isLending = false;
             laps = 0;

@@ -78,6 +78,6 @@ final class ZeroCopyReply extends AbstractReferenceCounted implements FileRegion
 
     @Override
     protected void deallocate() {
-        loop.giveBack(pipe);
+        loop.recycle(pipe);
     }
 }
