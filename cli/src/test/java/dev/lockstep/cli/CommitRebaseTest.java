@@ -24,7 +24,7 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// `lockstep img commit` and `rebase` beside `qemu-img`, on two copies of a random chain.
+/// `lockstep img commit` and `rebase` against `qemu-img`, on two copies of a random chain.
 @NeedsPeers
 class CommitRebaseTest {
 

@@ -105,8 +105,8 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
                 .with("detect-zeroes", defaults.detectZeroes().name().toLowerCase(Locale.ROOT))
                 .with("cache.direct", defaults.direct() ? "on" : "off")
                 .with("cache.no-flush", defaults.noFlush() ? "on" : "off");
-        for (Map.Entry<String, Option> said : tree.values().entrySet()) {
-            defaulted = defaulted.with(said.getKey(), said.getValue());
+        for (Map.Entry<String, Option> option : tree.values().entrySet()) {
+            defaulted = defaulted.with(option.getKey(), option.getValue());
         }
         Map<Node, Options> all = new HashMap<>(opened.options());
         all.put(image, defaulted);

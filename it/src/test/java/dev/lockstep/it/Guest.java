@@ -7,7 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 final class Guest {
     private Guest() {}
 
-    /// Runs qemu-io commands on an export, each of which has to succeed.
+    /// Runs qemu-io commands on an export, each of which must succeed.
     static void run(String uri, String... commands) {
         Peer.Result result = attempt(uri, commands).expectSuccess();
         assertTrue(

@@ -124,7 +124,7 @@ class ImgChangeIT {
         Files.copy(directory.resolve("ours.qcow2"), directory.resolve("theirs.qcow2"));
         Tool.succeed("img", "bitmap", "--add", directory + "/ours.qcow2", "b");
         both("amend -f qcow2 -o compat=0.10 IMAGE");
-        // It leaves wrong COPIED flags where a snapshot shares the place.
+        // It leaves wrong COPIED flags where a snapshot shares the cluster.
         qemuImg("check -q -r all theirs.qcow2");
         same();
         both("snapshot -a s IMAGE");

@@ -62,7 +62,7 @@ final class KernelGuest implements AutoCloseable {
         }
     }
 
-    /// Runs a command that has to succeed, and returns what it printed.
+    /// Runs a command that must succeed, and returns what it printed.
     String run(String command) {
         try {
             shell.write("{ " + command + "\n} </dev/null; echo \"" + END + "$?\"\n");

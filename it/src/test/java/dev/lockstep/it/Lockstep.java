@@ -120,7 +120,7 @@ final class Lockstep implements AutoCloseable {
         return Peer.run(builder(command(arguments), Map.of()).redirectInput(input.toFile()), RUN_LIMIT);
     }
 
-    /// Runs a command that has to succeed, and returns its standard output.
+    /// Runs a command that must succeed, and returns its standard output.
     static String succeed(String... arguments) {
         return run(arguments).expectSuccess().output();
     }

@@ -52,13 +52,13 @@ final class Monitor implements AutoCloseable {
         }
     }
 
-    /// Runs a command that has to succeed; arguments are JSON.
+    /// Runs a command that must succeed; arguments are JSON.
     JsonNode execute(String command, String arguments) {
         JsonNode reply = reply(command, arguments);
         return reply.has("return") ? reply.get("return") : fail(command + ": " + reply);
     }
 
-    /// Runs a command that has to fail, and returns the error.
+    /// Runs a command that must fail, and returns the error.
     JsonNode executeFailing(String command, String arguments) {
         JsonNode reply = reply(command, arguments);
         return reply.has("error") ? reply.get("error") : fail(command + ": " + reply);

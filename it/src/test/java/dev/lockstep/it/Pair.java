@@ -153,7 +153,7 @@ final class Pair implements AutoCloseable {
         }
     }
 
-    /// Asks the primary for a checkpoint, which has to succeed.
+    /// Asks the primary for a checkpoint, which must succeed.
     void checkpoint() {
         try (Monitor monitor = new Monitor(primaryMonitor())) {
             monitor.execute("colo-checkpoint-now", "{}");
@@ -235,7 +235,7 @@ final class Pair implements AutoCloseable {
         }
     }
 
-    /// Returns a port that was free a moment ago.
+    /// Returns a port that was free when it was probed.
     static int freePort() {
         try (ServerSocket taken = listener()) {
             return taken.getLocalPort();

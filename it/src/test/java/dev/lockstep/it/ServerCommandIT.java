@@ -140,7 +140,7 @@ class ServerCommandIT {
         assertFalse(Files.exists(socket.getParent()), socket + " was not removed");
     }
 
-    /// The file of the listening socket that was handed to a server.
+    /// The file of the listening socket that was passed to a server.
     private static Path socketOf(ProcessHandle server) throws IOException {
         Path descriptor = Path.of("/proc/" + server.pid() + "/fd/3");
         String inode = Files.readSymbolicLink(descriptor).toString().replaceAll("\\D", "");

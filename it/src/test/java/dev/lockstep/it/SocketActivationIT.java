@@ -133,7 +133,7 @@ class SocketActivationIT {
         assertTrue(notListening.contains("not a listening socket"), notListening);
     }
 
-    /// Hands the socket `s` to a server as systemd does, and exits with the server's status.
+    /// Passes the socket `s` to a server as systemd does, and exits with the server's status.
     private Peer.Result passSocket(String making, String using) {
         return Peer.run(
                 "/usr/bin/python3",

@@ -58,7 +58,7 @@ final class Tool {
                 .start();
     }
 
-    /// Runs a command that has to succeed, and returns its standard output.
+    /// Runs a command that must succeed, and returns its standard output.
     static String succeed(String... arguments) {
         return run(arguments).expectSuccess().output();
     }

@@ -10,7 +10,7 @@ import java.time.Duration;
 
 /// A third-party NBD server on a Unix socket, for testing client commands. Closing it kills it.
 record ToolServer(Process process, Path socket, String uri) implements AutoCloseable {
-    /// Starts a server and returns once its socket is there.
+    /// Starts a server and returns once its socket exists.
     ///
     /// @param export the export's name, empty for the default one
     /// @param command the word SOCKET stands for the socket's path

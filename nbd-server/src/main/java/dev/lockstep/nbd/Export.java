@@ -82,8 +82,8 @@ public record Export(
         return with(tlsOnly, minimumBlockSize, true, contexts);
     }
 
-    private Export with(boolean onlyTls, int minimum, boolean mayResize, List<MetaContext> told) {
-        return new Export(name, description, root, onlyTls, minimum, mayResize, told, statistics);
+    private Export with(boolean onlyTls, int minimum, boolean mayResize, List<MetaContext> newContexts) {
+        return new Export(name, description, root, onlyTls, minimum, mayResize, newContexts, statistics);
     }
 
     /// Returns whether writes are rejected.

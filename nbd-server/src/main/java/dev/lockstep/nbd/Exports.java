@@ -29,8 +29,8 @@ public interface Exports {
         /// Returns the rejection of an unknown name. A long name is truncated in the message.
         public static Refused absent(String name) {
             boolean whole = name.length() < NAME_CHARACTERS;
-            String told = whole ? name : name.substring(0, NAME_CHARACTERS) + "...";
-            return new Refused("export '%s' not present".formatted(told));
+            String shown = whole ? name : name.substring(0, NAME_CHARACTERS) + "...";
+            return new Refused("export '%s' not present".formatted(shown));
         }
     }
 

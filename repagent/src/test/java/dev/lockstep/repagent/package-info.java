@@ -1,4 +1,4 @@
-/// The wire between agents and hubs.
+/// Tests of the protocol between agents and hubs.
 @NullMarked
 package dev.lockstep.repagent;
 

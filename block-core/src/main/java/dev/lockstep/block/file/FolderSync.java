@@ -11,8 +11,8 @@ public final class FolderSync {
 
     /// Syncs the directory that contains `file`.
     public static void around(Path file) throws IOException {
-        Path folder = file.toAbsolutePath().resolveSibling("");
-        try (FileChannel channel = FileChannel.open(folder, StandardOpenOption.READ)) {
+        Path directory = file.toAbsolutePath().resolveSibling("");
+        try (FileChannel channel = FileChannel.open(directory, StandardOpenOption.READ)) {
             channel.force(true);
         }
     }

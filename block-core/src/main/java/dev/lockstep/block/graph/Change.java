@@ -312,13 +312,13 @@ public final class Change extends Graph.Drain {
     }
 
     /// Closes a failed device and opens it again.
-    void renew(Node node, Opening anew) throws BlockException {
+    void renew(Node node, Opening reopening) throws BlockException {
         try {
             retire(node);
         } catch (BlockException _) {
             // A failed device is expected to fail to close.
         }
-        restore(node, anew);
+        restore(node, reopening);
     }
 
     private void retire(Node node) throws BlockException {

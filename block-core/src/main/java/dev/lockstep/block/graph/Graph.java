@@ -288,11 +288,11 @@ public final class Graph implements DrainBridge {
 
     /// Closes a failed device and opens it again, suspending only the edges that lead directly to it. If that
     /// fails, requests to the node fail until another call succeeds.
-    public void renew(Node node, Change.Opening anew) throws BlockException {
+    public void renew(Node node, Change.Opening opening) throws BlockException {
         assert RequestScope.outside() : "a request changes the graph";
         try (Change change = reserve(FOREVER, Set.of(node), use -> use.target().equals(node))) {
             change.drain(FOREVER);
-            change.renew(node, anew);
+            change.renew(node, opening);
         }
     }
 

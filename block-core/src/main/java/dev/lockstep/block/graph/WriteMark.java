@@ -42,9 +42,9 @@ public final class WriteMark {
     /// Sets the write threshold, replacing any previous one.
     ///
     /// @param bytes the offset; 0 for none
-    public void tellBeyond(long bytes, Listener told) {
+    public void tellBeyond(long bytes, Listener callback) {
         threshold.set(NONE);
-        listener = told;
+        listener = callback;
         threshold.set(bytes == 0 ? NONE : bytes);
     }
 

@@ -165,8 +165,8 @@ public final class BackupWork implements LiveWork {
     }
 
     /// Sets the listener for the outcome.
-    public void tell(Ended told) {
-        ended = told;
+    public void tell(Ended callback) {
+        ended = callback;
     }
 
     /// The ranges that remain to be copied.

@@ -62,9 +62,9 @@ public final class ImageName {
         if (Files.exists(Path.of(path))) {
             return path;
         }
-        Path folder = Path.of(path).toAbsolutePath().getParent();
+        Path directory = Path.of(path).toAbsolutePath().getParent();
         String name = path.substring(path.lastIndexOf('/') + 1);
-        try (Stream<Path> files = Files.list(folder)) {
+        try (Stream<Path> files = Files.list(directory)) {
             return files.map(file -> String.valueOf(file.getFileName()))
                     .filter(name::equalsIgnoreCase)
                     .findFirst()

@@ -25,12 +25,12 @@ public interface BufferStore {
 
     /// Returns a source of unnamed sparse files in a directory, which is created if it is missing. They
     /// are never synced.
-    static BufferStore inFolder(Path folder) {
+    static BufferStore inFolder(Path directory) {
         return (name, size) -> SplitFile.open(size, (_, bytes) -> {
             // Other processes may create a store of the same name in this directory.
-            Path path = folder.resolve("%s.%s.buffer".formatted(name, UUID.randomUUID()));
+            Path path = directory.resolve("%s.%s.buffer".formatted(name, UUID.randomUUID()));
             try {
-                Files.createDirectories(folder);
+                Files.createDirectories(directory);
                 FileOptions options =
                         FileOptions.of(path).with(CacheMode.UNSAFE).with(FileOptions.Locking.OFF);
                 FileDevice store = FileDevice.create(options, bytes);
@@ -40,7 +40,7 @@ public interface BufferStore {
                 throw e;
             } catch (IOException e) {
                 throw new BlockException(
-                        Kind.IO, "directory %s cannot hold buffers: %s".formatted(folder, FileErrors.reason(e)), e);
+                        Kind.IO, "directory %s cannot hold buffers: %s".formatted(directory, FileErrors.reason(e)), e);
             }
         });
     }

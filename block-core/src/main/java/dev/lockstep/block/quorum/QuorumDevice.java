@@ -233,16 +233,16 @@ public final class QuorumDevice implements BlockDevice {
                     ? ballot.mostCommonFailure().again()
                     : disagreement(ballot, answers, offset);
         }
-        ByteBuffer truth = answers.get(winner);
+        ByteBuffer majority = answers.get(winner);
         for (int index = 0; index < voters.size(); index++) {
-            if (!ballot.failed(index) && !answers.get(index).equals(truth)) {
-                outvoted(voters.get(index), offset, truth);
+            if (!ballot.failed(index) && !answers.get(index).equals(majority)) {
+                outvoted(voters.get(index), offset, majority);
             }
         }
         if (winner == 0) {
             target.position(target.limit());
         } else {
-            target.put(truth.duplicate());
+            target.put(majority.duplicate());
         }
     }
 
@@ -264,13 +264,13 @@ public final class QuorumDevice implements BlockDevice {
         return winner;
     }
 
-    private void outvoted(QuorumChild child, long offset, ByteBuffer truth) {
-        listener.accept(new QuorumEvent.ReportBad(Operation.READ, null, child.node(), offset, truth.remaining()));
+    private void outvoted(QuorumChild child, long offset, ByteBuffer majority) {
+        listener.accept(new QuorumEvent.ReportBad(Operation.READ, null, child.node(), offset, majority.remaining()));
         if (options.rewriteCorrupted()) {
             try {
-                child.gate().write(offset, truth.duplicate(), WriteFlag.NONE);
+                child.gate().write(offset, majority.duplicate(), WriteFlag.NONE);
             } catch (BlockException e) {
-                reportBad(Operation.WRITE, e.getMessage(), child, offset, truth.remaining());
+                reportBad(Operation.WRITE, e.getMessage(), child, offset, majority.remaining());
             }
         }
     }

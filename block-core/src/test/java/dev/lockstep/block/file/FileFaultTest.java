@@ -200,7 +200,7 @@ class FileFaultTest {
         return Host.run(command.toArray(String[]::new));
     }
 
-    /// Runs in a process of its own and prints a byte of each page.
+    /// Runs in a separate process and prints a byte of each page.
     static final class ZeroAndDiscard {
         private ZeroAndDiscard() {}
 
@@ -221,7 +221,7 @@ class FileFaultTest {
         }
     }
 
-    /// Runs in a process of its own and prints the alignment, the length and the byte.
+    /// Runs in a separate process and prints the alignment, the length and the byte.
     static final class WriteTheLastByte {
         private WriteTheLastByte() {}
 

@@ -27,12 +27,12 @@ final class DemoStage implements AutoCloseable {
     private static final double NANOS_PER_SECOND = 1e9;
 
     private final long startNanos = System.nanoTime();
-    private final Path folder;
+    private final Path directory;
     private final List<Server> servers = new CopyOnWriteArrayList<>();
     private final Thread cleaner = Thread.ofPlatform().name("demo cleanup").unstarted(this::clean);
 
     DemoStage() throws IOException {
-        folder = Files.createTempDirectory("lockstep-demo");
+        directory = Files.createTempDirectory("lockstep-demo");
         Runtime.getRuntime().addShutdownHook(cleaner);
     }
 
@@ -78,8 +78,8 @@ final class DemoStage implements AutoCloseable {
         }
 
         private IOException failed(String what) throws IOException {
-            String said = Files.readString(errors).strip().replaceAll("\\R+", " | ");
-            return new IOException("a server " + what + ": " + said);
+            String printed = Files.readString(errors).strip().replaceAll("\\R+", " | ");
+            return new IOException("a server " + what + ": " + printed);
         }
 
         private void readOutput() {
@@ -98,7 +98,7 @@ final class DemoStage implements AutoCloseable {
     record Started(Server server, String uri) {}
 
     Path file(String name) {
-        return folder.resolve(name);
+        return directory.resolve(name);
     }
 
     /// Prints a line, prefixed with the elapsed time.
@@ -126,12 +126,12 @@ final class DemoStage implements AutoCloseable {
         printCommand(arguments);
         Process process =
                 new ProcessBuilder(command(arguments)).redirectErrorStream(true).start();
-        String said = new String(process.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
+        String printed = new String(process.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
         int status = process.waitFor();
         if (status != 0) {
-            throw new IOException(said.strip());
+            throw new IOException(printed.strip());
         }
-        said.lines().forEach(line -> print("  %s".formatted(line)));
+        printed.lines().forEach(line -> print("  %s".formatted(line)));
     }
 
     @Override
@@ -172,10 +172,10 @@ final class DemoStage implements AutoCloseable {
         for (Server server : servers) {
             server.process.destroyForcibly().onExit().join();
         }
-        try (Stream<Path> files = Files.walk(folder)) {
+        try (Stream<Path> files = Files.walk(directory)) {
             files.sorted(Comparator.reverseOrder()).forEach(DemoStage::delete);
         } catch (IOException | UncheckedIOException e) {
-            System.err.println("lockstep demo: " + folder + " could not be removed: " + reason(e));
+            System.err.println("lockstep demo: " + directory + " could not be removed: " + reason(e));
         }
     }
 

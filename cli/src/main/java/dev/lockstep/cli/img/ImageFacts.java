@@ -97,15 +97,15 @@ public record ImageFacts(
     /// relative to this image's directory. A `json:` name overrides the recorded format.
     @Nullable
     ImageSpec backing() throws BlockException {
-        Option said = spec.tree().find("backing");
-        if (said instanceof Options tree) {
+        Option given = spec.tree().find("backing");
+        if (given instanceof Options tree) {
             return new ImageSpec(JSON_NAME + JsonOptions.text(tree), null, false, spec.objects());
         }
-        if (said instanceof Option.Text(String node)) {
+        if (given instanceof Option.Text(String node)) {
             throw new BlockException(
                     Kind.INVALID, "%s: the backing node '%s' does not exist".formatted(spec.text(), node));
         }
-        if (said instanceof Option.Nothing) {
+        if (given instanceof Option.Nothing) {
             return null;
         }
         String recorded = backingFile();

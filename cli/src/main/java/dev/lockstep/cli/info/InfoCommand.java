@@ -184,8 +184,8 @@ public final class InfoCommand implements Callable<Integer> {
     /// Describes an export. If its size is reported as 0 it is opened, because `nbd-server` reports the real size
     /// only then.
     private static RemoteExport describe(RemoteServer server, String export) throws IOException {
-        RemoteExport told = server.describe(export);
-        return told.size() == 0 ? told.withSize(server.measure(export)) : told;
+        RemoteExport described = server.describe(export);
+        return described.size() == 0 ? described.withSize(server.measure(export)) : described;
     }
 
     private List<ExportFacts> listed(RemoteServer server, NbdUri uri) throws IOException {

@@ -61,8 +61,8 @@ final class OpenDisk implements Disk {
                 image.cover(Options.EMPTY.with("driver", "copy-on-read"));
             }
             if (options.has(Flag.SNAPSHOT)) {
-                String folder = System.getenv().getOrDefault("TMPDIR", SNAPSHOT_DIRECTORY);
-                image.snapshot(BufferStore.inFolder(Path.of(folder)));
+                String directory = System.getenv().getOrDefault("TMPDIR", SNAPSHOT_DIRECTORY);
+                image.snapshot(BufferStore.inFolder(Path.of(directory)));
             }
             if (options.writeThrough() && !options.readOnly()) {
                 image.writeThrough();

@@ -89,10 +89,10 @@ final class KernelDevice implements Closeable {
                     e);
         }
         process.getOutputStream().close();
-        String said = new String(process.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
+        String output = new String(process.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
         if (process.onExit().join().exitValue() != 0) {
             // Skip the progress messages before the error.
-            String reason = said.substring(Math.max(0, said.indexOf("Error: ")));
+            String reason = output.substring(Math.max(0, output.indexOf("Error: ")));
             throw new IOException("%s: %s".formatted(failure, reason.strip().replaceAll("\n+", "; ")));
         }
     }

@@ -172,8 +172,8 @@ final class NbdImage {
         boolean done = false;
         try {
             if (snapshot) {
-                String folder = System.getenv().getOrDefault("TMPDIR", SNAPSHOT_DIRECTORY);
-                image.snapshot(BufferStore.inFolder(Path.of(folder)));
+                String directory = System.getenv().getOrDefault("TMPDIR", SNAPSHOT_DIRECTORY);
+                image.snapshot(BufferStore.inFolder(Path.of(directory)));
             }
             if (offset != null && offset.count() > 0) {
                 image.cover(Options.EMPTY.with("driver", "raw").with("offset", new Whole(offset.count())));

@@ -302,7 +302,7 @@ class SecondaryStackTest {
         }
     }
 
-    /// Heap buffers always answer at once, so that the fast paths are taken.
+    /// Heap buffers never block, so that the fast paths are taken.
     private BufferSource stores(int history) throws BlockException {
         return switch (history % 4) {
             case 0 -> BufferSource.of(BufferStore.inFolder(directory.resolve("buffers")));

@@ -54,14 +54,14 @@ final class GraphReport {
 
     private void add(EdgeReport edge) {
         Node parent = edge.parent();
-        ObjectNode told = edges.addObject()
+        ObjectNode entry = edges.addObject()
                 .put("parent", parent == null ? add("block-backend", edge.user()) : number(parent))
                 .put("child", number(edge.target()))
                 .put("name", parent == null ? "root" : edge.role());
         // An image needs its backing image only while it has readers itself.
         boolean idle = parent != null && edge.role().equals("backing") && !graph.isReached(parent);
-        words(told.putArray("perm"), idle ? List.of() : edge.writes() ? WRITING : READING);
-        words(told.putArray("shared-perm"), edge.sharesWrites() ? TOGETHER : ALONE);
+        words(entry.putArray("perm"), idle ? List.of() : edge.writes() ? WRITING : READING);
+        words(entry.putArray("shared-perm"), edge.sharesWrites() ? TOGETHER : ALONE);
     }
 
     private long number(Node node) {

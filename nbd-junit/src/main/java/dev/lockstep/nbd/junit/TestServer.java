@@ -32,22 +32,22 @@ public final class TestServer {
     private final NbdServer server;
     private final Map<String, BlockDevice> disks;
     private final boolean forgiving;
-    private final @Nullable Path folder;
+    private final @Nullable Path directory;
     private final Address address;
 
-    private TestServer(NbdServer server, Map<String, BlockDevice> disks, boolean forgiving, @Nullable Path folder)
+    private TestServer(NbdServer server, Map<String, BlockDevice> disks, boolean forgiving, @Nullable Path directory)
             throws IOException {
         this.server = server;
         this.disks = disks;
         this.forgiving = forgiving;
-        this.folder = folder;
+        this.directory = directory;
         server.observeRequests(request -> {
             while (!requests.offerLast(request)) {
                 ReceivedRequest _ = requests.pollFirst();
             }
         });
         this.address =
-                server.listen(folder == null ? Address.loopback() : new Address.Unix(folder.resolve("nbd.sock")));
+                server.listen(directory == null ? Address.loopback() : new Address.Unix(directory.resolve("nbd.sock")));
     }
 
     static TestServer start(NbdServerExtension.Setup setup) throws Exception {
@@ -60,8 +60,8 @@ public final class TestServer {
                 .toArray(Export[]::new);
         NbdServer server = NbdServer.start(Exports.of(exports), ServerOptions.DEFAULT.without(setup.degradations()));
         setup.faults().forEach(server::inject);
-        Path folder = setup.unixSocket() ? Files.createTempDirectory("nbd") : null;
-        return new TestServer(server, disks, setup.forgiving(), folder);
+        Path directory = setup.unixSocket() ? Files.createTempDirectory("nbd") : null;
+        return new TestServer(server, disks, setup.forgiving(), directory);
     }
 
     /// Returns the URI of the default export. Pass its `toString()` to other programs.
@@ -126,8 +126,8 @@ public final class TestServer {
         for (BlockDevice disk : disks.values()) {
             disk.close();
         }
-        if (folder != null) {
-            Files.delete(folder);
+        if (directory != null) {
+            Files.delete(directory);
         }
         List<String> complaints = server.complaints();
         if (!forgiving && !complaints.isEmpty()) {

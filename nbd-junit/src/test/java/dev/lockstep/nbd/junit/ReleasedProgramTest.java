@@ -48,7 +48,7 @@ class ReleasedProgramTest {
     @TempDir
     Path directory;
 
-    /// A disk of the author's own: every byte is the number of its MiB.
+    /// A custom disk: every byte is the number of its MiB.
     private record Counting(long size) implements BlockDevice {
         @Override
         public String description() {

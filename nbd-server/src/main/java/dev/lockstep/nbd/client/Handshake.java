@@ -190,13 +190,13 @@ final class Handshake {
         if (size < 0) {
             throw new ProtocolException("it did not send the export size, or sent one beyond 2^63");
         }
-        RemoteExport told = new RemoteExport(name, description, size, flags, blockSizes, headers, contexts);
-        if (size % told.minimumBlock() != 0) {
+        RemoteExport described = new RemoteExport(name, description, size, flags, blockSizes, headers, contexts);
+        if (size % described.minimumBlock() != 0) {
             throw new BlockException(
                     Kind.UNSUPPORTED,
                     "the export's size of %d bytes is not a multiple of the server's block size %d"
-                            .formatted(size, told.minimumBlock()));
+                            .formatted(size, described.minimumBlock()));
         }
-        return told;
+        return described;
     }
 }

@@ -47,14 +47,14 @@ public final class LaunchedServer implements AutoCloseable {
     private static final Duration POLL = Duration.ofMillis(5);
 
     private final List<String> command;
-    private final Path folder;
+    private final Path directory;
     private final int pid;
     private final Thread atExit = Thread.ofPlatform().unstarted(this::leave);
     private boolean ended;
 
-    private LaunchedServer(List<String> command, Path folder, int pid) {
+    private LaunchedServer(List<String> command, Path directory, int pid) {
         this.command = command;
-        this.folder = folder;
+        this.directory = directory;
         this.pid = pid;
     }
 
@@ -64,20 +64,20 @@ public final class LaunchedServer implements AutoCloseable {
     /// @throws IOException if it cannot be started
     public static LaunchedServer start(List<String> command) throws IOException {
         requireProgram(command.getFirst());
-        Path folder = Files.createTempDirectory("lockstep");
+        Path directory = Files.createTempDirectory("lockstep");
         try {
-            LaunchedServer server = new LaunchedServer(command, folder, spawn(command, socket(folder)));
+            LaunchedServer server = new LaunchedServer(command, directory, spawn(command, socket(directory)));
             Runtime.getRuntime().addShutdownHook(server.atExit);
             return server;
         } catch (IOException e) {
-            remove(folder);
+            remove(directory);
             throw e;
         }
     }
 
     /// Returns the URI of the server's default export.
     public NbdUri uri() {
-        return new NbdUri(new Address.Unix(socket(folder)), "", null);
+        return new NbdUri(new Address.Unix(socket(directory)), "", null);
     }
 
     /// Returns the error to report: the server's exit if it has exited, otherwise the client's error.
@@ -102,13 +102,13 @@ public final class LaunchedServer implements AutoCloseable {
         } catch (IllegalStateException _) {
             // This process is exiting.
         }
-        remove(folder);
+        remove(directory);
     }
 
     /// The cleanup that runs when a signal ends this process.
     private void leave() {
         terminate();
-        remove(folder);
+        remove(directory);
     }
 
     private void terminate() {
@@ -130,8 +130,8 @@ public final class LaunchedServer implements AutoCloseable {
         return ended;
     }
 
-    private static Path socket(Path folder) {
-        return folder.resolve("s");
+    private static Path socket(Path directory) {
+        return directory.resolve("s");
     }
 
     private static void requireProgram(String program) throws IOException {
@@ -206,10 +206,10 @@ public final class LaunchedServer implements AutoCloseable {
         }
     }
 
-    private static void remove(Path folder) {
+    private static void remove(Path directory) {
         try {
-            Files.deleteIfExists(socket(folder));
-            Files.deleteIfExists(folder);
+            Files.deleteIfExists(socket(directory));
+            Files.deleteIfExists(directory);
         } catch (IOException _) {
             // The server has left a file in the directory; the system cleans temporary directories.
         }

@@ -192,17 +192,18 @@ public final class RemoteDevice implements Startable, Abortable {
             return List.of(Extent.of(offset, length, Extent.Kind.DATA));
         }
         List<Extent> extents = new ArrayList<>();
-        for (StatusExtent said : status(context, offset, length)) {
-            Extent.Kind kind = kind(said.flags());
-            boolean unallocated = !usual && kind == Extent.Kind.DATA && (said.flags() & NbdProtocol.STATE_HOLE) != 0;
+        for (StatusExtent reported : status(context, offset, length)) {
+            Extent.Kind kind = kind(reported.flags());
+            boolean unallocated =
+                    !usual && kind == Extent.Kind.DATA && (reported.flags() & NbdProtocol.STATE_HOLE) != 0;
             int depth = unallocated ? 0 : 1;
             Extent last = extents.isEmpty() ? null : extents.getLast();
             if (last != null && last.kind() == kind && last.depth() == depth) {
                 extents.removeLast();
-                long both = last.length() + said.length();
+                long both = last.length() + reported.length();
                 extents.add(new Extent(last.offset(), both, kind, depth));
             } else {
-                extents.add(new Extent(said.offset(), said.length(), kind, depth));
+                extents.add(new Extent(reported.offset(), reported.length(), kind, depth));
             }
         }
         return extents;

@@ -12,8 +12,8 @@ final class BouncySession implements SSLSession {
     private volatile @Nullable Principal peer;
 
     /// Records the peer's authenticated identity.
-    void setPeer(Principal who) {
-        peer = who;
+    void setPeer(Principal principal) {
+        peer = principal;
     }
 
     @Override

@@ -104,35 +104,37 @@ final class X509Credentials implements TlsCredentials {
         return "certificates" + (dir == null ? "" : " in " + dir);
     }
 
-    private Path own(Path folder, String what) {
-        return folder.resolve("%s-%s.pem".formatted(endpoint.name().toLowerCase(Locale.ROOT), what));
+    private Path own(Path directory, String what) {
+        return directory.resolve("%s-%s.pem".formatted(endpoint.name().toLowerCase(Locale.ROOT), what));
     }
 
     private Engines loadAnonymous() throws IOException {
         return jdk(null, verifyPeer ? null : new TrustManager[] {new TrustsAnyone()});
     }
 
-    private Engines load(Path folder) throws IOException {
+    private Engines load(Path directory) throws IOException {
         TrustManager[] trust = verifyPeer
-                ? trust(folder.resolve("ca-cert.pem"), folder.resolve("ca-crl.pem"))
+                ? trust(directory.resolve("ca-cert.pem"), directory.resolve("ca-crl.pem"))
                 : new TrustManager[] {new TrustsAnyone()};
-        if (endpoint == Endpoint.CLIENT && !Files.exists(own(folder, "cert")) && !Files.exists(own(folder, "key"))) {
+        if (endpoint == Endpoint.CLIENT
+                && !Files.exists(own(directory, "cert"))
+                && !Files.exists(own(directory, "key"))) {
             return jdk(null, trust);
         }
-        OwnKey own = ownKey(own(folder, "cert"), own(folder, "key"));
+        OwnKey own = ownKey(own(directory, "cert"), own(directory, "key"));
         if (endpoint == Endpoint.SERVER && verifyPeer) {
             X509TrustManager judge = (X509TrustManager) trust[0];
             return _ -> AskingServer.engine(own, judge);
         }
-        return jdk(keys(own, own(folder, "cert")), trust);
+        return jdk(keys(own, own(directory, "cert")), trust);
     }
 
     /// Returns a client context that verifies the server.
-    SSLContext context(Path folder) throws IOException {
-        Path certificate = own(folder, "cert");
+    SSLContext context(Path directory) throws IOException {
+        Path certificate = own(directory, "cert");
         return context(
-                Files.exists(certificate) ? keys(ownKey(certificate, own(folder, "key")), certificate) : null,
-                trust(folder.resolve("ca-cert.pem"), folder.resolve("ca-crl.pem")));
+                Files.exists(certificate) ? keys(ownKey(certificate, own(directory, "key")), certificate) : null,
+                trust(directory.resolve("ca-cert.pem"), directory.resolve("ca-crl.pem")));
     }
 
     private Engines jdk(KeyManager @Nullable [] keys, TrustManager @Nullable [] trust) throws IOException {

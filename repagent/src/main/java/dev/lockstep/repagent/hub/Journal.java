@@ -26,7 +26,7 @@ final class Journal implements Closeable {
     /// Limits the in-memory index of the open segment to about 25 MB.
     private static final int RUNS_MAX = 256 << 10;
 
-    private final MachineDirectory folder;
+    private final MachineDirectory directory;
     /// The segment being written; null after it has been sealed and before the next one exists.
     private @Nullable OpenSegment tail;
 
@@ -45,8 +45,8 @@ final class Journal implements Closeable {
     /// The pins that belong to writable clones.
     private final Map<Long, Integer> needed = new HashMap<>();
 
-    private Journal(MachineDirectory folder, List<SealedSegment> complete) {
-        this.folder = folder;
+    private Journal(MachineDirectory directory, List<SealedSegment> complete) {
+        this.directory = directory;
         this.segments = List.copyOf(complete);
         if (!complete.isEmpty()) {
             lastNumber = complete.getLast().span().last();
@@ -55,8 +55,8 @@ final class Journal implements Closeable {
     }
 
     /// Opens the journal, recovering from a crash if necessary.
-    static Journal open(MachineDirectory folder) throws IOException {
-        return new Journal(folder, JournalFiles.complete(folder));
+    static Journal open(MachineDirectory directory) throws IOException {
+        return new Journal(directory, JournalFiles.complete(directory));
     }
 
     /// Returns the sequence number up to which all changes are durable in the images.
@@ -172,7 +172,7 @@ final class Journal implements Closeable {
     /// Seals the tail and starts a new segment. If there is no space, the next call resumes.
     private OpenSegment begin(@Nullable RecoveryPoint point) throws IOException {
         complete();
-        OpenSegment fresh = OpenSegment.create(folder, Span.of(lastNumber + 1), point, confirmed);
+        OpenSegment fresh = OpenSegment.create(directory, Span.of(lastNumber + 1), point, confirmed);
         lastNumber++;
         tail = fresh;
         boolean _ = replace(List.of(), List.of(fresh));
@@ -234,7 +234,7 @@ final class Journal implements Closeable {
                 new Span(some.getFirst().span().first(), some.getLast().span().last());
         SealedSegment merged;
         try {
-            merged = SegmentMerger.merge(folder, span, some);
+            merged = SegmentMerger.merge(directory, span, some);
         } catch (NoSuchFileException e) {
             checkWasRemoved(e);
             throw e;
@@ -242,13 +242,13 @@ final class Journal implements Closeable {
         if (replace(some, List.of(merged))) {
             delete(some);
         } else {
-            folder.delete(span.fileName());
+            directory.delete(span.fileName());
         }
     }
 
     private void delete(Collection<Segment> gone) throws IOException {
         for (Segment segment : gone) {
-            folder.delete(segment.span().fileName());
+            directory.delete(segment.span().fileName());
             if (segment instanceof SealedSegment sealed) {
                 sealed.forget();
             }

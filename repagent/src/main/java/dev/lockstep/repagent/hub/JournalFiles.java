@@ -21,8 +21,8 @@ final class JournalFiles {
     /// Returns the segments, oldest first and without gaps, and deletes the other segment files.
     ///
     /// @throws IOException also if a segment is damaged
-    static List<SealedSegment> complete(MachineDirectory folder) throws IOException {
-        List<Span> spans = folder.names().stream()
+    static List<SealedSegment> complete(MachineDirectory directory) throws IOException {
+        List<Span> spans = directory.names().stream()
                 .map(Span::parse)
                 .filter(Objects::nonNull)
                 .sorted(Comparator.comparingLong(Span::last).reversed().thenComparingLong(Span::first))
@@ -33,14 +33,14 @@ final class JournalFiles {
                     found.isEmpty() || span.last() == found.getFirst().span().first() - 1;
             SealedSegment segment;
             try {
-                segment = follows ? complete(folder, span, spans, found.isEmpty()) : null;
+                segment = follows ? complete(directory, span, spans, found.isEmpty()) : null;
             } catch (InternalError e) {
                 // The JVM throws this for an I/O error in a mapped file.
                 throw new IOException(span.damaged().getMessage(), e);
             }
             if (segment == null) {
                 LOG.info("deleting {}, which is not part of the journal", span.fileName());
-                folder.delete(span.fileName());
+                directory.delete(span.fileName());
             } else {
                 found.addFirst(segment);
             }
@@ -51,8 +51,8 @@ final class JournalFiles {
     /// Opens a segment and seals it if necessary. A crash can leave the newest segment unsealed, or a merged one
     /// whose inputs still exist. Any other segment must be complete.
     private static @Nullable SealedSegment complete(
-            MachineDirectory folder, Span span, List<Span> all, boolean isNewest) throws IOException {
-        SealedSegment complete = SealedSegment.open(folder, span);
+            MachineDirectory directory, Span span, List<Span> all, boolean isNewest) throws IOException {
+        SealedSegment complete = SealedSegment.open(directory, span);
         if (complete != null) {
             return complete;
         }
@@ -62,7 +62,7 @@ final class JournalFiles {
             }
             throw span.damaged();
         }
-        OpenSegment begun = OpenSegment.recover(folder, span, isNewest);
+        OpenSegment begun = OpenSegment.recover(directory, span, isNewest);
         return begun == null ? null : begun.seal();
     }
 }

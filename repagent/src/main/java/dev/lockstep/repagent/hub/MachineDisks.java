@@ -13,27 +13,27 @@ import java.util.List;
 
 /// The files of a machine: its record, images and journal. The caller serialises changes.
 final class MachineDisks implements Closeable {
-    private final LocalDirectory folder;
+    private final LocalDirectory directory;
     private final Closing opened = new Closing();
     private final Journal journal;
     private final Replica.SpaceHandler spaceHandler;
     private volatile MachineRecord record;
     private volatile Replica replica;
 
-    private MachineDisks(LocalDirectory folder, MachineRecord record, Replica.SpaceHandler spaceHandler)
+    private MachineDisks(LocalDirectory directory, MachineRecord record, Replica.SpaceHandler spaceHandler)
             throws IOException {
         this.spaceHandler = spaceHandler;
-        this.folder = folder;
+        this.directory = directory;
         this.record = record;
-        this.journal = opened.add(Journal.open(folder));
+        this.journal = opened.add(Journal.open(directory));
         this.replica = new Replica(journal, List.of(), spaceHandler);
     }
 
     /// Opens a machine's directory. A new machine has no volumes.
-    static MachineDisks open(LocalDirectory folder, Replica.SpaceHandler spaceHandler) throws IOException {
-        boolean isKnown = MachineRecord.isIn(folder.path());
-        MachineRecord record = isKnown ? MachineRecord.load(folder) : MachineRecord.fresh();
-        MachineDisks disks = new MachineDisks(folder, record, spaceHandler);
+    static MachineDisks open(LocalDirectory directory, Replica.SpaceHandler spaceHandler) throws IOException {
+        boolean isKnown = MachineRecord.isIn(directory.path());
+        MachineRecord record = isKnown ? MachineRecord.load(directory) : MachineRecord.fresh();
+        MachineDisks disks = new MachineDisks(directory, record, spaceHandler);
         boolean done = false;
         try {
             disks.openImages(record.volumes());
@@ -48,7 +48,7 @@ final class MachineDisks implements Closeable {
     }
 
     LocalDirectory directory() {
-        return folder;
+        return directory;
     }
 
     MachineRecord record() {
@@ -60,7 +60,7 @@ final class MachineDisks implements Closeable {
     }
 
     void store(MachineRecord fresh) throws IOException {
-        fresh.store(folder);
+        fresh.store(directory);
         record = fresh;
     }
 
@@ -150,20 +150,20 @@ final class MachineDisks implements Closeable {
     ///
     /// @param isRecorded whether `machine.json` lists the volume, so that its image must exist
     private ReplicaImage openImage(Volume volume, boolean isRecorded) throws IOException {
-        List<String> names = folder.names();
+        List<String> names = directory.names();
         boolean exists = names.contains(volume.image());
         HostFile image = isRecorded && !exists ? null : file(volume.image(), exists);
         if (image == null || (isRecorded && image.size() < volume.bytes())) {
             throw new IOException(
                     "%s is %s. Restore the file, or move the directory %s away to start again without recovery points"
-                            .formatted(volume.image(), image == null ? "missing" : "truncated", folder.path()));
+                            .formatted(volume.image(), image == null ? "missing" : "truncated", directory.path()));
         }
         return new ReplicaImage(
                 volume.image(), image, file(volume.checksums(), exists && names.contains(volume.checksums())));
     }
 
     private HostFile file(String name, boolean exists) throws IOException {
-        return HostFile.ofData(new Gate(opened.add(exists ? folder.open(name) : folder.create(name))));
+        return HostFile.ofData(new Gate(opened.add(exists ? directory.open(name) : directory.create(name))));
     }
 
     @Override

@@ -51,13 +51,13 @@ record MachineRecord(
         return new MachineRecord(UUID.randomUUID(), List.of(), null);
     }
 
-    static boolean isIn(Path folder) {
-        return Files.exists(folder.resolve(FILE));
+    static boolean isIn(Path directory) {
+        return Files.exists(directory.resolve(FILE));
     }
 
     /// Reads and validates the record.
-    static MachineRecord load(LocalDirectory folder) throws IOException {
-        Path file = folder.path().resolve(FILE);
+    static MachineRecord load(LocalDirectory directory) throws IOException {
+        Path file = directory.path().resolve(FILE);
         try {
             JsonNode json = Json.parse(Files.readString(file));
             if (json.path("version").asInt() != VERSION) {
@@ -89,9 +89,9 @@ record MachineRecord(
         }
     }
 
-    void store(LocalDirectory folder) throws IOException {
+    void store(LocalDirectory directory) throws IOException {
         ObjectNode json = Json.of(this).put("version", VERSION);
-        folder.store(FILE, Json.text(json.put(CHECKSUM, checksum(json))) + "\n");
+        directory.store(FILE, Json.text(json.put(CHECKSUM, checksum(json))) + "\n");
     }
 
     private static String checksum(JsonNode json) {

@@ -32,7 +32,7 @@ final class OpenSegment implements Segment, Closeable {
     /// The size of a sealed file is a multiple of this.
     private static final long SECTOR_BYTES = 512;
 
-    private final MachineDirectory folder;
+    private final MachineDirectory directory;
     private final Span span;
     private final @Nullable RecoveryPoint start;
     private final BlockDevice device;
@@ -55,8 +55,8 @@ final class OpenSegment implements Segment, Closeable {
 
     private volatile @Nullable Damage damage;
 
-    private OpenSegment(MachineDirectory folder, Span span, @Nullable RecoveryPoint start, BlockDevice device) {
-        this.folder = folder;
+    private OpenSegment(MachineDirectory directory, Span span, @Nullable RecoveryPoint start, BlockDevice device) {
+        this.directory = directory;
         this.span = span;
         this.start = start;
         this.device = device;
@@ -67,10 +67,10 @@ final class OpenSegment implements Segment, Closeable {
     ///
     /// @param start the recovery point that the images now show, or null
     /// @param confirmed the sequence number up to which all changes are durable in the images
-    static OpenSegment create(MachineDirectory folder, Span span, @Nullable RecoveryPoint start, long confirmed)
+    static OpenSegment create(MachineDirectory directory, Span span, @Nullable RecoveryPoint start, long confirmed)
             throws IOException {
-        BlockDevice device = folder.create(span.fileName());
-        OpenSegment segment = new OpenSegment(folder, span, start, device);
+        BlockDevice device = directory.create(span.fileName());
+        OpenSegment segment = new OpenSegment(directory, span, start, device);
         segment.confirmed = confirmed;
         segment.put(
                 start == null
@@ -98,9 +98,9 @@ final class OpenSegment implements Segment, Closeable {
     ///
     /// @param isNewest whether a crash may have cut it short
     /// @throws IOException also if the segment is damaged
-    static @Nullable OpenSegment recover(MachineDirectory folder, Span span, boolean isNewest) throws IOException {
+    static @Nullable OpenSegment recover(MachineDirectory directory, Span span, boolean isNewest) throws IOException {
         try (Arena arena = Arena.ofConfined()) {
-            MemorySegment file = folder.map(span.fileName(), arena);
+            MemorySegment file = directory.map(span.fileName(), arena);
             JournalEntry begin = JournalEntry.at(file, 0);
             if (begin == null || begin.kind() != Kind.BEGIN) {
                 if (isNewest && !JournalEntry.isConfirmedAfter(file, 0)) {
@@ -109,7 +109,7 @@ final class OpenSegment implements Segment, Closeable {
                 throw span.damaged();
             }
             OpenSegment segment =
-                    new OpenSegment(folder, span, SealedSegment.start(begin), folder.open(span.fileName()));
+                    new OpenSegment(directory, span, SealedSegment.start(begin), directory.open(span.fileName()));
             segment.confirmed = begin.number();
             segment.written = begin.bytes();
             boolean isSound = false;
@@ -217,7 +217,7 @@ final class OpenSegment implements Segment, Closeable {
             file.sync();
         }
         close();
-        return new SealedSegment(folder, span, start, last, length, summary, damage);
+        return new SealedSegment(directory, span, start, last, length, summary, damage);
     }
 
     @Override
@@ -267,7 +267,7 @@ final class OpenSegment implements Segment, Closeable {
     @Override
     public void read(SavedRun run, long skip, ByteBuffer target) throws IOException {
         try (Arena arena = Arena.ofConfined()) {
-            read(folder.map(span.fileName(), arena), run, skip, target);
+            read(directory.map(span.fileName(), arena), run, skip, target);
         }
     }
 
@@ -275,7 +275,7 @@ final class OpenSegment implements Segment, Closeable {
     public void verify() throws IOException {
         long end = written;
         try (Arena arena = Arena.ofConfined()) {
-            String problem = Segment.checkEntries(folder.map(span.fileName(), arena), end);
+            String problem = Segment.checkEntries(directory.map(span.fileName(), arena), end);
             if (problem != null) {
                 damage = describe(problem);
             }

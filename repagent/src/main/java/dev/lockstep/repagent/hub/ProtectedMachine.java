@@ -53,11 +53,15 @@ final class ProtectedMachine implements Closeable {
     private volatile @Nullable Failback failback;
 
     private ProtectedMachine(
-            String name, LocalDirectory folder, Clients clients, BiConsumer<String, ObjectNode> sink, boolean hadFailed)
+            String name,
+            LocalDirectory directory,
+            Clients clients,
+            BiConsumer<String, ObjectNode> sink,
+            boolean hadFailed)
             throws IOException {
         this.name = name;
         this.progress = new ReplicationProgress(name, this::reportChanges);
-        this.disks = MachineDisks.open(folder, progress);
+        this.disks = MachineDisks.open(directory, progress);
         this.clients = clients;
         this.verifier = new Verifier(name, disks);
         this.events = new MachineEvents(name, hadFailed ? ProtectionState.FAILED : state(), sink);
@@ -69,19 +73,19 @@ final class ProtectedMachine implements Closeable {
     /// @param hadFailed whether the machine was reported as failed until now
     static ProtectedMachine open(
             String name,
-            LocalDirectory folder,
+            LocalDirectory directory,
             Clients clients,
             BiConsumer<String, ObjectNode> events,
             boolean hadFailed)
             throws IOException {
-        ProtectedMachine machine = new ProtectedMachine(name, folder, clients, events, hadFailed);
+        ProtectedMachine machine = new ProtectedMachine(name, directory, clients, events, hadFailed);
         Recovered recovery = machine.disks.record().recovered();
         if (recovery != null) {
             List<Segment> since = machine.journal().since(recovery.segment());
             if (since.isEmpty()) {
                 throw new IOException(
                         "%s was recovered from a recovery point that is missing from its journal. Restore the directory %s"
-                                .formatted(name, folder.path()));
+                                .formatted(name, directory.path()));
             }
             machine.recovered = WritableClone.recovered(name, machine.disks, since.getFirst(), false);
         } else {

@@ -28,7 +28,7 @@ final class SealedSegment implements Segment {
 
     private static final String BAD_INDEX = "its index cannot be read or does not match its checksum";
 
-    private final MachineDirectory folder;
+    private final MachineDirectory directory;
     private final Span span;
     private final @Nullable RecoveryPoint start;
     private final JournalEntry end;
@@ -51,7 +51,7 @@ final class SealedSegment implements Segment {
     ///
     /// @param end the file's last entry
     SealedSegment(
-            MachineDirectory folder,
+            MachineDirectory directory,
             Span span,
             @Nullable RecoveryPoint start,
             JournalEntry end,
@@ -59,7 +59,7 @@ final class SealedSegment implements Segment {
             SegmentSummary summary,
             @Nullable Damage damage) {
         this.damage = damage;
-        this.folder = folder;
+        this.directory = directory;
         this.span = span;
         this.start = start;
         this.end = end;
@@ -70,9 +70,9 @@ final class SealedSegment implements Segment {
     /// Opens a segment, or returns null if its file is not sealed.
     ///
     /// @throws IOException also if the file is sealed and its first entry is damaged
-    static @Nullable SealedSegment open(MachineDirectory folder, Span span) throws IOException {
+    static @Nullable SealedSegment open(MachineDirectory directory, Span span) throws IOException {
         try (Arena arena = Arena.ofConfined()) {
-            MemorySegment file = folder.map(span.fileName(), arena);
+            MemorySegment file = directory.map(span.fileName(), arena);
             JournalEntry end = JournalEntry.at(file, file.byteSize() - JournalEntry.HEADER_BYTES);
             if (end == null || end.kind() != Kind.END) {
                 return null;
@@ -84,7 +84,8 @@ final class SealedSegment implements Segment {
             boolean isSmall = end.count() <= SegmentSummary.RUNS_MAX;
             JournalEntry index = isSmall ? JournalEntry.readable(file, end.number()) : null;
             SegmentSummary summary = index == null ? SegmentSummary.everywhere() : new SegmentSummary();
-            SealedSegment segment = new SealedSegment(folder, span, start(begin), end, file.byteSize(), summary, null);
+            SealedSegment segment =
+                    new SealedSegment(directory, span, start(begin), end, file.byteSize(), summary, null);
             if (index != null) {
                 segment.summarize(index.data().order(ByteOrder.LITTLE_ENDIAN));
             } else if (isSmall) {
@@ -199,7 +200,7 @@ final class SealedSegment implements Segment {
     @Override
     public void verify() throws IOException {
         try (Arena arena = Arena.ofConfined()) {
-            MemorySegment file = folder.map(span.fileName(), arena);
+            MemorySegment file = directory.map(span.fileName(), arena);
             String problem = Segment.checkEntries(file, end.number());
             if (problem == null && !end.equals(JournalEntry.readable(file, bytes - JournalEntry.HEADER_BYTES))) {
                 problem = "its last entry cannot be read or does not match its checksum";
@@ -280,7 +281,7 @@ final class SealedSegment implements Segment {
         Arena arena = Arena.ofShared();
         boolean isUsed = false;
         try {
-            MemorySegment file = folder.map(span.fileName(), arena);
+            MemorySegment file = directory.map(span.fileName(), arena);
             Mapped fresh = new Mapped(arena, file, verifyIndex(file));
             isUsed = map.compareAndSet(null, fresh);
             if (isUsed && isGone) {

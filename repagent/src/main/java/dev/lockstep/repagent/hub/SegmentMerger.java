@@ -19,11 +19,11 @@ final class SegmentMerger {
     }
 
     /// Merges sealed segments, given oldest first.
-    static SealedSegment merge(MachineDirectory folder, Span span, List<Segment> some) throws IOException {
+    static SealedSegment merge(MachineDirectory directory, Span span, List<Segment> some) throws IOException {
         Segment first = some.getFirst();
         long confirmed = ((SealedSegment) some.getLast()).confirmed();
         boolean done = false;
-        try (OpenSegment merged = OpenSegment.create(folder, span, first.start(), confirmed)) {
+        try (OpenSegment merged = OpenSegment.create(directory, span, first.start(), confirmed)) {
             SegmentMerger merging = new SegmentMerger(merged);
             MergedSegments.walk(some, 0, Long.MAX_VALUE, merging::take);
             merging.flush();
@@ -33,7 +33,7 @@ final class SegmentMerger {
             return sealed;
         } finally {
             if (!done) {
-                folder.delete(span.fileName());
+                directory.delete(span.fileName());
             }
         }
     }

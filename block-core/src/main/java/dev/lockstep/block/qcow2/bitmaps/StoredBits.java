@@ -173,11 +173,11 @@ final class StoredBits implements StoredMarks {
 
     private long checked(long value, int index) throws BlockException {
         long offset = value & OFFSET_MASK;
-        boolean sound = (value & RESERVED_MASK) == 0
+        boolean valid = (value & RESERVED_MASK) == 0
                 && (offset == 0 || value == offset)
                 && offset % clusterBytes == 0
                 && offset < file.size();
-        if (!sound) {
+        if (!valid) {
             throw corrupt("entry %d of the bitmap table is 0x%x".formatted(index, value));
         }
         return value;

@@ -191,8 +191,8 @@ public record BitmapEntry(
             require(offset > 0 && offset % header.clusterBytes() == 0, "bitmap_table_offset is 0x%x".formatted(offset));
         }
 
-        private void require(boolean sound, String reason) throws BlockException {
-            if (!sound) {
+        private void require(boolean valid, String reason) throws BlockException {
+            if (!valid) {
                 throw corrupt(description, index, reason);
             }
         }

@@ -86,20 +86,20 @@ final class StatusReply {
     }
 
     private void ask(MetaContext context) throws BlockException {
-        long told = 0;
+        long covered = 0;
         int questions = 0;
-        while (told < request.length && count < limit) {
+        while (covered < request.length && count < limit) {
             boolean hasSome = count > 0 || lastLength > 0;
             if (++questions > QUESTIONS_MAX && hasSome) {
                 break;
             }
             request.requireOpen();
-            long left = request.length - told;
-            long from = request.offset + told;
+            long left = request.length - covered;
+            long from = request.offset + covered;
             for (Status status : ExtentLimit.run(limit == 1, () -> context.statuses(from, left))) {
-                long length = Math.min(status.length(), request.length - told);
+                long length = Math.min(status.length(), request.length - covered);
                 add(context, length, status.flags());
-                told += length;
+                covered += length;
             }
         }
         putLast();
