@@ -14,13 +14,13 @@ import java.io.IOException;
 @SuppressWarnings("InvalidBlockTag")
 public record NewLuks(long bytes, NewLock lock, NewRaw.Preallocation preallocation) implements NewImage {
     static final String HELP = """
-          cipher-alg=<str>       - aes, serpent or twofish-128, -192 or -256, or cast5-128; aes-256
+          cipher-alg=<str>       - aes-N, serpent-N, twofish-N (N: 128, 192, 256) or cast5-128; aes-256 by default
           cipher-mode=<str>      - xts (the default), cbc or ecb
-          hash-alg=<str>         - What passwords are hashed with; sha256 by default
-          iter-time=<num>        - Milliseconds that checking the password takes; 2000 by default
+          hash-alg=<str>         - Hash for key derivation; sha256 by default
+          iter-time=<num>        - Key derivation time in milliseconds; 2000 by default
           ivgen-alg=<str>        - plain64 (the default), plain or essiv
-          ivgen-hash-alg=<str>   - The hash of essiv
-          key-secret=<str>       - ID of the secret that is the password
+          ivgen-hash-alg=<str>   - Hash for essiv
+          key-secret=<str>       - ID of the secret that holds the password
           preallocation=<str>    - off, falloc or full
           size=<size>            - Virtual disk size
         """;

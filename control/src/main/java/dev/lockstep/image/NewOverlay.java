@@ -11,11 +11,11 @@ import java.nio.file.Path;
 /// An image of the `overlay` format to create: a map file and a data file.
 record NewOverlay(MapHeader header) implements NewImage {
     static final String HELP = """
-          backing_file=<str>     - File name of the image below, which there has to be
-          backing_fmt=<str>      - Its format
+          backing_file=<str>     - File name of the backing image (required)
+          backing_fmt=<str>      - Format of the backing image
           cluster_size=<size>    - A power of two from 4k to 256k; 64k by default
-          data_file=<str>        - File name of what is written; the map's with .data by default
-          size=<size>            - Virtual disk size; that of the image below by default
+          data_file=<str>        - File name of the data file; FILE.data by default
+          size=<size>            - Virtual disk size; that of the backing image by default
         """;
 
     private static final int CLUSTER_SIZE_DEFAULT = 64 << 10;

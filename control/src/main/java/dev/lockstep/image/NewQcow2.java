@@ -28,10 +28,10 @@ public record NewQcow2(
           compression_type=<str> - zlib (the default) or zstd
           data_file=<str>        - File name of an external data file
           data_file_raw=<bool>   - The external data file stays valid as a raw image
-          encrypt.format=<str>   - luks: the guest's data is encrypted
-          encrypt.iter-time=<num> - Milliseconds that checking the password takes; 2000 by default
-          encrypt.key-secret=<str> - ID of the secret that is the password
-          extended_l2=<bool>     - Clusters have subclusters
+          encrypt.format=<str>   - luks, to encrypt the guest's data
+          encrypt.iter-time=<num> - Key derivation time in milliseconds; 2000 by default
+          encrypt.key-secret=<str> - ID of the secret that holds the password
+          extended_l2=<bool>     - Divide clusters into subclusters
           extent_size_hint=<size> - Extent size hint for the host file system (XFS)
           lazy_refcounts=<bool>  - Postpone refcount updates
           nocow=<bool>           - Turn off copy-on-write in the host file system (btrfs)

@@ -15,10 +15,10 @@ import org.jspecify.annotations.Nullable;
 public final class PasswordChange {
     /// The help text for the options.
     public static final String HELP = """
-          iter-time=<num>        - Milliseconds that checking the new password takes
-          keyslot=<num>          - The place of the password, 0 to 7
-          new-secret=<str>       - ID of the secret that is the new password
-          old-secret=<str>       - ID of the secret that is the password to remove
+          iter-time=<num>        - Key derivation time of the new password in milliseconds
+          keyslot=<num>          - Key slot, 0 to 7
+          new-secret=<str>       - ID of the secret that holds the new password
+          old-secret=<str>       - ID of the secret that holds the password to remove
           state=<str>            - active: add a password, inactive: remove one
         """;
 

@@ -152,6 +152,15 @@ class ImgChangeIT {
     }
 
     @Test
+    void resizing_a_vhd_is_rejected_with_the_reason() {
+        for (String subformat : List.of("fixed", "dynamic")) {
+            qemuImg("create -q -f vpc -o subformat=%s disk.vhd 1M".formatted(subformat));
+            String error = img("resize -f vpc disk.vhd 2M").expectErrorLine();
+            assertTrue(error.contains("disk.vhd: cannot be resized"), error);
+        }
+    }
+
+    @Test
     void a_qcow2_image_is_found_below_a_filter() throws IOException {
         String filtered = " --image-opts driver=compress,file.driver=qcow2,file.file.filename=IMAGE";
         both("create -q -f qcow2 IMAGE 1M");

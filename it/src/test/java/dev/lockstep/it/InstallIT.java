@@ -46,7 +46,7 @@ class InstallIT {
     static void clone_and_package() throws IOException {
         shell(clone, "git clone -q 'file://%s' .".formatted(Lockstep.ROOT));
         shell(clone, "mkdir -p cli/target/lib; : >cli/target/lib/block-core-0.1.0-SNAPSHOT.jar");
-        assertTrue(shell(clone, "./lockstep demo").contains("nothing was lost that was promised"));
+        assertTrue(shell(clone, "./lockstep demo").contains("no acknowledged write was lost"));
         shell(clone, "test ! -e cli/target/lib/block-core-0.1.0-SNAPSHOT.jar");
         shell(clone, blocks("install", "sh").getFirst());
     }

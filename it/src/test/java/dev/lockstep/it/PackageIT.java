@@ -38,7 +38,7 @@ class PackageIT {
             Peer.run("dpkg-deb", "-x", newest.toString(), directory.toString()).expectSuccess();
         }
         String demo = run("demo");
-        assertTrue(demo.contains("nothing was lost that was promised"), demo);
+        assertTrue(demo.contains("no acknowledged write was lost"), demo);
         assertTrue(run("nbd", "--run", "readlink /proc/$PPID/exe", "null-co://").contains("runtime"));
         // A class that the runtime lacks is searched for in all jars, which slows start-up.
         assertFalse(Files.readString(directory.resolve("exceptions")).contains("ClassNotFoundException"));

@@ -171,6 +171,6 @@ final class FileLock {
                                 lock,
                                 options.path(),
                                 lock.startsWith("shared") ? " for writing" : "",
-                                options.readOnly() ? ", or share the image with it" : ""));
+                                options.readOnly() ? ", or use force-share=on (-U in 'img' and 'io')" : ""));
     }
 }

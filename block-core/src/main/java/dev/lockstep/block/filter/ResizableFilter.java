@@ -21,7 +21,7 @@ public abstract class ResizableFilter extends FilterDevice implements Resizable 
     @Override
     public final void resize(long bytes) throws BlockException {
         if (!(child instanceof Resizable resizable)) {
-            throw new BlockException(Kind.UNSUPPORTED, "%s: its size is fixed".formatted(description()));
+            throw new BlockException(Kind.UNSUPPORTED, "%s: cannot be resized".formatted(description()));
         }
         resizable.resize(bytes);
     }

@@ -289,7 +289,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
     public void resize(long bytes) throws BlockException {
         target.checkChange("resize", 0, 0);
         if (!(target.device() instanceof Resizable resizable)) {
-            throw new BlockException(Kind.UNSUPPORTED, "%s: its size is fixed".formatted(description()));
+            throw new BlockException(Kind.UNSUPPORTED, "%s: cannot be resized".formatted(description()));
         }
         drain();
         try {

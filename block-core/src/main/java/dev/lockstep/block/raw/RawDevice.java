@@ -152,7 +152,8 @@ public final class RawDevice implements BlockDevice, Resizable, Located {
         if (!whole) {
             throw new BlockException(
                     Kind.UNSUPPORTED,
-                    "%s: cannot resize a raw node that has an offset or a size".formatted(description()));
+                    "%s: cannot be resized: it is a fixed VHD, or a raw node with an offset or a size"
+                            .formatted(description()));
         }
         file.resize(bytes);
     }

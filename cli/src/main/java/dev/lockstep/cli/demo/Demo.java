@@ -42,6 +42,7 @@ final class Demo {
         createDisks();
         DemoStage.Started a = startNode("a", "b");
         DemoStage.Started b = startNode("b", "a");
+        stage.print("a new pair has no primary, so promote a");
         stage.run("colo", "failover", "--monitor", address("a.mon"));
         awaitRunning();
         stage.print("a is the primary, and b is in sync");
@@ -69,7 +70,7 @@ final class Demo {
         b.server().terminate();
         verifyFile("a");
         verifyFile("b");
-        stage.print("done: no request failed, and nothing was lost that was promised");
+        stage.print("done: no request failed, and no acknowledged write was lost");
     }
 
     private void createDisks() throws IOException {

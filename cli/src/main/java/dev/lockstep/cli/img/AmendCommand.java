@@ -48,7 +48,7 @@ final class AmendCommand implements Callable<Integer> {
         Amend options for 'qcow2':
           compat=<str>           - v2 (0.10) or v3 (1.1)
           data_file=<str>        - File name of the external data file
-          data_file_raw=<bool>   - off: the external data file may cease to be a raw image
+          data_file_raw=<bool>   - off: stop keeping the external data file valid as a raw image
           lazy_refcounts=<bool>  - Postpone refcount updates
           refcount_bits=<num>    - A power of two from 1 to 64
           size=<size>            - Virtual disk size

@@ -99,7 +99,7 @@ final class BenchCommand implements Callable<Integer> {
 
     @Option(
             names = {"-U", "--force-share"},
-            description = "Allow other processes to write to the image. Not with -w.")
+            description = "Open the image even if another process is writing to it. Not with -w.")
     private boolean forceShare;
 
     @Override

@@ -34,7 +34,7 @@ import picocli.CommandLine.Spec;
             "",
             "Examples:",
             "  lockstep img bitmap --add disk.qcow2 since-monday",
-            "  lockstep img bitmap --merge since-monday --clear disk.qcow2 all"
+            "  lockstep img bitmap --add --merge since-monday disk.qcow2 copy-of-monday"
         })
 final class BitmapCommand implements Callable<Integer> {
     /// One action from the command line.

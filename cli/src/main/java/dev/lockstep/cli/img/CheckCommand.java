@@ -69,7 +69,7 @@ final class CheckCommand implements Callable<Integer> {
 
     @Option(
             names = {"-U", "--force-share"},
-            description = "Allow other processes to write to the image. The result may then be wrong.")
+            description = "Open the image even if another process is writing to it. The result may then be wrong.")
     private boolean forceShare;
 
     @Override

@@ -22,7 +22,9 @@ import picocli.CommandLine.Spec;
         description = {
             "Compare the contents of two images of any format.",
             "",
-            "If one image is larger, its extra part must read as zeroes. Exit status: 0 if they are "
+            "Images of different sizes are identical if the extra part reads as zeroes. -f is the format of FILE1, and -F that of FILE2.",
+            "",
+            "Exit status: 0 if they are "
                     + "identical, 1 if they differ, 2 if one cannot be opened, 4 if one cannot be read."
         },
         footer = {"", "Example:", "  lockstep img compare -f raw a.raw -F qcow2 b.qcow2"})
@@ -76,7 +78,7 @@ final class CompareCommand implements Callable<Integer> {
 
     @Option(
             names = {"-U", "--force-share"},
-            description = "Allow other processes to write to the images.")
+            description = "Open the images even if another process is writing to them.")
     private boolean forceShare;
 
     @Parameters(index = "0", paramLabel = "FILE1", description = "The first image.")

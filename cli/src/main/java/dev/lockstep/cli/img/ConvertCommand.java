@@ -74,7 +74,8 @@ final class ConvertCommand implements Callable<Integer> {
 
     @Option(
             names = {"-U", "--force-share"},
-            description = "Allow other processes to write to the sources.")
+            description =
+                    "Open the sources even if another process is writing to them. The copy may then be inconsistent.")
     private boolean forceShare;
 
     @Parameters(arity = "0..*", paramLabel = "FILE", description = "The sources, followed by the target.")

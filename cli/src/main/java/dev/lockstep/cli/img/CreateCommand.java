@@ -26,7 +26,7 @@ import picocli.CommandLine.Parameters;
             "Examples:",
             "  lockstep img create -f qcow2 disk.qcow2 20G",
             "  lockstep img create -f qcow2 -b base.qcow2 -F qcow2 disk.qcow2",
-            "  lockstep img create -f overlay -b disk.vhd -F raw disk.map"
+            "  lockstep img create -f overlay -b base.raw -F raw disk.map"
         })
 final class CreateCommand implements Callable<Integer> {
     @Mixin

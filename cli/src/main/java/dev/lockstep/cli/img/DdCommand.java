@@ -41,12 +41,12 @@ final class DdCommand implements Callable<Integer> {
     @Option(
             names = {"-O", "--output-format"},
             paramLabel = "FMT",
-            description = "The new image's format: qcow2, or raw (the default).")
+            description = "The new image's format, as for 'create'. Default: raw.")
     private String format = "raw";
 
     @Option(
             names = {"-U", "--force-share"},
-            description = "Allow other processes to write to the input.")
+            description = "Open the input even if another process is writing to it.")
     private boolean forceShare;
 
     @Parameters(arity = "1..*", paramLabel = "OPERAND", description = "The operands, such as if=FILE.")

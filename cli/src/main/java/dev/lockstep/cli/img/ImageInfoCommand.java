@@ -35,7 +35,7 @@ final class ImageInfoCommand implements Callable<Integer> {
 
     @Option(
             names = {"-U", "--force-share"},
-            description = "Allow other processes to write to the image.")
+            description = "Open the image even if another process is writing to it.")
     private boolean forceShare;
 
     @Override

@@ -41,7 +41,7 @@ final class MeasureCommand implements Callable<Integer> {
     @Option(
             names = {"-O", "--target-format"},
             paramLabel = "FMT",
-            description = "The new image's format: qcow2, or raw (the default).")
+            description = "The new image's format: qcow2, luks or raw (the default).")
     private String format = "raw";
 
     @Option(names = "-o", paramLabel = "OPTIONS", description = "Options of the new image's format, as for 'create'.")
@@ -61,7 +61,7 @@ final class MeasureCommand implements Callable<Integer> {
 
     @Option(
             names = {"-U", "--force-share"},
-            description = "Allow other processes to write to FILE.")
+            description = "Open FILE even if another process is writing to it.")
     private boolean forceShare;
 
     @Parameters(index = "0", arity = "0..1", paramLabel = "FILE", description = "The image to be converted.")

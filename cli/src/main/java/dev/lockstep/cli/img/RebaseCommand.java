@@ -75,7 +75,7 @@ final class RebaseCommand implements Callable<Integer> {
 
     @Option(
             names = {"-U", "--force-share"},
-            description = "Allow other processes to write to the new backing file.")
+            description = "Open the new backing file even if another process is writing to it.")
     private boolean forceShare;
 
     @Mixin

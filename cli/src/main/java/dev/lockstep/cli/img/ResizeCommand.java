@@ -20,7 +20,7 @@ import picocli.CommandLine.Parameters;
         description = {
             "Grow an image, or shrink it with --shrink. New space reads as zeroes.",
             "",
-            "SIZE is the new size, or a difference that starts with + or -."
+            "SIZE is the new size, or a difference that starts with + or -. Only raw, qcow2, QED and LUKS images can be resized; convert any other image first."
         },
         footer = {"", "Example:", "  lockstep img resize disk.qcow2 +10G"})
 final class ResizeCommand implements Callable<Integer> {

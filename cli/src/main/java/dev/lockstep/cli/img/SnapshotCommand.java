@@ -22,7 +22,7 @@ import picocli.CommandLine.Option;
         description = {
             "List, create, apply or delete internal snapshots.",
             "",
-            "A snapshot is identified by its tag or ID. Warning: applying one discards all later writes."
+            "Only qcow2 images have internal snapshots. Warning: -a discards all writes since the snapshot."
         },
         footer = {
             "",
@@ -47,13 +47,13 @@ final class SnapshotCommand implements Callable<Integer> {
         @Option(
                 names = {"-a", "--apply"},
                 paramLabel = "SNAPSHOT",
-                description = "Revert the image to a snapshot.")
+                description = "Revert the image to the snapshot with this ID or tag.")
         private @Nullable String apply;
 
         @Option(
                 names = {"-d", "--delete"},
-                paramLabel = "SNAPSHOT",
-                description = "Delete a snapshot.")
+                paramLabel = "TAG",
+                description = "Delete the snapshot with this tag.")
         private @Nullable String delete;
 
         private boolean changes() {
@@ -74,7 +74,7 @@ final class SnapshotCommand implements Callable<Integer> {
 
     @Option(
             names = {"-U", "--force-share"},
-            description = "Allow other processes to write to the image.")
+            description = "Open the image even if another process is writing to it.")
     private boolean forceShare;
 
     @Override

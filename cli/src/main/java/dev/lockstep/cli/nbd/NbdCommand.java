@@ -37,6 +37,7 @@ import picocli.CommandLine.Spec;
 /// `lockstep nbd`.
 @Command(
         name = "nbd",
+        abbreviateSynopsis = true,
         description = {
             "Serve a disk image or a block device over NBD, with qemu-nbd's options and defaults.",
             "",
@@ -46,8 +47,10 @@ import picocli.CommandLine.Spec;
             "",
             "When it is listening, the server prints 'ready: URI' on standard output, with one URI for "
                     + "each address. It prints nothing with --fork, --stdio or socket activation. It exits when the"
-                    + " last client disconnects, unless -t is given. On SIGTERM or SIGINT it completes the requests"
+                    + " last client disconnects, unless -t is given. On SIGTERM, SIGINT or SIGHUP it completes the requests"
                     + " in flight, flushes, and exits with status 0.",
+            "",
+            "Warning: by default, any host that can reach TCP port 10809 can read and write the disk. Restrict access with -k, -b or --tls-creds.",
             "",
             "A write is durable when a later flush has completed. With --cache=writethrough or directsync"
                     + " it is durable when it completes; with --cache=unsafe there is no guarantee. The image is "
@@ -63,7 +66,9 @@ import picocli.CommandLine.Spec;
             "  nbdinfo -- [ lockstep nbd -f raw d.raw ]           started by the client",
             "  lockstep nbd -f raw --degrade no-structured,no-zeroes d.raw    imitate an old server",
             "  lockstep nbd -f raw --fault write@1M+64k,nth=3,error=EIO d.raw",
-            "  lockstep nbd -f raw -t --fault any,p=0.01,seed=7,drop d.raw    drop connections"
+            "  lockstep nbd -f raw -t --fault any,p=0.01,seed=7,drop d.raw    drop connections",
+            "",
+            "Guide: docs/serve.md. To serve several disks, see 'lockstep daemon --help'."
         })
 public final class NbdCommand implements Callable<Integer> {
     /// As in qemu-nbd, the first sector is written as a whole, so that it can be checked for another format's

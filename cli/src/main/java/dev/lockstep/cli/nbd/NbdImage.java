@@ -52,8 +52,8 @@ final class NbdImage {
 
     @Option(
             names = "--image-opts",
-            description = "Treat FILE as a list of options, such as "
-                    + "driver=raw,offset=1M,file.driver=file,file.filename=PATH. Double a comma to include it in a "
+            description = "Treat FILE as a list of options, such as%n"
+                    + "driver=raw,offset=1M,file.filename=PATH.%nDouble a comma to include it in a "
                     + "value.")
     private boolean imageOptions;
 

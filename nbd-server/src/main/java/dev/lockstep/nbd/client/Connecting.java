@@ -63,7 +63,7 @@ final class Connecting {
             throw e;
         } catch (IOException e) {
             // In TLS 1.3 the server checks our credentials after our side of the handshake has completed.
-            throw dialogue.link().isEncrypted()
+            throw dialogue.link().isEncrypted() && !words(e).contains("requires a client certificate")
                     ? new IOException(words(e) + "; the server may require other credentials", e)
                     : e;
         }

@@ -208,7 +208,8 @@ final class Dialogue {
             case NbdProtocol.REP_ERR_TLS_REQD ->
                 new BlockException(
                         Kind.UNSUPPORTED,
-                        "the server requires TLS: give credentials with --tls-creds or in an nbds:// URI" + why);
+                        "the server requires TLS: use an nbds:// URI, or --tls-creds if the command has that option"
+                                + why);
             case NbdProtocol.REP_ERR_SHUTDOWN -> new BlockException(Kind.GONE, "the server is shutting down" + why);
             default ->
                 new BlockException(

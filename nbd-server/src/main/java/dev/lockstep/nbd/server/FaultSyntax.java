@@ -21,12 +21,19 @@ public final class FaultSyntax {
         OPERATIONS[@OFFSET[+LENGTH]],SETTING,...
         OPERATIONS: any, or some of read, write, zero, trim, flush, status, joined by '/'.
         Sizes take a suffix k, M, G or T, durations ns, us, ms or s.
-        Selection: nth=N only the Nth request; after=N skips the first N; times=N at most N times;\
-         p=P with probability P, using seed=N.
-        Effect: error=EIO (or EPERM, ENOMEM, EINVAL, ENOSPC, EOVERFLOW, ENOTSUP,\
-         ESHUTDOWN, or a number); delay=TIME; drop disconnects; cut=N disconnects after N bytes of\
-         the reply; corrupt=N inverts byte N of the reply; late executes the request before\
-         the error or drop.\
+        Settings that select requests:
+          nth=N       only the Nth request
+          after=N     all but the first N
+          times=N     at most N requests
+          p=P         each with probability P; seed=N sets the seed
+        Settings that choose the effect:
+          error=E     fail with EIO, EPERM, ENOMEM, EINVAL, ENOSPC,
+                      EOVERFLOW, ENOTSUP, ESHUTDOWN or a number
+          delay=TIME  delay the request
+          drop        disconnect
+          cut=N       disconnect after N bytes of the reply
+          corrupt=N   invert byte N of the reply
+          late        execute the request before the error or drop\
         """;
 
     private static final Pattern HEAD = Pattern.compile("([a-z/]+)(?:@([0-9]+[kMGT]?)(?:\\+([0-9]+[kMGT]?))?)?");
@@ -137,6 +144,13 @@ public final class FaultSyntax {
             if (NbdErrors.name(error).equals(value)) {
                 return error;
             }
+        }
+        if (!value.matches("[0-9].*")) {
+            throw wrong("'%s' is not a number or one of %s"
+                    .formatted(
+                            value,
+                            String.join(
+                                    ", ", ERRORS.stream().map(NbdErrors::name).toList())));
         }
         return (int) Math.min(number(value), Integer.MAX_VALUE);
     }

@@ -232,7 +232,10 @@ class TlsClientTest {
                     server.options().withTls(psk()),
                     keyed.options().withTls(x509()))) {
                 String words = failure(wrong);
-                assertTrue(words.matches(".*(TLS handshake failed|(other|different) credentials).*"), words);
+                assertTrue(
+                        words.matches(".*(TLS handshake failed|(other|different) credentials|client certificate).*"),
+                        words);
+                assertFalse(words.contains("client certificate") && words.contains("other credentials"), words);
             }
         }
     }

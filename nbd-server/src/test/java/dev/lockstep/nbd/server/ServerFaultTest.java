@@ -193,7 +193,7 @@ class ServerFaultTest {
                 "read,p=2,drop | '2' is not a probability",
                 "read,nth=-1,drop | '-1' is not a number",
                 "read,delay=5 | '5' is not a duration",
-                "read,error=EFOO | 'EFOO' is not a number",
+                "read,error=EFOO | 'EFOO' is not a number or one of EPERM, EIO,",
                 "read,sometimes,drop | 'sometimes' is not one of nth",
                 "`` | it must begin with"
             })
