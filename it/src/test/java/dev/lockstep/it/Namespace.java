@@ -60,10 +60,16 @@ final class Namespace implements AutoCloseable {
         return whole.toArray(String[]::new);
     }
 
-    /// Returns a shell in the namespace. Unlike [#command] it does not copy the mounts, which would keep other
+    /// Returns a program in the namespace. Unlike [#command] it does not copy the mounts, which would keep other
     /// tests' file systems busy.
+    ProcessBuilder enter(String... command) {
+        return new ProcessBuilder(Stream.concat(Stream.of("nsenter", "--net=/run/netns/" + name), Stream.of(command))
+                .toList());
+    }
+
+    /// Returns a shell in the namespace; see [#enter].
     ProcessBuilder shell() {
-        return new ProcessBuilder("nsenter", "--net=/run/netns/" + name, "bash");
+        return enter("bash");
     }
 
     /// Runs a program in the namespace to completion.
