@@ -61,6 +61,9 @@ tests:
       - {series: 'lockstep_pair_holds_writes{instance="a", pair="vm1"}', values: 0 0 1x8}
       - {series: 'lockstep_pair_buffer_use_bytes{instance="a", pair="vm1"}', values: 10 10 90x8}
       - {series: 'lockstep_pair_buffer_use_limit_bytes{instance="a", pair="vm1"}', values: 100x10}
+      - {series: 'lockstep_vm_fault_tolerant{instance="a", pair="vm1"}', values: 1 1 0x8}
+      - {series: 'lockstep_vm_fault_tolerant{instance="c", pair="vm4"}', values: 0x10}
+      - {series: 'lockstep_vm_state{instance="c", pair="vm4", state="shut-off"}', values: 1x10}
       - {series: 'lockstep_hub_lag_seconds{machine="vm2"}', values: 1 1 90x8}
       - {series: 'lockstep_hub_damaged_files{machine="vm2"}', values: 0 0 1x8}
       - {series: 'lockstep_hub_connected{machine="vm3"}', values: 1 1 0x8}
@@ -74,5 +77,6 @@ tests:
           - {labels: '{alertname="LockstepPairNotInSync"}', value: 1}
           - {labels: '{alertname="LockstepPairHoldsWrites"}', value: 1}
           - {labels: '{alertname="LockstepPairBuffersFill"}', value: 1}
+          - {labels: '{alertname="LockstepVmUnprotected"}', value: 1}
           - {labels: '{alertname="LockstepHubDamaged"}', value: 1}
           - {labels: '{alertname="LockstepHubBehind"}', value: 2}

@@ -69,6 +69,13 @@ groups:
         annotations:
           summary: 'The checkpoint buffers of {{ $labels.pair }} are over 80 % full. `lockstep colo checkpoint` empties them.'
 
+      - alert: LockstepVmUnprotected
+        expr: max by (pair) (lockstep_vm_fault_tolerant) == 0 unless on (pair) lockstep_vm_state{state="shut-off"}
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The guest {{ $labels.pair }} would not survive the loss of its host. Run `lockstep vm status` on the primary.'
+
       - alert: LockstepHubDamaged
         expr: lockstep_hub_damaged_files > 0
         labels: {severity: critical}

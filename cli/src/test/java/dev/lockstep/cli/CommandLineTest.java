@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.img.ImgCommand;
+import dev.lockstep.cli.vm.VmCommand;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.PrimaryOptions;
@@ -79,11 +80,7 @@ class CommandLineTest {
         try (Stream<Path> files = Files.list(Path.of("../packaging/examples"))) {
             for (Path file :
                     files.filter(file -> file.toString().endsWith(".conf")).toList()) {
-                parse(Files.readString(file)
-                        .replaceAll("(?m)^#.*$", "")
-                        .strip()
-                        .replace("--config /etc/lockstep/", "--config ../packaging/examples/")
-                        .replaceAll("^COMMAND=\"|\"$", ""));
+                parse(Files.readString(file).replaceAll("(?m)^#.*$", "").strip().replaceAll("^COMMAND=\"|\"$", ""));
             }
         }
     }
@@ -107,11 +104,11 @@ class CommandLineTest {
 
     /// Fails if there is no such command, or it has no such option.
     private static void parse(String command) {
-        String[] words = Pattern.compile("'([^']*)'|[^\\s\\\\]+")
-                .matcher(command)
+        String[] words = VmCommand.withDefaultCommand(Pattern.compile("'([^']*)'|[^\\s\\\\]+")
+                .matcher(command.replace("--config /etc/lockstep/", "--config ../packaging/examples/"))
                 .results()
                 .map(word -> word.group().replace("'", ""))
-                .toArray(String[]::new);
+                .toArray(String[]::new));
         CommandLine program = Main.commandLine(words);
         assertDoesNotThrow(() -> program.parseArgs(Main.expand(program, words)), command);
     }

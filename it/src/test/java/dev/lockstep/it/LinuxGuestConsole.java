@@ -12,6 +12,7 @@ import java.net.UnixDomainSocketAddress;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.nio.channels.Channels;
+import java.nio.channels.ClosedChannelException;
 import java.nio.channels.SocketChannel;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
@@ -98,8 +99,11 @@ final class LinuxGuestConsole implements AutoCloseable {
                     return matcher;
                 }
             }
+        } catch (ClosedChannelException _) {
+            lines.add("(time-out)");
         }
-        return fail("the console ended before '%s': %s".formatted(regex, lines));
+        return fail("the console ended before '%s': %s"
+                .formatted(regex, lines.subList(Math.max(0, lines.size() - 20), lines.size())));
     }
 
     @Override

@@ -51,7 +51,7 @@ class VmCheckpointIT {
                 }
                 primary.awaitProtectedBy(secondary);
                 trap.spring(point, primary::kill);
-                failOverAndVerify(secondary);
+                assertDoesNotThrow(() -> failOverAndVerify(secondary), () -> point + ": " + secondary.process());
                 primary = secondary;
             }
             assertTrue(primary.process().errors().contains("partial resync"), primary.process()::errors);

@@ -148,7 +148,9 @@ class VmFailuresIT {
     private void expectTakeover(VmHost host) throws Exception {
         assertEquals(
                 "takeover",
-                host.awaitStatus(status -> status.has("origin")).path("origin").asText());
+                host.awaitStatus(status -> status.hasNonNull("origin"))
+                        .path("origin")
+                        .asText());
         expectCounting(host);
     }
 

@@ -169,7 +169,7 @@ final class VmHost implements AutoCloseable {
     void awaitProtectedBy(VmHost peer) throws IOException, InterruptedException {
         peer.awaitStatus(status -> status.path("state").asText().equals("standby")
                 && status.path("faultTolerant").asBoolean());
-        awaitStatus(status -> status.has("checkpoints"));
+        awaitStatus(status -> status.hasNonNull("checkpoints"));
     }
 
     ProcessHandle qemu() throws IOException, InterruptedException {

@@ -45,7 +45,7 @@ import picocli.CommandLine.Spec;
         footer = {
             "",
             "Example:",
-            "  lockstep vm --config vm1.pair -- qemu-system-x86_64 -m 2G -nodefaults \\",
+            "  lockstep vm --config /etc/lockstep/vm1.pair -- qemu-system-x86_64 -m 2G -nodefaults \\",
             "      -netdev tap,id=net,ifname=tap0,script=no -device virtio-net-pci,netdev=net"
         })
 final class VmRunCommand implements Callable<Integer> {

@@ -89,7 +89,7 @@ final class NodeReporter implements AutoCloseable {
         if (changed.to() == State.FAILING_OVER) {
             monitor.coloExit(Role.SECONDARY, ColoMonitor.ExitReason.REQUEST);
         } else if (replicated && changed.to() != State.RUNNING && changed.to() != State.SYNCING) {
-            boolean requested = goingAlone || (node.role() == Role.PRIMARY && !changed.alarming());
+            boolean requested = goingAlone || !changed.alarming();
             monitor.coloExit(node.role(), requested ? ColoMonitor.ExitReason.REQUEST : ColoMonitor.ExitReason.ERROR);
             goingAlone = false;
         }

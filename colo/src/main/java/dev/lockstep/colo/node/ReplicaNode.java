@@ -101,11 +101,28 @@ public final class ReplicaNode implements Side {
     ///
     /// @throws IOException if it cannot start
     public static ReplicaNode start(NodeOptions options) throws IOException, InterruptedException {
+        return start(options, node -> node);
+    }
+
+    /// Builds something around a node that does not listen yet.
+    ///
+    /// @hidden
+    @FunctionalInterface
+    public interface Wrapper<T> {
+        T wrap(ReplicaNode node) throws IOException;
+    }
+
+    /// Starts a node as [#start(NodeOptions)] does, and returns what the wrapper has built. Commands that
+    /// the wrapper adds are there for the monitor's first client.
+    ///
+    /// @hidden
+    public static <T> T start(NodeOptions options, Wrapper<T> wrapper) throws IOException, InterruptedException {
         Closing resources = new Closing();
         try {
             ReplicaNode node = new ReplicaNode(options, resources);
+            T wrapped = wrapper.wrap(node);
             node.listen();
-            return node;
+            return wrapped;
         } catch (IOException | InterruptedException | RuntimeException e) {
             try {
                 resources.close();

@@ -1,9 +1,11 @@
 package dev.lockstep.colo.vm;
 
 import java.time.Duration;
-import java.util.ArrayDeque;
-import java.util.Deque;
+import java.util.List;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.ToLongFunction;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The recent checkpoints of a guest, for the status. Thread-safe.
@@ -20,39 +22,40 @@ final class CheckpointLog {
 
     private record Entry(long nanos, Sample sample) {}
 
-    /// Guarded by `this`, as is [#count].
-    private final Deque<Entry> recent = new ArrayDeque<>();
+    /// The recent checkpoints, oldest first. The list is immutable.
+    private final AtomicReference<List<Entry>> window = new AtomicReference<>(List.of());
 
-    private long count;
+    private final AtomicLong count = new AtomicLong();
 
-    synchronized void add(Sample sample) {
-        count++;
-        recent.addLast(new Entry(System.nanoTime(), sample));
-        if (recent.size() > WINDOW) {
-            recent.removeFirst();
-        }
+    void add(Sample sample) {
+        Entry entry = new Entry(System.nanoTime(), sample);
+        count.incrementAndGet();
+        window.updateAndGet(recent -> Stream.concat(
+                        recent.stream().skip(recent.size() < WINDOW ? 0 : 1), Stream.of(entry))
+                .toList());
     }
 
     /// Forgets the recent checkpoints, because their stream has ended.
-    synchronized void reset() {
-        recent.clear();
+    void reset() {
+        window.set(List.of());
     }
 
     /// Returns the averages; null if there is no recent checkpoint.
-    synchronized VmStatus.@Nullable Checkpoints summary() {
+    VmStatus.@Nullable Checkpoints summary() {
+        List<Entry> recent = window.get();
         if (recent.isEmpty()) {
             return null;
         }
         long spanNanos = recent.getLast().nanos() - recent.getFirst().nanos();
         return new VmStatus.Checkpoints(
-                count,
+                count.get(),
                 spanNanos == 0 ? 0 : Math.round((recent.size() - 1) * 1e11 / spanNanos) / 100.0,
-                millis(mean(sample -> sample.pause().toNanos())),
-                millis(mean(sample -> sample.storageWait().toNanos())),
-                mean(Sample::bytes));
+                millis(mean(recent, sample -> sample.pause().toNanos())),
+                millis(mean(recent, sample -> sample.storageWait().toNanos())),
+                mean(recent, Sample::bytes));
     }
 
-    private long mean(ToLongFunction<Sample> value) {
+    private static long mean(List<Entry> recent, ToLongFunction<Sample> value) {
         return recent.stream().map(Entry::sample).mapToLong(value).sum() / recent.size();
     }
 

@@ -253,7 +253,7 @@ final class GuestRunner {
         if (current != null) {
             current.stopHoldingOutput();
             try {
-                if (stream.isStreaming() && !current.migration().leave(stream.isReady())) {
+                if (!stream.releaseGuest()) {
                     return;
                 }
             } catch (IOException e) {

@@ -78,6 +78,15 @@ record QemuMigration(Qemu qemu, Duration interval) {
         }
     }
 
+    /// Whether the guest has to be paused while its memory is first copied.
+    ///
+    /// Under TCG, QEMU 11.1 does not write-protect pages again if a scan of its dirty log finds only pages
+    /// that are still to be sent. It then misses later writes to them, and the standby guest gets stale
+    /// memory. Only a live first copy scans with pages still to be sent.
+    boolean losesLiveWrites() throws IOException, InterruptedException {
+        return !qemu.execute("query-kvm").path("enabled").asBoolean();
+    }
+
     /// Starts to send the guest to a listening socket.
     void send(Path socket) throws IOException, InterruptedException {
         setParameters(Json.object()

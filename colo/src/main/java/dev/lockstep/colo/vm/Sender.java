@@ -1,5 +1,6 @@
 package dev.lockstep.colo.vm;
 
+import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.Signal;
 import dev.lockstep.colo.machine.Nonce;
@@ -41,7 +42,7 @@ import org.jspecify.annotations.Nullable;
 ///
 /// It copies the stream between QEMU and the peer's [Relay], orders the checkpoint of the disks when the
 /// guest has stopped, and releases the guest's output when a checkpoint has been loaded. It has a platform
-/// thread for each direction. Its methods are called from any thread, and only [#close] blocks.
+/// thread for each direction. Its methods are called from any thread, and do not block unless they say so.
 final class Sender {
     /// The shortest time for which the guest runs between two checkpoints.
     private static final Duration RUN_MIN = Duration.ofMillis(10);
@@ -62,6 +63,7 @@ final class Sender {
 
     private volatile long endedNanos;
     private volatile boolean streaming;
+    private volatile boolean paused;
     private volatile boolean writing;
     private volatile boolean ready;
 
@@ -125,8 +127,12 @@ final class Sender {
         Files.deleteIfExists(socket);
         try (ServerSocketChannel listener = keep(ServerSocketChannel.open(StandardProtocolFamily.UNIX))) {
             listener.bind(UnixDomainSocketAddress.of(socket));
-            guest.migration().send(socket);
             streaming = true;
+            if (guest.migration().losesLiveWrites()) {
+                paused = true;
+                JsonNode _ = guest.qemu().execute("stop");
+            }
+            guest.migration().send(socket);
             return listener.accept();
         }
     }
@@ -279,6 +285,18 @@ final class Sender {
     /// Whether both hosts have accepted the guest, and QEMU has begun to send it.
     boolean isStreaming() {
         return streaming;
+    }
+
+    /// Takes one step towards letting the guest run without this stream, and returns whether that is complete.
+    /// It waits for QEMU's answers.
+    boolean releaseGuest() throws IOException, InterruptedException {
+        if (streaming && !guest.migration().leave(ready)) {
+            return false;
+        }
+        if (paused) {
+            JsonNode _ = guest.qemu().execute("cont");
+        }
+        return true;
     }
 
     /// Whether QEMU has begun to take checkpoints.

@@ -11,7 +11,6 @@ import dev.lockstep.colo.node.NodeOptions;
 import dev.lockstep.colo.node.ReplicaNode;
 import dev.lockstep.colo.node.SupervisedNode;
 import dev.lockstep.qmp.QmpException;
-import dev.lockstep.qmp.QmpServer;
 import dev.lockstep.qmp.QmpTunnel;
 import java.io.IOException;
 import java.time.Duration;
@@ -90,19 +89,16 @@ public final class Supervisor implements AutoCloseable {
         if (!options.buffersOutput()) {
             LOG.warn("--network none: clients can see replies that a failover takes back");
         }
-        ReplicaNode replica = ReplicaNode.start(node);
-        try {
-            Supervisor supervisor = new Supervisor(replica, options, command);
-            QmpServer monitor = supervisor.node.monitor();
-            monitor.offerTunnel(PeerSupervisor.STREAM, supervisor::acceptStream);
-            new VmCommands(() -> supervisor).commands().forEach(each -> each.register(monitor));
-            supervisor.thread.start();
-            return supervisor;
-        } catch (IOException e) {
-            try (replica) {
-                throw e;
-            }
-        }
+        Supervisor supervisor =
+                ReplicaNode.start(node, replica -> new Supervisor(replica, options, command).register());
+        supervisor.thread.start();
+        return supervisor;
+    }
+
+    private Supervisor register() {
+        node.monitor().offerTunnel(PeerSupervisor.STREAM, this::acceptStream);
+        new VmCommands(() -> this).commands().forEach(command -> command.register(node.monitor()));
+        return this;
     }
 
     /// Checks that a program is a QEMU whose version can protect a guest.

@@ -14,7 +14,7 @@ enum VmState {
     SHUT_OFF,
     /// The guest runs on this host only.
     UNPROTECTED,
-    /// The guest runs, and its memory is being copied to the secondary.
+    /// The guest's memory is being copied to the secondary.
     PROTECTING,
     /// The guest runs, and the secondary can continue it from the last checkpoint.
     PROTECTED,
