@@ -37,6 +37,10 @@ final class DataPath implements AutoCloseable {
     private final SecondaryExecutor secondary;
     private final SecondaryStack stack;
     private @Nullable Gate edge;
+
+    /// Whether the last state was that of a secondary whose session has lost its connection.
+    private boolean primaryLost;
+
     private volatile @Nullable PrimaryExecutor primary;
     private volatile long droppedBytes;
 
@@ -93,8 +97,22 @@ final class DataPath implements AutoCloseable {
         if (current != null) {
             current.installed(node);
         }
+        boolean lost = node.role() == Role.SECONDARY && node.session().isPresent() && !node.isConnected();
+        if (lost && !primaryLost && node.settings().arbitrated()) {
+            Thread.ofVirtual().name("colo-flush-ahead").start(this::flushAhead);
+        }
+        primaryLost = lost;
         if (node.state() == State.FAILED) {
             stack.refuseGuest(node.error().orElseThrow());
+        }
+    }
+
+    /// Writes back dirty pages while the node waits for an automatic failover, whose own flush is then short.
+    private void flushAhead() {
+        try {
+            disk.flush();
+        } catch (BlockException _) {
+            // The watched disk has reported the failure to the state machine.
         }
     }
 
