@@ -1,10 +1,10 @@
-// Attaches the Linux kernel's NBD client as a storage plugin does: over netlink, with time for a server to come back.
+// Attaches the Linux kernel's NBD client as a storage plugin does: over netlink, with a time-out for a lost server to return.
 //
-//     nbd-attach connect HOST PORT NAME CONNECTIONS SECONDS    /dev/nbd0; requests wait so long for a lost server
-//     nbd-attach reconnect HOST PORT NAME CONNECTIONS          gives new connections in place of dead ones
+//     nbd-attach connect HOST PORT NAME CONNECTIONS SECONDS    attaches /dev/nbd0; requests wait SECONDS for a lost server
+//     nbd-attach reconnect HOST PORT NAME CONNECTIONS          replaces dead connections
 //
-// nbd-client cannot ask for either: over netlink it never reconnects, and its own -persist works over ioctls, where the
-// kernel fails what is in flight.
+// nbd-client can do neither: over netlink it never reconnects, and its -persist option uses ioctls, with which the
+// kernel fails the requests in flight.
 #include <arpa/inet.h>
 #include <endian.h>
 #include <errno.h>
@@ -34,12 +34,12 @@ static void transfer(int fd, void *buffer, size_t count, int writing) {
     for (size_t done = 0; done < count;) {
         ssize_t now = writing ? write(fd, (char *)buffer + done, count - done)
                               : read(fd, (char *)buffer + done, count - done);
-        if (now <= 0) die(writing ? "the server takes no more" : "the server hung up");
+        if (now <= 0) die(writing ? "cannot write to the server" : "the server closed the connection");
         done += now;
     }
 }
 
-// A connection past its handshake, which is EXPORT_NAME: the shortest.
+// Connects and performs the shortest handshake, EXPORT_NAME. Returns the socket.
 static int negotiate(const char *host, int port, const char *name, uint64_t *size, uint16_t *flags) {
     int fd = socket(AF_INET, SOCK_STREAM, 0);
     struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons(port)};
@@ -79,7 +79,7 @@ static struct message begin(int family, int command, int flags) {
                             .generic = {.cmd = command, .version = 1}};
 }
 
-// Sends a message and leaves the first answer in its place; an error that the kernel answers ends the program.
+// Sends a message and overwrites it with the first reply. Exits if the kernel returns an error.
 static void ask(int netlink, struct message *message) {
     if (send(netlink, message, message->header.nlmsg_len, 0) < 0) die("netlink");
     if (recv(netlink, message, sizeof *message, 0) < 0) die("netlink");
