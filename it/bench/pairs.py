@@ -202,7 +202,10 @@ class Lockstep(Pair):
         super().__init__(disks)
         self.mode = mode
         self.options = ["--mode", mode] + (["--checkpoint-every", 30] if mode == "checkpoint" else [])
-        self.buffers = [] if mode == "sync" else ["--buffers", self.run / "buffers"] + ["--durable"] * durable
+        self.durable = durable
+
+    def buffers(self, name):
+        return [] if self.mode == "sync" else ["--buffers", self.run / f"{name}.buffers"] + ["--durable"] * self.durable
 
     def node(self, command, name, *options):
         process = self.spawn(
@@ -215,7 +218,7 @@ class Lockstep(Pair):
     def start(self):
         target, monitor = free_port(), free_port()
         self.secondary = self.node(
-            "secondary", "S", *self.buffers, "--listen", f"127.0.0.1:{target}", "--monitor", f"127.0.0.1:{monitor}")
+            "secondary", "S", *self.buffers("S"), "--listen", f"127.0.0.1:{target}", "--monitor", f"127.0.0.1:{monitor}")
         self.node(
             "primary", "P", "--secondary", f"nbd://127.0.0.1:{target}/vm1", "--secondary-monitor", f"127.0.0.1:{monitor}",
             "--monitor", f"unix:{self.run}/P.mon", "--sync", "none", "--auto-resync")
@@ -230,10 +233,10 @@ class Lockstep(Pair):
 
 
 class Nodes(Lockstep):
-    """Two `colo node` processes in sync mode, optionally with an etcd, and with relays between them."""
+    """Two `colo node` processes, as the guide sets them up, optionally with an etcd and with relays between them."""
 
-    def __init__(self, disks, arbitrated=False, relayed=False):
-        super().__init__(disks, "sync")
+    def __init__(self, disks, mode="sync", durable=False, arbitrated=False, relayed=False):
+        super().__init__(disks, mode, durable)
         self.arbitrated = arbitrated
         self.ports = {name: (free_port(), free_port()) for name in "PS"}
         self.relays = {name: [Relay(port) for port in ports] for name, ports in self.ports.items() if relayed}
@@ -248,19 +251,24 @@ class Nodes(Lockstep):
         self.options += ["--arbiter", client.replace("http", "etcd")]
 
     def start(self):
+        # Only fixed roles accept two disks as equal without a copy. The nodes resume from their clean stop.
+        super().start()
+        for process in reversed(self.processes):
+            process.terminate()
+            process.wait()
         if self.arbitrated:
             self.start_etcd()
-        for name in "PS":
+        for name in "SP":
             self.start_node(name)
-        self.connect("P").execute("colo-failover", to="latest", force=True)
         self.await_state("P", "running")
+        self.monitor = self.connect("P")
 
     def start_node(self, name):
         target, monitor = self.ports[name]
         other = "S" if name == "P" else "P"
         peer, peer_monitor = (relay.port for relay in self.relays[other]) if self.relays else self.ports[other]
         self.nodes[name] = self.node(
-            "node", name, "--listen", f"127.0.0.1:{target}", "--monitor", f"127.0.0.1:{monitor}",
+            "node", name, *self.buffers(name), "--listen", f"127.0.0.1:{target}", "--monitor", f"127.0.0.1:{monitor}",
             "--peer", f"127.0.0.1:{peer}", "--peer-monitor", f"127.0.0.1:{peer_monitor}")
 
     def connect(self, name):
