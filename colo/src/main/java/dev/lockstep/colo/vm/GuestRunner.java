@@ -296,8 +296,13 @@ final class GuestRunner {
         poweredOn = true;
         try {
             command.requireSame(primary);
-            guest = Guest.start(node, command, directory, options, true);
-            Relay started = new Relay(node, directory.migration(), options.guestTimeout());
+            Guest standby = Guest.start(node, command, directory, options, true);
+            guest = standby;
+            Relay started = new Relay(
+                    node,
+                    directory.migration(),
+                    options.guestTimeout(),
+                    standby.migration().standbyPreparation());
             relay = started;
             problem = null;
             unsupported = Optional.empty();

@@ -3,6 +3,7 @@ package dev.lockstep.colo.vm;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.colo.Actor;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
@@ -84,7 +85,28 @@ record QemuMigration(Qemu qemu, Duration interval) {
     /// that are still to be sent. It then misses later writes to them, and the standby guest gets stale
     /// memory. Only a live first copy scans with pages still to be sent.
     boolean losesLiveWrites() throws IOException, InterruptedException {
+        return isEmulated();
+    }
+
+    /// Returns what has to run on a standby QEMU before each checkpoint.
+    Actor.Work standbyPreparation() throws IOException, InterruptedException {
+        return isEmulated() ? this::dropTranslatedCode : () -> {};
+    }
+
+    private boolean isEmulated() throws IOException, InterruptedException {
         return !qemu.execute("query-kvm").path("enabled").asBoolean();
+    }
+
+    /// Empties TCG's cache of translated code, and leaves the guest paused.
+    ///
+    /// QEMU 11.1 keeps that cache when it loads a checkpoint, so the standby guest would execute code that
+    /// the checkpoint has replaced. Only `loadvm` empties it, even if it then fails, as it does here.
+    /// COLO cannot start from the state in which `loadvm` leaves the guest.
+    private void dropTranslatedCode() throws IOException, InterruptedException {
+        JsonNode _ = qemu.execute(
+                "human-monitor-command", Json.object().put("command-line", "loadvm lockstep-no-such-snapshot"));
+        JsonNode _ = qemu.execute("cont");
+        JsonNode _ = qemu.execute("stop");
     }
 
     /// Starts to send the guest to a listening socket.

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.vm;
 
+import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.Signal;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.node.SupervisedNode;
@@ -29,6 +30,7 @@ final class Relay {
     private final SupervisedNode node;
     private final SocketChannel qemu;
     private final Duration timeout;
+    private final Actor.Work preparation;
     private final Signal changed = new Signal();
 
     private volatile @Nullable ByteChannel primary;
@@ -48,7 +50,9 @@ final class Relay {
     /// Connects to a standby QEMU that listens.
     ///
     /// @param timeout how long QEMU may take to load a checkpoint
-    Relay(SupervisedNode node, Path socket, Duration timeout) throws IOException {
+    /// @param preparation runs before each checkpoint, while the primary's guest still runs
+    Relay(SupervisedNode node, Path socket, Duration timeout, Actor.Work preparation) throws IOException {
+        this.preparation = preparation;
         this.node = node;
         this.timeout = timeout;
         qemu = SocketChannel.open(UnixDomainSocketAddress.of(socket));
@@ -78,6 +82,8 @@ final class Relay {
             stream.skip(bytes);
         }
         while (true) {
+            int _ = stream.await(1);
+            preparation.run();
             CheckpointParser.readUpToLastByte(stream);
             long begin = System.nanoTime();
             node.order(Order.Supervise.COMMIT_MEMORY);
