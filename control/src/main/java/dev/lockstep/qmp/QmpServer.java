@@ -63,9 +63,10 @@ public final class QmpServer implements AutoCloseable {
     private final RecentEvents recent = new RecentEvents();
     private final Set<String> events = new ConcurrentSkipListSet<>();
 
+    private final Map<String, QmpTunnel.Acceptor> tunnels = new ConcurrentHashMap<>();
+
     /// Built before the first client connects. Loading the JSON classes can take half a second on a
     /// busy host, which would count against a primary's time-out.
-    private final Map<String, QmpTunnel.Acceptor> tunnels = new ConcurrentHashMap<>();
     private final byte[] greeting;
 
     private final Set<ServerConnection> connections = ConcurrentHashMap.newKeySet();
@@ -386,7 +387,7 @@ public final class QmpServer implements AutoCloseable {
     /// others out of the monitor.
     private boolean evictClient() {
         Optional<ServerConnection> silent = connections.stream()
-                .filter(connection -> !connection.isNegotiated())
+                .filter(connection -> !connection.isNegotiated() && !connection.isTunnel())
                 .min(Comparator.comparingLong(ServerConnection::number));
         silent.ifPresent(ServerConnection::disconnect);
         return silent.isPresent();

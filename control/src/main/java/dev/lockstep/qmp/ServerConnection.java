@@ -35,8 +35,8 @@ final class ServerConnection implements Caller {
     private boolean gone;
     private volatile boolean negotiated;
 
-    /// Takes over the connection after the current reply. Used only by the reading thread.
-    private QmpTunnel.@Nullable Receiver tunnel;
+    /// Takes over the connection after the current reply. Only the reading thread sets it.
+    private volatile QmpTunnel.@Nullable Receiver tunnel;
 
     ServerConnection(QmpServer server, ByteChannel channel, long number, String description) {
         this.server = server;
@@ -59,6 +59,11 @@ final class ServerConnection implements Caller {
     /// Returns whether the client has sent `qmp_capabilities`.
     boolean isNegotiated() {
         return negotiated;
+    }
+
+    /// Returns whether the connection has become a [QmpTunnel].
+    boolean isTunnel() {
+        return tunnel != null;
     }
 
     @Override
@@ -156,9 +161,10 @@ final class ServerConnection implements Caller {
 
     /// A receiver gets even a connection that has failed, because it has to release its resources.
     private void end() {
+        QmpTunnel.Receiver receiver = tunnel;
         try {
-            if (tunnel != null) {
-                tunnel.receive(channel);
+            if (receiver != null) {
+                receiver.receive(channel);
             }
         } finally {
             disconnect();

@@ -20,10 +20,18 @@ import java.io.InputStream;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
 import java.net.URI;
+import java.net.UnixDomainSocketAddress;
+import java.nio.ByteBuffer;
+import java.nio.channels.Channels;
+import java.nio.channels.FileChannel;
+import java.nio.channels.SocketChannel;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
+import java.nio.file.StandardOpenOption;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.HexFormat;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -156,6 +164,31 @@ class VmSupervisorIT {
 
         b.execute("vm-start");
         b.awaitProtectedBy(a);
+    }
+
+    @Test
+    void a_standby_guest_does_not_execute_code_that_the_primary_has_replaced() throws Exception {
+        // Prints 'a' at each timer tick. The input 'b' overwrites the operand of that instruction.
+        byte[] code = HexFormat.of().parseHex("baf80331c08ed8" + "b061ee" + "ec3c627503a2087c" + "fbf4ebf1");
+        try (FileChannel disk = FileChannel.open(a.disk(), StandardOpenOption.WRITE)) {
+            disk.write(ByteBuffer.wrap(code));
+        }
+        boot(VmRig.countingGuest(), VmRig.countingGuest());
+        try (SocketChannel console = SocketChannel.open(UnixDomainSocketAddress.of(a.console()))) {
+            InputStream output = Channels.newInputStream(console);
+            assertEquals('a', output.read());
+            long before = a.awaitStatus(status -> status.hasNonNull("checkpoints"))
+                    .at("/checkpoints/completed")
+                    .asLong();
+            a.awaitStatus(status -> status.at("/checkpoints/completed").asLong() > before + 2);
+            console.write(StandardCharsets.US_ASCII.encode("bx"));
+            await().atMost(VmHost.TIMEOUT).pollInterval(Duration.ofMillis(1)).until(() -> output.read() == 'b');
+            assertEquals("bb", new String(output.readNBytes(2), StandardCharsets.US_ASCII));
+            a.execute("vm-switchover");
+        }
+        try (SocketChannel console = SocketChannel.open(UnixDomainSocketAddress.of(b.console()))) {
+            assertEquals('b', Channels.newInputStream(console).read());
+        }
     }
 
     @Test

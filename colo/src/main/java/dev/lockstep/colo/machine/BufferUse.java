@@ -6,7 +6,7 @@ package dev.lockstep.colo.machine;
 /// @param limitBytes how much they may hold
 public record BufferUse(long bytes, long limitBytes) {
     /// Whether a checkpoint is due. The remaining space should last until it is complete.
-    public boolean isHalf() {
+    public boolean halfFull() {
         return bytes > limitBytes / 2;
     }
 

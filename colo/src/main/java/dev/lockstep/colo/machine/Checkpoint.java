@@ -61,7 +61,7 @@ final class Checkpoint {
                         "the secondary's buffers hold %d of %d bytes, and replication stops when they are full; `lockstep colo checkpoint` empties them"
                                 .formatted(use.bytes(), use.limitBytes()));
             }
-        } else if (t.node.isIdle() && use.isHalf()) {
+        } else if (t.node.isIdle() && use.halfFull()) {
             begin(t, Requester.SELF);
         } else if (t.node.operation instanceof Checkpointing && use.filling()) {
             t.act(new Action.ShutGuest());

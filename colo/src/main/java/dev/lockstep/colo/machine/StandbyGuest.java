@@ -33,6 +33,8 @@ final class StandbyGuest {
     private static void start(Transition t, Requester requester) {
         if (t.node.role != Role.SECONDARY || t.node.state != State.RUNNING) {
             t.reject(requester, "its disks are not in sync");
+        } else if (t.node.operation instanceof Operation.Promoting) {
+            t.reject(requester, "it is being promoted");
         } else if (t.node.standby != Standby.NONE) {
             t.reject(requester, "its previous guest has not ended yet");
         } else {

@@ -4,16 +4,21 @@ import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.colo.node.SupervisedNode;
 import dev.lockstep.nbd.NbdUri;
 import java.io.IOException;
+import java.net.SocketTimeoutException;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Objects;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// One QEMU process with its network filters and its sockets, from its start until it is killed.
 ///
 /// The supervisor's thread starts, activates and closes it. The other methods are thread-safe.
 final class Guest implements AutoCloseable {
+    private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.vm");
+
     private final SupervisedNode node;
     private final QemuCommand command;
     private final RunDirectory directory;
@@ -75,20 +80,42 @@ final class Guest implements AutoCloseable {
     }
 
     /// Lets a standby guest whose stream is closed continue as the active one.
+    ///
+    /// @param timeout how long QEMU may take, apart from waiting for its disks
     void activate(Duration timeout) throws IOException, InterruptedException {
-        long begin = System.nanoTime();
-        while (!migration.leave(false)) {
-            if (System.nanoTime() - begin > timeout.toNanos()) {
+        long since = System.nanoTime();
+        while (!tryActivate()) {
+            since = node.hasRequests() ? System.nanoTime() : since;
+            if (System.nanoTime() - since > timeout.toNanos()) {
                 throw new IOException("QEMU did not leave COLO within %d s".formatted(timeout.toSeconds()));
             }
             Thread.sleep(1);
         }
-        Objects.requireNonNull(network).activate();
         publish();
     }
 
-    private void publish() throws IOException {
-        directory.publish(command.needsConsole());
+    private boolean tryActivate() throws IOException, InterruptedException {
+        try {
+            if (!migration.leave(false)) {
+                return false;
+            }
+            Objects.requireNonNull(network).activate();
+            return true;
+        } catch (SocketTimeoutException _) {
+            return false;
+        }
+    }
+
+    private void publish() {
+        try {
+            directory.publish(command.needsConsole());
+        } catch (IOException e) {
+            LOG.error(
+                    "{}: cannot create the links to the guest's sockets in {}: {}",
+                    node.name(),
+                    directory.root(),
+                    e.toString());
+        }
         active = true;
     }
 

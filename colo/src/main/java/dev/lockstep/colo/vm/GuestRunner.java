@@ -1,7 +1,9 @@
 package dev.lockstep.colo.vm;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Order;
+import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Standby;
 import dev.lockstep.colo.node.SupervisedNode;
@@ -29,6 +31,9 @@ final class GuestRunner {
     /// The delay before protection is attempted again with a configuration that was rejected.
     private static final Duration UNSUPPORTED_RETRY = Duration.ofSeconds(10);
 
+    /// The limit of the delay, which doubles while attempts fail after they have begun to copy the memory.
+    private static final Duration RETRY_MAX = Duration.ofMinutes(10);
+
     private final SupervisedNode node;
     private final VmOptions options;
     private final QemuCommand command;
@@ -48,12 +53,16 @@ final class GuestRunner {
     private volatile boolean stopping;
     private volatile long retryNanos = System.nanoTime();
 
+    /// The session in which protection failed. The delay does not apply to a later one.
+    private volatile Optional<Nonce> failedSession = Optional.empty();
+
     /// Why the last guest or the last protection has ended; null if that was no failure.
     private volatile @Nullable String problem;
 
     /// Secondary: why the last standby guest cannot work with this configuration.
     private volatile Optional<String> unsupported = Optional.empty();
 
+    private Duration retryDelay = Duration.ZERO;
     private boolean poweringDown;
 
     /// @param samples receives each checkpoint of the primary, and must not block
@@ -82,7 +91,12 @@ final class GuestRunner {
                 && !(state == GuestState.EXITED
                         && current != null
                         && current.qemu().isPoweredOff());
-        return new Situation(node.state(), now, state, protection, on, stopping, now - retryNanos >= 0);
+        ReplicaState storage = node.state();
+        boolean retryDue = now - retryNanos >= 0
+                || failedSession
+                        .filter(it -> !storage.session().equals(Optional.of(it)))
+                        .isPresent();
+        return new Situation(storage, now, state, protection, on, stopping, retryDue);
     }
 
     private GuestState stateOf(Guest current) {
@@ -96,7 +110,7 @@ final class GuestRunner {
         if (stream == null) {
             return GuestState.DETACHED;
         }
-        if (current.qemu().hasExited() || stream.isBroken()) {
+        if (current.qemu().hasExited() || stream.isBroken() || frozen) {
             return GuestState.BROKEN;
         }
         return stream.isEnded() ? GuestState.DETACHED : GuestState.STANDBY;
@@ -113,10 +127,10 @@ final class GuestRunner {
         boolean busy = suspended || node.hasRequests() || (stream != null && stream.isWriting());
         frozen = qemuTimer.isStalled(
                 current == null || busy ? now : current.qemu().answeredNanos(), options.guestTimeout());
-        Duration limit = options.guestTimeout().plus(options.checkpointInterval());
+        Duration limit = options.guestTimeout()
+                .plus(stream != null && stream.isIdle() ? options.checkpointInterval() : Duration.ZERO);
         if (streamTimer.isStalled(stream == null ? now : stream.progress(), limit) && stream != null) {
-            stream.close("the migration stream made no progress for %d s"
-                    .formatted(options.guestTimeout().toSeconds()));
+            stream.close("the migration stream made no progress for %d s".formatted(limit.toSeconds()));
         }
     }
 
@@ -144,7 +158,11 @@ final class GuestRunner {
         }
     }
 
+    /// Does nothing while a request of the previous guest is still in flight.
     private void boot() throws IOException, InterruptedException {
+        if (node.hasRequests()) {
+            return;
+        }
         LOG.info("{}: booting the guest", node.name());
         guest = Guest.start(node, command, directory, options, false);
         problem = null;
@@ -166,7 +184,7 @@ final class GuestRunner {
         }
     }
 
-    /// Kills QEMU, and waits until none of its requests can reach the disk any more.
+    /// Kills QEMU, and waits up to the guest time-out for its connections and requests to end.
     void endGuest() throws IOException, InterruptedException {
         Guest ending = guest;
         if (ending != null) {
@@ -187,9 +205,7 @@ final class GuestRunner {
         relay = null;
         suspended = false;
         frozen = false;
-        if (node.state().role() == Role.SECONDARY) {
-            sender = null;
-        }
+
         for (long begin = System.nanoTime(); node.hasClients() || node.hasRequests(); Thread.sleep(1)) {
             if (System.nanoTime() - begin > options.guestTimeout().toNanos()) {
                 break;
@@ -202,9 +218,14 @@ final class GuestRunner {
                 LOG.debug("the node has failed or stopped: {}", e.description());
             }
         }
+        // After a later demotion the policy ends the guest again.
+        if (node.state().role() == Role.SECONDARY) {
+            sender = null;
+        }
     }
 
     private void noteExit(Guest ending) throws InterruptedException {
+        retryAfter(Duration.ZERO, Optional.empty());
         Qemu qemu = ending.qemu();
         if (ending.isActive() && qemu.isPoweredOff()) {
             poweredOn = stopping;
@@ -213,7 +234,7 @@ final class GuestRunner {
             problem = (ending.isActive() ? "QEMU " : "the standby QEMU ")
                     + (qemu.hasExited() ? qemu.describeExit() : "does not answer");
             LOG.warn("{}: {}", node.name(), problem);
-            retryAfter(RETRY);
+            retryAfter(RETRY, Optional.empty());
         }
     }
 
@@ -262,7 +283,13 @@ final class GuestRunner {
             }
             IOException cause = stream.cause();
             problem = cause.getMessage();
-            retryAfter(cause instanceof Unsupported ? UNSUPPORTED_RETRY : RETRY);
+            Situation.Protection ended = stream.protection();
+            Duration least = cause instanceof Unsupported ? UNSUPPORTED_RETRY : RETRY;
+            // Each copy of the memory slows or pauses the guest.
+            boolean repeated =
+                    stream.isStreaming() && !ended.established() && failedSession.equals(Optional.of(ended.session()));
+            long doubled = Math.clamp(2 * retryDelay.toMillis(), least.toMillis(), RETRY_MAX.toMillis());
+            retryAfter(repeated ? Duration.ofMillis(doubled) : least, Optional.of(ended.session()));
         }
         sender = null;
     }
@@ -315,7 +342,9 @@ final class GuestRunner {
         }
     }
 
-    private void retryAfter(Duration delay) {
+    private void retryAfter(Duration delay, Optional<Nonce> session) {
+        retryDelay = delay;
+        failedSession = session;
         retryNanos = System.nanoTime() + delay.toNanos();
     }
 

@@ -163,7 +163,7 @@ public final class Policy {
     private static Decision emptyBuffers(ReplicaState node) {
         boolean due = node.state() == State.RUNNING
                 && node.isIdle()
-                && node.peerBuffers().filter(BufferUse::isHalf).isPresent();
+                && node.peerBuffers().filter(BufferUse::halfFull).isPresent();
         return due ? Decision.CHECKPOINT : Decision.WAIT;
     }
 

@@ -45,6 +45,7 @@ final class Relay {
     /// Whether a checkpoint is committed on the disks, and the standby QEMU has not loaded it yet.
     private volatile boolean loading;
 
+    private volatile boolean committed;
     private volatile int heldMicros;
 
     /// Connects to a standby QEMU that listens.
@@ -88,6 +89,7 @@ final class Relay {
             long begin = System.nanoTime();
             node.order(Order.Supervise.COMMIT_MEMORY);
             loading = true;
+            committed = true;
             heldMicros = (int) TimeUnit.NANOSECONDS.toMicros(System.nanoTime() - begin);
             stream.skip(1);
             stream.flush();
@@ -152,7 +154,7 @@ final class Relay {
     /// @return whether the guest's memory belongs to the last checkpoint that the relay has committed
     boolean finish() {
         closePrimary();
-        boolean consistent = changed.await(() -> ended, timeout.toNanos()) && !isBroken();
+        boolean consistent = changed.await(() -> ended, timeout.toNanos()) && committed && !isBroken();
         closeQuietly(qemu);
         return consistent;
     }

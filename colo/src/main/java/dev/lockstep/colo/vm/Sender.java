@@ -65,7 +65,16 @@ final class Sender {
     private volatile boolean streaming;
     private volatile boolean paused;
     private volatile boolean writing;
+    /// Whether the standby QEMU has loaded the first copy.
     private volatile boolean ready;
+
+    /// Whether the guest has resumed since. A request for a checkpoint can crash QEMU before that.
+    private volatile boolean started;
+
+    /// Whether the stream waits for the next periodic checkpoint, and none has been requested.
+    private volatile boolean idle;
+
+    private volatile @Nullable Thread returnThread;
 
     /// Whether the standby guest has stopped, so that QEMU's next message is `VMSTATE_SEND`.
     private volatile boolean replied;
@@ -114,7 +123,10 @@ final class Sender {
             }
             ByteChannel relay = keep(peer.openStream());
             SocketChannel qemu = keep(connectQemu());
-            Thread.ofPlatform().daemon().name("vm-send-return").start(() -> guard(() -> copyReturn(relay, qemu)));
+            returnThread = Thread.ofPlatform()
+                    .daemon()
+                    .name("vm-send-return")
+                    .start(() -> guard(() -> copyReturn(relay, qemu)));
             Thread.ofVirtual().name("vm-checkpoints").start(() -> guard(this::triggerCheckpoints));
             copy(new StreamCursor(qemu, relay));
         } catch (IOException | InterruptedException | RuntimeException e) {
@@ -142,6 +154,7 @@ final class Sender {
         while (true) {
             int bytes = stream.await(1);
             writing = true;
+            idle = false;
             if (replied) {
                 replied = false;
                 guest.holdOutput();
@@ -166,13 +179,13 @@ final class Sender {
             }
             if (ColoMessage.CHECKPOINT_READY.is(header)) {
                 ready = true;
-                changed.signal();
             } else if (ColoMessage.CHECKPOINT_REPLY.is(header)) {
                 bytesBefore = sentBytes.get();
                 replied = true;
             } else if (ColoMessage.VMSTATE_LOADED.is(header)) {
                 checkpointWanted = false;
                 established = true;
+                idle = true;
                 guest.releaseOutput();
                 if (parking) {
                     parked = true;
@@ -191,6 +204,10 @@ final class Sender {
     }
 
     private void resumed(Duration pause) {
+        if (ready && !started) {
+            started = true;
+            changed.signal();
+        }
         CheckpointLog.Sample sample = loaded.getAndSet(null);
         if (sample != null) {
             nextCheckpointNanos = System.nanoTime() + Math.max(RUN_MIN.toNanos(), pause.toNanos());
@@ -200,7 +217,7 @@ final class Sender {
     }
 
     private void triggerCheckpoints() throws IOException, InterruptedException {
-        while (!changed.await(() -> ready || isEnded(), RELAX_INTERVAL.toNanos())) {
+        while (!changed.await(() -> started || isEnded(), RELAX_INTERVAL.toNanos())) {
             tolerateTimeout(guest.migration()::relaxDowntime);
         }
         while (true) {
@@ -213,6 +230,7 @@ final class Sender {
                 TimeUnit.NANOSECONDS.sleep(early);
             } else {
                 checkpointWanted = false;
+                idle = false;
                 tolerateTimeout(guest.migration()::checkpoint);
             }
         }
@@ -274,7 +292,15 @@ final class Sender {
 
     /// Returns a number that stays the same only while an open stream makes no progress.
     long progress() {
-        return streaming && !isEnded() ? sentBytes.get() : System.nanoTime();
+        if (!streaming || isEnded()) {
+            return System.nanoTime();
+        }
+        return idle ? ~sentBytes.get() : sentBytes.get();
+    }
+
+    /// Whether the stream may be silent for a whole checkpoint interval.
+    boolean isIdle() {
+        return idle;
     }
 
     /// Whether data is being sent to the secondary, for which QEMU may be waiting.
@@ -290,7 +316,7 @@ final class Sender {
     /// Takes one step towards letting the guest run without this stream, and returns whether that is complete.
     /// It waits for QEMU's answers.
     boolean releaseGuest() throws IOException, InterruptedException {
-        if (streaming && !guest.migration().leave(ready)) {
+        if (streaming && !guest.migration().leave(started)) {
             return false;
         }
         if (paused) {
@@ -313,11 +339,15 @@ final class Sender {
         return end.get() != null;
     }
 
-    /// Ends the stream, and waits until it can order no further checkpoint.
+    /// Ends the stream, and waits until it can neither order a checkpoint nor release output.
     void close(String reason) throws InterruptedException {
         fail(new IOException(reason));
         thread.interrupt();
         thread.join();
+        Thread other = returnThread;
+        if (other != null) {
+            other.join();
+        }
     }
 
     private void guard(Actor.Work work) {

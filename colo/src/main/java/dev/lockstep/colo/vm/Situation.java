@@ -29,7 +29,7 @@ public record Situation(
         STANDBY,
         /// It is the standby, and its migration stream has ended between two commit points.
         DETACHED,
-        /// It was the standby, and has exited or has failed to load a checkpoint.
+        /// It was the standby, and has exited, hangs, or has failed to load a checkpoint.
         BROKEN,
         /// It runs the virtual machine.
         ACTIVE,

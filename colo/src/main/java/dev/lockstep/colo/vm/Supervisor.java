@@ -45,11 +45,7 @@ public final class Supervisor implements AutoCloseable {
 
     /// The decisions that are complete when they return, so that the next one is made at once.
     private static final Set<Policy.Decision> COMPLETE = EnumSet.of(
-            Policy.Decision.BOOT,
-            Policy.Decision.ACTIVATE,
-            Policy.Decision.HAND_OVER,
-            Policy.Decision.CLOSE_STREAM,
-            Policy.Decision.RESUME);
+            Policy.Decision.ACTIVATE, Policy.Decision.HAND_OVER, Policy.Decision.CLOSE_STREAM, Policy.Decision.RESUME);
 
     private final ReplicaNode replica;
     private final SupervisedNode node;
