@@ -16,11 +16,11 @@ import picocli.CommandLine.Option;
         description = {
             "Run the guest on this host in place of a lost primary.",
             "",
-            "Without an arbiter, you confirm with this command that the old primary is switched off. A standby guest"
-                    + " continues from its last checkpoint. Without one, the guest is booted from the disks, which have every"
-                    + " write that was replicated.",
+            "If the pair has no arbiter, first make sure that the old primary is switched off. The standby guest"
+                    + " continues from its last checkpoint. If there is no standby guest, the guest boots from the disks, which"
+                    + " have every write that was replicated. To move the guest off a working primary, use `lockstep vm switchover`.",
             "",
-            "It also makes the first primary of two new nodes. The other node's disks are then overwritten."
+            "For a new pair, run it once to make this host the first primary. This overwrites the other host's disks."
         },
         footer = {"", "Example:", "  lockstep vm failover vm1"})
 final class VmFailoverCommand implements Callable<Integer> {

@@ -85,7 +85,7 @@ final class VmRunCommand implements Callable<Integer> {
             names = "--network",
             paramLabel = "buffer|none",
             description =
-                    "The control of the guest's network output. buffer (the default): hold each outgoing frame until"
+                    "When the frames of a protected guest are sent. buffer (the default): hold each outgoing frame until"
                             + " the next checkpoint has committed. none: send frames at once, so clients can see replies that a failover takes back,"
                             + " and TCP connections can break.")
     private Network network = Network.BUFFER;

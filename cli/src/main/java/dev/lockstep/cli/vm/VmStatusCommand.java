@@ -21,8 +21,8 @@ import picocli.CommandLine.Option;
         description = {
             "Show whether the guest is protected, its checkpoints and its sockets.",
             "",
-            "The states are protected, protecting, unprotected, suspended and shut-off on the primary, standby and loading"
-                    + " on the secondary, and waiting on a host without a QEMU. `lockstep colo status` shows the disks."
+            "The states are protected, protecting, unprotected and suspended on the primary, standby and loading"
+                    + " on the secondary, and shut-off and waiting on a host without a QEMU. `lockstep colo status` shows the disks."
         },
         footer = {
             "",
