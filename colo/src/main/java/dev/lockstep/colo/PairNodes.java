@@ -2,6 +2,7 @@ package dev.lockstep.colo;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.concat.Concatenation;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Gate;
@@ -282,6 +283,8 @@ public final class PairNodes implements AutoCloseable {
             graph.rename(current.hidden(), graph.freshName(), current.hidden().driver(), "backing");
         }
         graph.disconnect(current.guest());
+        // The edge stays quiesced, and a request that was already on its way would wait at it indefinitely.
+        current.guest().fail(new BlockException(Kind.GONE, "this node has stopped serving the disk"));
     }
 
     /// Adds the peer's disk below the pair's node, and returns the edge to it.
