@@ -13,6 +13,7 @@ import org.junit.jupiter.api.MethodOrderer;
 import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.TestMethodOrder;
+import org.junit.jupiter.api.io.TempDir;
 
 /// Tests disks in a real Ceph cluster with one monitor and two OSDs. The last test kills the OSDs in turn.
 @TestMethodOrder(MethodOrderer.OrderAnnotation.class)
@@ -20,8 +21,8 @@ import org.junit.jupiter.api.TestMethodOrder;
 @Order(1)
 class CephIT extends StoredDisks {
     @BeforeAll
-    static void start() {
-        start("ceph");
+    void start(@TempDir Path scratch) {
+        start("ceph", scratch);
     }
 
     @Override
@@ -39,7 +40,7 @@ class CephIT extends StoredDisks {
         ours("io", "-f", "raw", "-r", "-c", "read -P 9 6M 1M", name("customer/disk@then"));
     }
 
-    private static String[] rbd(String arguments) {
+    private String[] rbd(String arguments) {
         return "rbd -c %s/ceph.conf %s".formatted(directory, arguments).split(" ", -1);
     }
 

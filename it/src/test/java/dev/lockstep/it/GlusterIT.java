@@ -25,6 +25,7 @@ import java.util.stream.IntStream;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
 
 /// Tests disks on a real GlusterFS, with a single-brick volume and a three-replica volume.
 @NeedsRoot
@@ -33,8 +34,8 @@ class GlusterIT extends StoredDisks {
     private static final String ADDRESS = "10.99.0.1";
 
     @BeforeAll
-    static void start() {
-        start("gluster");
+    void start(@TempDir Path scratch) {
+        start("gluster", scratch);
     }
 
     private static String uri(String volume, String file) {

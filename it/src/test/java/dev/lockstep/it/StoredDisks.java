@@ -13,37 +13,39 @@ import java.nio.file.Path;
 import java.util.Random;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.TestInstance;
 
 /// Shared tests for disks in a storage system whose servers run in a separate network namespace.
+@TestInstance(TestInstance.Lifecycle.PER_CLASS)
 abstract class StoredDisks {
     static final int SIZE = NumberedBlocks.BLOCKS * NumberedBlocks.BLOCK;
 
-    @TempDir
-    static Path directory;
+    @SuppressWarnings("NullAway.Init") // set before all tests
+    Path directory;
 
     @SuppressWarnings("NullAway.Init") // set before all tests
-    static Namespace net;
+    Namespace net;
 
     /// Starts the servers with a script of `it/rigs`.
-    static void start(String rig) {
+    void start(String rig, Path scratch) {
+        directory = scratch;
         net = new Namespace();
         net.rig(rig, directory);
     }
 
     @AfterAll
-    static void end() {
+    void end() {
         net.close();
     }
 
     /// Returns the name of a disk for Lockstep and QEMU.
     abstract String name(String disk);
 
-    static String ours(String... arguments) {
+    String ours(String... arguments) {
         return Peer.run(net.lockstep(arguments)).expectSuccess().output();
     }
 
-    static PeerServer serve(String image) {
+    PeerServer serve(String image) {
         Path socket = directory.resolve("nbd" + System.nanoTime());
         return PeerServer.start(socket, net.lockstep("nbd", "-t", "-f", "raw", "-k", socket.toString(), image));
     }
@@ -52,7 +54,7 @@ abstract class StoredDisks {
         return RemoteDevice.open(RemoteOptions.of(NbdUri.parse(server.uri())));
     }
 
-    private static String localDisk() throws IOException {
+    private String localDisk() throws IOException {
         byte[] noise = new byte[5 << 20];
         new Random(3).nextBytes(noise);
         String disk = Files.write(directory.resolve("disk.raw"), noise).toString();
@@ -99,7 +101,7 @@ abstract class StoredDisks {
         assertTrue(none.endsWith("No such file or directory"), none);
     }
 
-    private static PeerServer startNode(String node, String peer, String format, String disk) {
+    private PeerServer startNode(String node, String peer, String format, String disk) {
         String command = ("colo node --name vm1 --disk %s -f %s --state %s --buffers ram --listen %s"
                         + " --monitor %s --export %s --peer %s --peer-monitor %s "
                         + Pair.HEARTBEAT_TIMEOUT)
@@ -115,7 +117,7 @@ abstract class StoredDisks {
         return PeerServer.start(directory.resolve(node + ".sock"), net.lockstep(command.split(" ", -1)));
     }
 
-    private static String at(String socket) {
+    private String at(String socket) {
         return "unix:" + directory.resolve(socket);
     }
 
@@ -148,7 +150,7 @@ abstract class StoredDisks {
     /// Kills a server that has a replica of a disk while a guest writes to it.
     ///
     /// @param server a part of its command line
-    static void writeThroughLossOf(String server, PeerServer disk) throws IOException {
+    void writeThroughLossOf(String server, PeerServer disk) throws IOException {
         long seed = Seeds.get();
         System.out.println("StoredDisks: seed " + seed);
         NumberedBlocks guest = new NumberedBlocks(new Random(seed));
