@@ -185,7 +185,7 @@ public final class Main implements Callable<Integer> {
             case "top" -> new TopCommand();
             case "backup" -> new BackupCommand();
             case "colo" -> new ColoCommand();
-            case "vm" -> new VmCommand();
+            case "vm" -> VmCommand.commandLine();
             case "hub" -> new HubCommand();
             case "agent" -> new AgentCommand();
             case "demo" -> new DemoCommand();

@@ -138,7 +138,7 @@ public final class ServerProcess {
     private void allowForcedExit() {
         System.err.println(
                 command
-                        + ": still closing, because a disk or a peer does not respond; send another signal to exit immediately");
+                        + ": still closing, and waiting for a disk, a peer or a guest; send another signal to exit immediately");
         EndSignals.haltOnNextSignal();
     }
 

@@ -3,9 +3,13 @@ package dev.lockstep.cli.vm;
 import dev.lockstep.cli.common.UsageError;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.Callable;
+import picocli.CommandLine;
 import picocli.CommandLine.Command;
+import picocli.CommandLine.Model.CommandSpec;
+import picocli.CommandLine.Model.OptionSpec;
 
 /// `lockstep vm`: the commands for a fault-tolerant virtual machine.
 @Command(
@@ -30,6 +34,17 @@ import picocli.CommandLine.Command;
         })
 public final class VmCommand implements Callable<Integer> {
     private static final Set<String> OWN_OPTIONS = Set.of("-h", "--help", "-V", "--version");
+
+    /// Builds the command. Its help omits the options of a node that leave no choice for a virtual machine.
+    public static CommandLine commandLine() {
+        CommandLine vm = new CommandLine(new VmCommand());
+        CommandSpec run = Objects.requireNonNull(vm.getSubcommands().get("run")).getCommandSpec();
+        for (String name : List.of("--mode", "--checkpoint-every", "--on-full-buffers")) {
+            OptionSpec option = Objects.requireNonNull(run.findOption(name));
+            run.remove(option).addOption(option.toBuilder().hidden(true).build());
+        }
+        return vm;
+    }
 
     /// Inserts the command `run` into a command line in which options follow `vm`.
     public static String[] withDefaultCommand(String... arguments) {

@@ -11,14 +11,11 @@ import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
-import java.util.Objects;
 import java.util.concurrent.Callable;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
-import picocli.CommandLine.IModelTransformer;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Model.CommandSpec;
-import picocli.CommandLine.Model.OptionSpec;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Parameters;
 import picocli.CommandLine.Spec;
@@ -26,7 +23,6 @@ import picocli.CommandLine.Spec;
 /// `lockstep vm run`.
 @Command(
         name = "run",
-        modelTransformer = VmRunCommand.HideStorageModes.class,
         showEndOfOptionsDelimiterInUsageHelp = true,
         description = {
             "Run the storage and the QEMU of a fault-tolerant virtual machine on this host.",
@@ -53,18 +49,6 @@ final class VmRunCommand implements Callable<Integer> {
     enum Network {
         BUFFER,
         NONE
-    }
-
-    /// Hides the options of a node that leave no choice here.
-    static final class HideStorageModes implements IModelTransformer {
-        @Override
-        public CommandSpec transform(CommandSpec command) {
-            for (String name : List.of("--mode", "--checkpoint-every", "--on-full-buffers")) {
-                OptionSpec option = Objects.requireNonNull(command.findOption(name));
-                command.remove(option).addOption(option.toBuilder().hidden(true).build());
-            }
-            return command;
-        }
     }
 
     @Option(

@@ -87,11 +87,10 @@ final class VmStatusCommand implements Callable<Integer> {
         add(lines, "cause", status.path("cause").asText(""));
         JsonNode checkpoints = status.path("checkpoints");
         if (checkpoints.isObject()) {
-            add(
-                    lines,
-                    "checkpoints",
-                    "%d, lately %s per second"
-                            .formatted(checkpoints.path("completed").asLong(), decimal(checkpoints, "perSecond")));
+            String rate = checkpoints.path("perSecond").asDouble() > 0
+                    ? ", lately %s per second".formatted(decimal(checkpoints, "perSecond"))
+                    : "";
+            add(lines, "checkpoints", checkpoints.path("completed").asLong() + rate);
             add(
                     lines,
                     "pause",

@@ -308,7 +308,10 @@ final class Promotion {
     /// Returns why a secondary rejects a failover.
     static Optional<String> refusal(ReplicaState node, FailoverTo to, boolean force) {
         String connected = "the primary is still connected"
-                + (node.settings.negotiates() ? ", so run `lockstep colo switchover` there to promote this node" : "");
+                + (node.settings.negotiates()
+                        ? ", so run `lockstep %s switchover` there to promote this node"
+                                .formatted(node.settings.supervised() ? "vm" : "colo")
+                        : "");
         Optional<String> obstacle = node.isConnected() ? Optional.of(connected) : dataObstacle(node, to);
         return obstacle.filter(_ -> !force).map(reason -> reason + FORCE_HELPS).or(() -> checkpointObstacle(node, to));
     }

@@ -435,7 +435,9 @@ public final class NodeOptions {
         ///
         /// @hidden
         public Builder supervised() {
-            check(mode == null || mode == Mode.COLO, "a virtual machine needs --mode colo; remove --mode");
+            check(
+                    mode == null || mode == Mode.COLO,
+                    "a virtual machine needs the mode colo; correct `mode` in the configuration file, or --mode");
             check(
                     checkpointEvery.isEmpty(),
                     "a virtual machine takes --checkpoint-interval instead of --checkpoint-every");

@@ -8,6 +8,7 @@ import java.net.SocketTimeoutException;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Objects;
+import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -18,6 +19,9 @@ import org.slf4j.LoggerFactory;
 /// The supervisor's thread starts, activates and closes it. The other methods are thread-safe.
 final class Guest implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.vm");
+
+    /// The poll interval during a takeover, for conditions that have no event.
+    static final long POLL_NANOS = 1_000_000;
 
     private final SupervisedNode node;
     private final QemuCommand command;
@@ -89,7 +93,7 @@ final class Guest implements AutoCloseable {
             if (System.nanoTime() - since > timeout.toNanos()) {
                 throw new IOException("QEMU did not leave COLO within %d s".formatted(timeout.toSeconds()));
             }
-            Thread.sleep(1);
+            LockSupport.parkNanos(POLL_NANOS);
         }
         publish();
     }

@@ -13,6 +13,7 @@ import java.io.IOException;
 import java.time.Duration;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -206,7 +207,9 @@ final class GuestRunner {
         suspended = false;
         frozen = false;
 
-        for (long begin = System.nanoTime(); node.hasClients() || node.hasRequests(); Thread.sleep(1)) {
+        for (long begin = System.nanoTime();
+                node.hasClients() || node.hasRequests();
+                LockSupport.parkNanos(Guest.POLL_NANOS)) {
             if (System.nanoTime() - begin > options.guestTimeout().toNanos()) {
                 break;
             }

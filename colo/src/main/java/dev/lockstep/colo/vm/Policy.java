@@ -105,12 +105,22 @@ public final class Policy {
             if (now.stopping()) {
                 return Decision.END_GUEST;
             }
-            return guest == GuestState.NONE || guest == GuestState.SUSPENDED ? Decision.WAIT : Decision.SUSPEND;
+            boolean runs = guest != GuestState.NONE && guest != GuestState.SUSPENDED;
+            return runs && !hasJustLostPeer(now) ? Decision.SUSPEND : Decision.WAIT;
         }
         if (guest == GuestState.SUSPENDED) {
             return Decision.RESUME;
         }
         return now.protection().map(it -> ofProtection(now, it)).orElseGet(() -> unprotected(now));
+    }
+
+    /// Whether the peer cannot have been promoted yet, so that the claim at the arbiter may complete first.
+    private static boolean hasJustLostPeer(Situation now) {
+        long half = now.node().settings().heartbeatTimeoutNanos() / 2;
+        return now.node()
+                .heardNanos()
+                .filter(heard -> now.nanos() - heard < half)
+                .isPresent();
     }
 
     /// Whether the standby guest continues in place of one that has crashed, hangs or is parked.

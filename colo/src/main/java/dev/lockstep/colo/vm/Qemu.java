@@ -20,6 +20,7 @@ import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import org.slf4j.event.Level;
 
 /// One QEMU process and the supervisor's connection to its monitor. Thread-safe.
 final class Qemu implements Queries, AutoCloseable {
@@ -97,7 +98,9 @@ final class Qemu implements Queries, AutoCloseable {
         try (BufferedReader lines = process.errorReader()) {
             for (String line = lines.readLine(); line != null; line = lines.readLine()) {
                 lastError = line;
-                LOG.warn("{}", line);
+                // QEMU reports every end of its migration stream as an error, and the supervisor knows the cause.
+                LOG.atLevel(line.contains(" COLO message") ? Level.DEBUG : Level.WARN)
+                        .log("{}", line);
             }
         } catch (IOException _) {
             // The process was killed.

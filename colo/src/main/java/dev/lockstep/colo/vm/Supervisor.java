@@ -234,9 +234,8 @@ public final class Supervisor implements AutoCloseable {
             throw new QmpException("cannot move the guest: this node is the secondary; run the command on the primary");
         }
         if (sender == null || !before.faultTolerant()) {
-            throw new QmpException(
-                    "cannot move the guest: it is %s; wait until `lockstep vm status` shows it as protected"
-                            .formatted(before.state()));
+            throw new QmpException("cannot move the guest, because it is not protected: "
+                    + Objects.requireNonNullElse(before.cause(), "its memory is still being copied"));
         }
         Optional<String> fault = node.arbiterFault();
         if (fault.isPresent()) {

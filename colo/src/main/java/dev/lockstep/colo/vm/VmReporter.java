@@ -83,7 +83,7 @@ final class VmReporter {
                 && now.node().state() == State.RUNNING
                 && current != null
                 && !current.equals(problem)) {
-            LOG.error("{}: the guest runs unprotected: {}", node.name(), current);
+            LOG.warn("{}: the guest runs unprotected: {}", node.name(), current);
             problem = current;
         } else if (state == VmState.PROTECTED) {
             problem = null;
@@ -122,7 +122,8 @@ final class VmReporter {
         return switch (state) {
             case PROTECTED, PROTECTING, LOADING -> null;
             case SHUT_OFF -> "the guest has powered off; `lockstep vm start` on the primary boots it";
-            case SUSPENDED -> "this node reaches neither its peer nor the arbiter, so the guest may be running there";
+            case SUSPENDED ->
+                "the peer is lost and may be running the guest, and the arbiter has not allowed this node to continue";
             case STANDBY -> node.isConnected() || node.role() == Role.PRIMARY ? null : withoutPrimary(node);
             case UNPROTECTED -> {
                 if (now.guest() == GuestState.FROZEN) {
