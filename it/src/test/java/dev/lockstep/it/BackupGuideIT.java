@@ -102,7 +102,7 @@ class BackupGuideIT {
                 .expectSuccess();
         List<String> steps = blocks("Another program makes the backup");
         paste(steps.get(3));
-        String reference = "nbdcopy 'nbd+unix:///then?socket=nbd.sock' reference.raw";
+        String reference = "nbdcopy 'nbd+unix:///view?socket=nbd.sock' reference.raw";
         try (StorageDaemon daemon = serve(format)) {
             Thread writer = write(daemon, guest);
             paste(steps.get(0));

@@ -7,7 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
-import dev.lockstep.colo.machine.Order;
+import dev.lockstep.colo.machine.Order.Supervise;
 import dev.lockstep.colo.node.SupervisedNode;
 import dev.lockstep.colo.vm.Supervisor;
 import dev.lockstep.it.CheckpointTrap.Point;
@@ -17,6 +17,7 @@ import java.nio.file.Path;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.atomic.AtomicReference;
+import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.api.io.TempDir;
@@ -24,6 +25,7 @@ import org.junit.jupiter.api.io.TempDir;
 /// Kills the primary's host at each point of a checkpoint, under a Linux guest that overwrites files in place
 /// and checks them against its memory. There is no arbiter, so the test confirms each failover.
 @NeedsPeers
+@Order(1)
 class VmCheckpointIT {
     private static final String OPTIONS = """
             checkpoint-interval = 0.5
@@ -79,7 +81,7 @@ class VmCheckpointIT {
             SupervisedNode node = Objects.requireNonNull(secondary.get()).node().supervised();
 
             trap.spring(Point.DURING_RAM, () -> {
-                assertDoesNotThrow(() -> node.order(Order.Supervise.COMMIT_MEMORY));
+                assertDoesNotThrow(() -> node.order(Supervise.COMMIT_MEMORY));
                 a.kill();
             });
             AssertionError detected = assertThrows(AssertionError.class, () -> failOverAndVerify(b));
