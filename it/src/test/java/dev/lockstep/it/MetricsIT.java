@@ -39,6 +39,9 @@ class MetricsIT {
         }
         // This pair has no arbiter. MetricsServerTest covers that metric.
         wanted.remove("lockstep_pair_arbiter");
+        // These need a guest. VmSupervisorIT covers them.
+        wanted.removeAll(
+                Set.of("lockstep_vm_fault_tolerant", "lockstep_vm_state", "lockstep_vm_checkpoints_pause_seconds"));
         assertTrue(wanted.size() > 10, wanted::toString);
         try (Pair pair = new Pair(directory, 16 << 20);
                 Lockstep hub = Lockstep.start(

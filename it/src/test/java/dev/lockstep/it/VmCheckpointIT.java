@@ -48,15 +48,16 @@ class VmCheckpointIT {
             VmHost primary = a;
             for (Point point : Point.values()) {
                 VmHost secondary = primary == a ? b : a;
-                if (!secondary.process().isAlive()) {
+                boolean returns = !secondary.process().isAlive();
+                if (returns) {
                     secondary.start(VmRig.linuxGuest());
                 }
                 primary.awaitProtectedBy(secondary);
+                assertEquals(returns, primary.process().errors().contains("partial resync"), primary.process()::errors);
                 trap.spring(point, primary::kill);
                 assertDoesNotThrow(() -> failOverAndVerify(secondary), () -> point + ": " + secondary.process());
                 primary = secondary;
             }
-            assertTrue(primary.process().errors().contains("partial resync"), primary.process()::errors);
 
             Map<String, byte[]> files;
             try (LinuxGuestConsole console = new LinuxGuestConsole(primary.console())) {
