@@ -159,6 +159,10 @@ public final class WriteIntentBitmap implements Closeable {
     }
 
     private void disable(BlockException cause) throws BlockException {
+        if (closed) {
+            // The file is still valid, and a successor may have opened it.
+            throw cause;
+        }
         try {
             log.disown();
         } catch (BlockException _) {
@@ -179,7 +183,7 @@ public final class WriteIntentBitmap implements Closeable {
         }
     }
 
-    /// Closes the file without a flush.
+    /// Closes the file without a flush. Later changes fail, and leave the file as it is.
     @Override
     public void close() throws BlockException {
         closed = true;
