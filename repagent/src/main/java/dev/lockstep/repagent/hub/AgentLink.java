@@ -274,7 +274,7 @@ final class AgentLink {
                         point.exact() && rounds.isChecked() && Instant.now().isAfter(pointsFrom);
                 if (isKept) {
                     Instant time = Instant.ofEpochMilli(point.timeMillis());
-                    replica.reach(new RecoveryPoint(sequence, time, point.quiesced(), point.name()));
+                    replica.reach(new RecoveryPoint(sequence, time, point.quiesced(), progress.nameOf(point)));
                     progress.resumed();
                     present.forEach(rounds::repair);
                 }

@@ -46,7 +46,7 @@ record NamedPoints(
         }
         if (quiesce && !point.quiesced()) {
             throw new IOException(
-                    ("the recovery point '%s' was created, but the guest was not frozen. Check that the agent has "
+                    ("cannot create the recovery point '%s': the guest was not frozen. Check that the agent has "
                                     + "a --freeze-hook, and see its log")
                             .formatted(mark));
         }

@@ -34,7 +34,12 @@ final class ReplicationProgress implements Replica.SpaceHandler {
     private volatile @Nullable Instant pointDropped;
 
     private volatile boolean isAborting;
-    private final Map<String, BlockingQueue<Message.Point>> marks = new ConcurrentHashMap<>();
+
+    /// A request for a named point, which receives the agent's reply.
+    private record Mark(boolean quiesce, BlockingQueue<Message.Point> reply) {}
+
+    /// The pending requests, by name.
+    private final Map<String, Mark> marks = new ConcurrentHashMap<>();
 
     /// Why the agent is not connected.
     ///
@@ -143,13 +148,19 @@ final class ReplicationProgress implements Replica.SpaceHandler {
         return System.nanoTime() - lastPointNanos > time.toNanos();
     }
 
+    /// Returns the name to store with a point: none if it was to be quiesced and is not.
+    String nameOf(Message.Point point) {
+        Mark mark = marks.get(point.name());
+        return mark != null && mark.quiesce() && !point.quiesced() ? "" : point.name();
+    }
+
     void reached(Message.Point point) {
         last = point;
         lastPointNanos = System.nanoTime();
         onChange.run();
-        BlockingQueue<Message.Point> waiting = marks.remove(point.name());
+        Mark waiting = marks.remove(point.name());
         if (waiting != null) {
-            waiting.add(point);
+            waiting.reply().add(point);
         }
     }
 
@@ -157,7 +168,7 @@ final class ReplicationProgress implements Replica.SpaceHandler {
     Message.Point await(String name, boolean quiesce, AgentLink link, Duration timeout)
             throws IOException, InterruptedException {
         BlockingQueue<Message.Point> answer = new ArrayBlockingQueue<>(1);
-        marks.put(name, answer);
+        marks.put(name, new Mark(quiesce, answer));
         try {
             link.mark(name, quiesce);
             for (long end = System.nanoTime() + timeout.toNanos(); end - System.nanoTime() > 0; ) {

@@ -209,6 +209,11 @@ class ProtectionTest {
                         QmpException.class, () -> ask("hub-mark", "{'machine': 'vm1', 'name': 'bad', 'quiesce': true}"))
                 .description();
         assertTrue(refusal.contains("the guest was not frozen"), refusal);
+        assertThrows(IOException.class, () -> read("vm1/V1@bad"));
+        Files.delete(Path.of(calls + ".bad"));
+        assertTrue(ask("hub-mark", "{'machine': 'vm1', 'name': 'bad', 'quiesce': true}")
+                .get("quiesced")
+                .asBoolean());
         assertArrayEquals(content, read("vm1/V1@bad"));
         guest.close();
     }
