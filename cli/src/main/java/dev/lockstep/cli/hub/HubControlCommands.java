@@ -157,7 +157,11 @@ final class HubControlCommands {
 
         @Override
         void run() throws IOException, InterruptedException {
-            print(execute("hub-test", point().put("end", end)));
+            JsonNode answer = execute("hub-test", point().put("end", end));
+            if (!answer.path("ended").asBoolean(true)) {
+                System.err.println("lockstep hub test: no recovery test was running");
+            }
+            print(answer);
         }
     }
 

@@ -40,7 +40,9 @@ final class HubCommands {
             @Argument("The recovery point: a name or a time. Default: the newest.") @Nullable
             String at,
 
-            @Argument(value = "End the test and discard its writes.", otherwise = "false")
+            @Argument(
+                    value = "End the test and discard its writes. The reply's `ended` is false if no test was running.",
+                    otherwise = "false")
             boolean end) {}
 
     private record Recover(
@@ -161,8 +163,7 @@ final class HubCommands {
     private JsonNode test(TestRecovery given) throws IOException, InterruptedException {
         ProtectedMachine machine = hub.known(given.machine());
         if (given.end()) {
-            machine.endTest();
-            return Json.object();
+            return Json.object().put("ended", machine.endTest());
         }
         return disks(machine.test(given.at()));
     }

@@ -415,7 +415,9 @@ final class ProtectedMachine implements Closeable {
     }
 
     /// Ends the recovery test and discards its writes.
-    void endTest() throws IOException, InterruptedException {
+    ///
+    /// @return false if no test was running
+    boolean endTest() throws IOException, InterruptedException {
         changing.lock();
         try {
             WritableClone testClone = test;
@@ -423,6 +425,7 @@ final class ProtectedMachine implements Closeable {
             if (testClone != null) {
                 close(testClone);
             }
+            return testClone != null;
         } finally {
             unlockAndReport();
         }
@@ -487,7 +490,7 @@ final class ProtectedMachine implements Closeable {
         changing.lock();
         try {
             endLink();
-            endTest();
+            boolean _ = endTest();
             if (recovered != null) {
                 close(recovered);
             }

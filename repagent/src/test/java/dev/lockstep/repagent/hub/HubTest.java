@@ -3,6 +3,7 @@ package dev.lockstep.repagent.hub;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -196,7 +197,8 @@ class HubTest {
                 Arrays.fill(expected, 0, 512, (byte) 7);
                 assertArrayEquals(expected, found.array());
             }
-            hub.known("vm1").endTest();
+            assertTrue(hub.known("vm1").endTest());
+            assertFalse(hub.known("vm1").endTest());
             assertThrows(IOException.class, () -> read("vm1/V0@test"));
             assertArrayEquals(disk, read("vm1/V0@" + second(-1)));
         }
