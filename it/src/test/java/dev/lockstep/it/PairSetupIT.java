@@ -5,10 +5,12 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.cli.demo.CountingGuest;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.PosixFilePermissions;
 import java.util.Random;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -72,5 +74,38 @@ class PairSetupIT {
                 StatusPageIT.assertShows(page, ">Healthy<", ">primary<", ">secondary<", ">up-to-date<", ">connected<");
             }
         }
+    }
+
+    @Test
+    void the_files_for_a_vm_run_a_protected_guest() throws Exception {
+        CountingGuest.writeDisk(directory.resolve("a.raw"));
+        CountingGuest.writeDisk(directory.resolve("b.raw"));
+        try (Namespace network = new Namespace()) {
+            network.run("ip", "link", "set", "lo", "up").expectSuccess();
+            String steps = run(network, "colo init --vm --name vm1 --disk a.raw --peer-disk b.raw 127.0.0.1 127.0.0.2")
+                    .expectSuccess()
+                    .output();
+            assertTrue(steps.contains("lockstep vm --config " + directory + "/vm1.pair -- qemu"), steps);
+            assertTrue(steps.contains("lockstep vm failover vm1\n"), steps);
+            try (Lockstep _ = startVm(network, "vm1.pair", "a.sock");
+                    Lockstep _ = startVm(network, "vm1.peer/vm1.pair", "b.sock")) {
+                run(network, "vm failover vm1").expectSuccess();
+                String status =
+                        run(network, "vm status --wait vm1").expectSuccess().output();
+                assertTrue(status.startsWith("vm1: primary, protected"), status);
+            }
+        }
+    }
+
+    private Lockstep startVm(Namespace network, String config, String socket) {
+        Stream<String> options = Stream.of(
+                "vm",
+                "--config=" + directory.resolve(config),
+                "--export=unix:" + directory.resolve(socket),
+                "--heartbeat-timeout=120",
+                "--guest-timeout=120",
+                "--");
+        return Lockstep.start(
+                network, Stream.concat(options, VmRig.countingGuest().stream()).toArray(String[]::new));
     }
 }

@@ -27,7 +27,7 @@ import picocli.CommandLine.Parameters;
 @Command(
         name = "init",
         description = {
-            "Write the configuration and the key for a new synchronous pair.",
+            "Write the configuration and the key for a new synchronous pair or fault-tolerant VM.",
             "",
             "Run this on HOST_A. It writes that host's files to DIR and the files for HOST_B to"
                     + " DIR/NAME.peer, and prints the remaining steps. It starts nothing, does not"
@@ -90,6 +90,9 @@ final class InitCommand implements Callable<Integer> {
             paramLabel = "etcd://HOST:PORT,...",
             description = "An etcd cluster, for automatic failover. Default: manual failover.")
     private @Nullable String arbiter;
+
+    @Option(names = "--vm", description = "Configure the pair for `lockstep vm` instead of `lockstep colo node`.")
+    private boolean vm;
 
     @Option(
             names = "--dir",
@@ -189,9 +192,9 @@ final class InitCommand implements Callable<Integer> {
         String local = IPV4.matcher(self).matches() || IPV6.matcher(self).matches() ? host(self) : "0.0.0.0";
         List<String> images = given.stream().map(InitCommand::image).toList();
         List<String> lines = new ArrayList<>();
-        lines.add("# Options of `lockstep colo node` on %s. Its peer is %s.".formatted(self, peer));
+        lines.add("# Options of `lockstep %s` on %s. Its peer is %s.".formatted(vm ? "vm" : "colo node", self, peer));
         lines.add(line("name", name));
-        lines.add(line("mode", "sync"));
+        lines.add(line("mode", vm ? "colo" : "sync"));
         given.forEach(disk -> lines.add(line("disk", argument(disk))));
         if (format != null || images.stream().allMatch(image -> image.startsWith("/dev/") || image.endsWith(".raw"))) {
             lines.add(line("format", format == null ? "raw" : format));
@@ -259,7 +262,7 @@ final class InitCommand implements Callable<Integer> {
         // In /etc/lockstep the files inherit the service's group.
         create(target.resolve(name + ".psk"), key, isService() ? "rw-r-----" : "rw-------");
         create(target.resolve(name + ServerConfig.PAIR_SUFFIX), options, "rw-r--r--");
-        if (isService()) {
+        if (isService() && !vm) {
             create(
                     target.resolve(name + ".conf"),
                     "COMMAND=\"colo node --config %s\"\n".formatted(config()),
@@ -279,15 +282,35 @@ final class InitCommand implements Callable<Integer> {
         return quote(directory().resolve(name + ServerConfig.PAIR_SUFFIX));
     }
 
+    /// Returns the name of the systemd unit.
+    private String unit() {
+        return (vm ? "lockstep-vm@" : "lockstep@") + name;
+    }
+
+    private String startCommand() {
+        if (isService()) {
+            return "systemctl enable --now " + unit();
+        }
+        return vm
+                ? "lockstep vm --config %s -- qemu-system-x86_64 ARGUMENT...".formatted(config())
+                : "lockstep colo node --config " + config();
+    }
+
+    /// Returns what the service of a virtual machine needs besides the written files.
+    private String serviceOfVm() {
+        return """
+                On both hosts, write QEMU's command line to %s/%s.qemu as QEMU="...", and install the service:
+                     cp /usr/share/doc/lockstep/examples/lockstep-vm@.service /etc/systemd/system/
+                """.formatted(directory(), name);
+    }
+
     private void printSteps(Path peerDirectory, int first) {
-        String start =
-                isService() ? "systemctl enable --now lockstep@" + name : "lockstep colo node --config " + config();
         String pair = directory().equals(ServerConfig.directory()) ? name : "--config " + config();
         System.out.printf(
                 """
                 Wrote the configuration of %1$s to %3$s, and that of %2$s to %4$s.
                 The disks must exist on both hosts and have the same size. Allow TCP ports %9$d and %10$d between the hosts.
-
+                %13$s
                 1. Copy the configuration and the key to %2$s:
                      scp -p %4$s/* %5$s:%3$s/
                 2. Start the node on %1$s:
@@ -295,9 +318,9 @@ final class InitCommand implements Callable<Integer> {
                 3. Start the node on %2$s:
                      %6$s
                 4. Promote the node whose data you want to keep. Warning: this overwrites the other host's disk.
-                     lockstep colo failover %7$s
+                     lockstep %12$s failover %7$s
 
-                Then connect the guest to %8$s on either host.
+                %8$s
                 'lockstep colo status %7$s' and the status page on port %11$d show the progress of the first resync.
                 """,
                 hostA,
@@ -305,12 +328,18 @@ final class InitCommand implements Callable<Integer> {
                 quote(directory()),
                 quote(peerDirectory),
                 host(hostB),
-                start,
+                startCommand(),
                 pair,
-                socket(),
+                vm
+                        ? "The guest then boots. 'lockstep vm status --wait %s' waits until it is protected."
+                                .formatted(pair)
+                        : "Then connect the guest to %s on either host.".formatted(socket()),
                 first,
                 first + 1,
-                first + 2);
+                first + 2,
+                vm ? "vm" : "colo",
+                vm && isService() ? serviceOfVm() : "");
+
         if (isService()) {
             disks.stream()
                     .map(InitCommand::image)
@@ -320,8 +349,8 @@ final class InitCommand implements Callable<Integer> {
                             image,
                             Path.of(image).startsWith(SERVICE_DATA)
                                     ? ""
-                                    : " Add the directory to ReadWritePaths with 'systemctl edit lockstep@%s'."
-                                            .formatted(name)));
+                                    : " Add the directory to ReadWritePaths with 'systemctl edit %s'."
+                                            .formatted(unit())));
         }
     }
 }
