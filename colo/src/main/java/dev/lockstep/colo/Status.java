@@ -20,7 +20,8 @@ import org.jspecify.annotations.Nullable;
 /// @param name the pair's name
 /// @param epoch increases with each checkpoint, and is equal on both nodes afterwards
 /// @param generation the ID of the disk's write history, in hexadecimal; null before the first join
-/// @param inSync whether both disks hold the same writes, apart from those in flight
+/// @param inSync whether both disks hold the same writes, apart from those in flight; in the state `waiting`,
+///     whether they did when the pair last stopped
 /// @param holdsWrites whether writes are suspended because the peer is lost
 /// @param bufferedBytes the size of the active and the hidden disk together; 0 on a primary
 /// @param droppedBytes how much of the primary's writes a failover to the checkpoint would discard: the

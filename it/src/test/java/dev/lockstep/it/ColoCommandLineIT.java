@@ -185,6 +185,26 @@ class ColoCommandLineIT {
         assertEquals(0, primary.terminate(), primary::errors);
         Pair.awaitState(pair.secondaryMonitor(), "waiting");
         assertTrue(pair.secondaryStatus().get("inSync").asBoolean());
+        String text = Lockstep.succeed("colo", "status", "--monitor", pair.secondaryMonitor());
+        assertTrue(text.contains("in sync     at the last clean stop; unknown until the peer connects"), text);
+    }
+
+    @Test
+    void status_waits_for_a_node_that_has_not_started() throws Exception {
+        Path output = directory.resolve("status.out");
+        Process status = Lockstep.launch(output, "colo", "status", "--wait", "--monitor", pair.primaryMonitor());
+        try {
+            await().atMost(Lockstep.RUN_LIMIT)
+                    .until(() -> Files.readString(output).contains("waiting for the server to start"));
+            pair.startSecondary();
+            pair.startPrimary("--sync", "full");
+            assertTrue(status.waitFor(Lockstep.RUN_LIMIT));
+            String printed = Files.readString(output);
+            assertEquals(0, status.exitValue(), printed);
+            assertTrue(printed.contains("in sync     yes"), printed);
+        } finally {
+            status.destroyForcibly();
+        }
     }
 
     @Test

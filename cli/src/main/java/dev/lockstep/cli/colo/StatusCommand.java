@@ -46,8 +46,8 @@ final class StatusCommand implements Callable<Integer> {
     @Option(
             names = "--wait",
             description =
-                    "First wait until the pair is running. The exit status is 1 if it is not running after a minute; a resync"
-                            + " in progress is awaited without a limit.")
+                    "First wait up to a minute for the node to start, and up to a minute for the pair to be running; a resync"
+                            + " in progress is awaited without a limit. The exit status is 1 if a limit is reached.")
     private boolean wait;
 
     @Override
@@ -56,6 +56,9 @@ final class StatusCommand implements Callable<Integer> {
             ArrayNode pairs = PairList.query(ServerConfig.directory());
             System.out.println(json ? Json.text(pairs) : PairList.format(pairs));
             return 0;
+        }
+        if (wait) {
+            monitor.awaitServer("lockstep colo status").close();
         }
         RunningPair.StatusQuery node = () -> monitor.execute("colo-status", Json.object());
         JsonNode status = wait ? RunningPair.await("lockstep colo status", node) : node.get();
@@ -85,7 +88,7 @@ final class StatusCommand implements Callable<Integer> {
         }
         line(text, "epoch", status.path("epoch").asText());
         line(text, "generation", status.path("generation").asText("none"));
-        line(text, "in sync", status.path("inSync").asBoolean() ? "yes" : "no");
+        line(text, "in sync", inSync(status));
         if (status.path("outOfSyncBytes").asLong() > 0) {
             line(text, "out of sync", status.path("outOfSyncBytes").asLong() + " bytes");
         }
@@ -144,6 +147,16 @@ final class StatusCommand implements Callable<Integer> {
             }
         }
         return text.toString().stripTrailing();
+    }
+
+    /// A waiting node cannot know whether its peer has been written to since both stopped.
+    private static String inSync(JsonNode status) {
+        if (!status.path("inSync").asBoolean()) {
+            return "no";
+        }
+        return status.path("state").asText().equals(State.RUNNING.label())
+                ? "yes"
+                : "at the last clean stop; unknown until the peer connects";
     }
 
     private static void clients(StringBuilder text, JsonNode status) {

@@ -5,6 +5,9 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.QmpClient;
 import java.io.IOException;
+import java.net.ConnectException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Mixin;
@@ -21,6 +24,9 @@ public abstract class MonitorClientOptions {
     public static final Duration ANSWER_TIMEOUT = Duration.ofDays(1);
 
     static final String VARIABLE = "LOCKSTEP_MONITOR";
+
+    private static final Duration START_TIMEOUT = Duration.ofMinutes(1);
+    private static final Duration START_POLL_INTERVAL = Duration.ofMillis(100);
 
     @Option(
             names = "--monitor",
@@ -87,6 +93,29 @@ public abstract class MonitorClientOptions {
     public JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException {
         try (QmpClient client = connect()) {
             return client.execute(command, arguments, ANSWER_TIMEOUT);
+        }
+    }
+
+    /// Connects to a server that may still be starting: retries for a minute while nothing listens at its address.
+    ///
+    /// @param command the prefix of the line on standard error that announces the wait
+    public QmpClient awaitServer(String command) throws IOException, InterruptedException {
+        long begin = System.nanoTime();
+        for (boolean first = true; ; first = false) {
+            // Tested before connecting, because the socket may appear right after the attempt.
+            boolean isMissing = address() instanceof Address.Unix(Path socket) && Files.notExists(socket);
+            try {
+                return connect();
+            } catch (IOException e) {
+                boolean isDown = isMissing || e.getCause() instanceof ConnectException;
+                if (!isDown || System.nanoTime() - begin > START_TIMEOUT.toNanos()) {
+                    throw e;
+                }
+                if (first) {
+                    System.err.printf("%s: waiting for the server to start: %s%n", command, e.getMessage());
+                }
+            }
+            Thread.sleep(START_POLL_INTERVAL);
         }
     }
 

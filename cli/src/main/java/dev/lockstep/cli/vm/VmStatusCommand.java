@@ -47,7 +47,8 @@ final class VmStatusCommand implements Callable<Integer> {
             names = "--wait",
             description =
                     "First wait until the guest is protected: for as long as its disks and its memory are being copied,"
-                            + " and otherwise for up to a minute. The exit status is 1 if it is not.")
+                            + " and otherwise for up to a minute. The exit status is 1 if it is not. A server that is not"
+                            + " running gets a minute to start.")
     private boolean wait;
 
     @Override
@@ -58,7 +59,7 @@ final class VmStatusCommand implements Callable<Integer> {
     }
 
     private JsonNode awaitProtection() throws IOException, InterruptedException {
-        try (QmpClient client = monitor.connect()) {
+        try (QmpClient client = monitor.awaitServer("lockstep vm status")) {
             for (Duration idle = Duration.ZERO; ; Thread.sleep(POLL_INTERVAL)) {
                 JsonNode status = client.execute("vm-status", Json.object(), MonitorOption.ANSWER_TIMEOUT);
                 if (status.path("faultTolerant").asBoolean()) {
