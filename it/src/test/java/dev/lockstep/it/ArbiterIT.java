@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.block.Ports;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.colo.arbiter.Arbiter;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
@@ -57,8 +58,8 @@ class ArbiterIT {
     /// One node of the pair.
     private final class Host implements AutoCloseable {
         final String name;
-        final int targetPort = Pair.freePort();
-        final int monitorPort = Pair.freePort();
+        final int targetPort = Ports.free();
+        final int monitorPort = Ports.free();
 
         @SuppressWarnings("NullAway.Init")
         Lockstep node;

@@ -2,6 +2,7 @@ package dev.lockstep.it;
 
 import static org.awaitility.Awaitility.await;
 
+import dev.lockstep.block.Ports;
 import java.io.IOException;
 import java.net.InetAddress;
 import java.net.Socket;
@@ -17,8 +18,8 @@ final class Etcd implements AutoCloseable {
     private static final String PASSWORD = "correct";
 
     private final Path directory;
-    private final int port = Pair.freePort();
-    private final int peerPort = Pair.freePort();
+    private final int port = Ports.free();
+    private final int peerPort = Ports.free();
     private final boolean secured;
     private Process process;
     private String data = "etcd";

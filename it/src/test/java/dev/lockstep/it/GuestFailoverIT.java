@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.block.Ports;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.io.UncheckedIOException;
@@ -90,9 +91,9 @@ class GuestFailoverIT {
 
     @Test
     void the_kernel_client_keeps_its_disk_through_switchovers_and_a_failover() throws IOException {
-        int port = Pair.freePort();
+        int port = Ports.free();
         Node a = new Node("a", "127.0.0.1:" + port);
-        Node b = new Node("b", "127.0.0.1:" + Pair.freePort());
+        Node b = new Node("b", "127.0.0.1:" + Ports.free());
         startPair(a, b);
         KernelGuest guest = closeLater(KernelGuest.boot());
         guest.run("nbd-client -N vm1 -b 4096 %s %d /dev/nbd0".formatted(KernelGuest.HOST, port));
@@ -194,8 +195,8 @@ class GuestFailoverIT {
     private final class Node {
         final String name;
         final String export;
-        final String listen = "127.0.0.1:" + Pair.freePort();
-        final String monitor = "127.0.0.1:" + Pair.freePort();
+        final String listen = "127.0.0.1:" + Ports.free();
+        final String monitor = "127.0.0.1:" + Ports.free();
         final Path disk;
         final String qemuMonitor;
 

@@ -4,18 +4,15 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.Ports;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.io.UncheckedIOException;
-import java.net.BindException;
-import java.net.InetAddress;
-import java.net.ServerSocket;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
-import java.util.concurrent.ThreadLocalRandom;
 
 /// The two nodes of a pair named `vm1` in one directory. Their replication and monitor connections each pass
 /// through a [Link], so that a test can cut the network.
@@ -29,8 +26,8 @@ final class Pair implements AutoCloseable {
     final Path primaryDisk;
     final Path secondaryDisk;
     private final String format;
-    private final int targetPort;
-    private final int monitorPort;
+    private final int targetPort = Ports.free();
+    private final int monitorPort = Ports.free();
     final Link targetLink;
     final Link monitorLink;
     private final List<Lockstep> started = new ArrayList<>();
@@ -43,14 +40,6 @@ final class Pair implements AutoCloseable {
     /// Creates two empty disks of the given format.
     Pair(Path directory, long size, String format) {
         this.directory = directory;
-        // Both ports are bound at the same time, so that they differ.
-        try (ServerSocket target = listener();
-                ServerSocket monitor = listener()) {
-            targetPort = target.getLocalPort();
-            monitorPort = monitor.getLocalPort();
-        } catch (IOException e) {
-            throw new UncheckedIOException(e);
-        }
         targetLink = new Link(targetPort);
         monitorLink = new Link(monitorPort);
         this.format = format;
@@ -232,28 +221,6 @@ final class Pair implements AutoCloseable {
             return file;
         } catch (IOException e) {
             throw new UncheckedIOException(e);
-        }
-    }
-
-    /// Returns a port that was free when it was probed.
-    static int freePort() {
-        try (ServerSocket taken = listener()) {
-            return taken.getLocalPort();
-        } catch (IOException e) {
-            throw new UncheckedIOException(e);
-        }
-    }
-
-    /// Binds a port below the ephemeral range, because an outgoing connection could take an ephemeral one before
-    /// the node listens on it.
-    private static ServerSocket listener() throws IOException {
-        while (true) {
-            int port = ThreadLocalRandom.current().nextInt(20_000, 32_768);
-            try {
-                return new ServerSocket(port, 1, InetAddress.getLoopbackAddress());
-            } catch (BindException _) {
-                // The port is in use.
-            }
         }
     }
 }

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.Ports;
 import dev.lockstep.block.Slow;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
@@ -60,7 +61,7 @@ class ReleaseCompatibilityIT {
     void a_stopped_pair_resumes_without_a_copy() throws Exception {
         unpack("stopped");
         changeUnnoticed("S.raw", 24 * MIB);
-        int[] ports = {Pair.freePort(), Pair.freePort()};
+        int[] ports = {Ports.free(), Ports.free()};
         Lockstep _ = startSecondary("--metrics=" + ports[1]);
         Lockstep primary = startPrimary("--metrics=" + ports[0]);
         Pair.awaitState(socket("p.mon"), "running");
@@ -98,7 +99,7 @@ class ReleaseCompatibilityIT {
     void the_hub_keeps_its_recovery_points_and_the_agent_sends_only_what_it_marked() throws Exception {
         unpack("hub");
         changeUnnoticed("V1.raw", 10 * MIB);
-        int[] ports = {Pair.freePort(), Pair.freePort()};
+        int[] ports = {Ports.free(), Ports.free()};
         Lockstep _ = start(
                 "hub serve --dir=%1$s/replicas --keep=36500d --listen=unix:%1$s/hub --export=unix:%1$s/past --monitor=unix:%1$s/hub.mon",
                 "--metrics=" + ports[0]);
@@ -123,7 +124,7 @@ class ReleaseCompatibilityIT {
     @Test
     void a_bitmap_side_file_keeps_its_marks() throws Exception {
         unpack("bitmap");
-        int port = Pair.freePort();
+        int port = Ports.free();
         String command = "daemon --chardev socket,path=%1$s/qmp,server=on,wait=off,id=c --monitor chardev=c"
                 + " --blockdev driver=raw,node-name=disk,file.driver=file,file.filename=%1$s/disk.raw"
                 + " --nbd-server addr.type=unix,addr.path=%1$s/nbd --export type=nbd,id=e,node-name=disk";

@@ -4,6 +4,7 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.fail;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.Ports;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.node.NodeOptions;
@@ -35,8 +36,8 @@ final class VmHost implements AutoCloseable {
     static final Duration TIMEOUT = Duration.ofMinutes(2);
 
     private final Path directory;
-    private final int listenPort = Pair.freePort();
-    private final int monitorPort = Pair.freePort();
+    private final int listenPort = Ports.free();
+    private final int monitorPort = Ports.free();
     private final Link data = new Link(listenPort);
     private final Link control;
     private PairTls tls = PairTls.NONE;

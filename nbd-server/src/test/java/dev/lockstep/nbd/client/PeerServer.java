@@ -1,11 +1,10 @@
 package dev.lockstep.nbd.client;
 
+import dev.lockstep.block.Ports;
 import dev.lockstep.block.Processes;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import java.io.IOException;
-import java.net.InetAddress;
-import java.net.ServerSocket;
 import java.nio.channels.SocketChannel;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -124,10 +123,8 @@ final class PeerServer implements AutoCloseable {
                 Files.createTempFile(directory, "peer", ".log"));
     }
 
-    private static Address.Tcp freePort() throws IOException {
-        try (ServerSocket probe = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
-            return new Address.Tcp("127.0.0.1", probe.getLocalPort());
-        }
+    private static Address.Tcp freePort() {
+        return new Address.Tcp("127.0.0.1", Ports.free());
     }
 
     NbdUri uri() {
