@@ -185,7 +185,11 @@ class CrashProofTest {
     private Path directory;
 
     private long states;
+
+    /// The states checked in the current history. It selects the samples, which therefore do not depend on
+    /// the thread interleaving of earlier histories.
     private long judged;
+
     private long shown;
 
     @Test
@@ -208,6 +212,7 @@ class CrashProofTest {
     }
 
     private void checkCrashes(Scenario scenario, long seed) throws Exception {
+        judged = 0;
         Random random = new Random(seed);
         Path image = directory.resolve("image.qcow2");
         byte[] fresh = create(scenario, image);

@@ -76,6 +76,11 @@ final class Peer {
     static void repair(Path image) throws IOException, InterruptedException {
         Outcome outcome = Host.outcome("qemu-img", "check", "-r", "all", alone(image));
         assertEquals(0, outcome.status(), () -> "qemu-img check -r all: " + outcome.output());
+        // qemu-img does not see a leak beyond the end of the file until it has extended the file, which
+        // it does when it stores the bitmaps after the repair.
+        if (check(image) == Health.LEAKS) {
+            Host.run("qemu-img", "check", "-r", "leaks", alone(image));
+        }
         checkClean("repaired", image);
     }
 
