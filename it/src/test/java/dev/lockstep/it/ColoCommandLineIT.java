@@ -235,6 +235,8 @@ class ColoCommandLineIT {
                 pair.primaryDisk.toString());
         try {
             await().atMost(TIMEOUT).until(() -> Files.exists(socket));
+            // qemu-nbd listens before it opens and locks the image.
+            Guest.run("nbd+unix:///?socket=" + socket, "read 0 512");
             assertRefused("lock", pair.primaryCommand("--sync", "full"));
         } finally {
             qemu.destroy();

@@ -190,11 +190,12 @@ class NbdDropInIT {
 
     @Test
     void the_probed_format_warning_matches_qemu_nbd_and_appears_only_for_writable_exports() throws Exception {
-        Path log = directory.resolve("log");
+        Path log = directory.resolve("qemu.log");
         Path qemuSocket = directory.resolve("qemu");
-        Process qemu = Peer.start(log, "qemu-nbd", "-k", qemuSocket.toString(), disk.toString());
-        await().atMost(TIMEOUT).until(() -> Files.exists(qemuSocket));
-        qemu.destroyForcibly().waitFor();
+        try (PeerServer qemu = PeerServer.start(qemuSocket, "qemu-nbd", "-k", qemuSocket.toString(), disk.toString())) {
+            // qemu-nbd listens before it opens the image, so only a reply shows that the warning is printed.
+            Guest.run(qemu.uri(), "read 0 512");
+        }
         try (Lockstep ours = Lockstep.start("nbd", "-k", socket(), disk.toString())) {
             assertEquals(Files.readString(log), ours.errors());
         }
