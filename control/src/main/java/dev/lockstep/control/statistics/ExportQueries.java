@@ -7,7 +7,7 @@ import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
 import java.util.List;
 
-/// Statistics and health queries for a server that has fixed exports and no [Daemon].
+/// Statistics and health queries for a server that has fixed exports and no storage daemon.
 ///
 /// @hidden
 @SuppressWarnings("InvalidBlockTag")

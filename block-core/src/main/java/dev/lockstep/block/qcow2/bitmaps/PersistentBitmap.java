@@ -11,18 +11,18 @@ public abstract class PersistentBitmap {
     /// For [dev.lockstep.block.bitmap.DirtyBitmap] only.
     protected PersistentBitmap() {}
 
-    /// See [DirtyBitmap#name].
+    /// See [dev.lockstep.block.bitmap.DirtyBitmap#name].
     public abstract String name();
 
-    /// See [DirtyBitmap#granularity].
+    /// See [dev.lockstep.block.bitmap.DirtyBitmap#granularity].
     public abstract long granularity();
 
-    /// See [DirtyBitmap#isEnabled].
+    /// See [dev.lockstep.block.bitmap.DirtyBitmap#isEnabled].
     public abstract boolean isEnabled();
 
-    /// See [DirtyBitmap#isConsistent].
+    /// See [dev.lockstep.block.bitmap.DirtyBitmap#isConsistent].
     public abstract boolean isConsistent();
 
-    /// See [DirtyBitmap#bits].
+    /// See [dev.lockstep.block.bitmap.DirtyBitmap#bits].
     public abstract ClusterBitmap bits() throws BlockException;
 }
