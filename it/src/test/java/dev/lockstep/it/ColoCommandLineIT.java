@@ -223,24 +223,11 @@ class ColoCommandLineIT {
                 "not a monitor",
                 pair.primaryCommand("--sync", "full", "--secondary-monitor", "127.0.0.1:" + pair.targetPort()));
         assertRefused("differ in size", pair.primaryCommand("--sync", "full", "--disk", large.toString()));
-        Path socket = directory.resolve("qemu.sock");
-        Process qemu = Peer.start(
-                directory.resolve("qemu.log"),
-                "qemu-nbd",
-                "-f",
-                "raw",
-                "-t",
-                "-k",
-                socket.toString(),
-                pair.primaryDisk.toString());
-        try {
-            await().atMost(TIMEOUT).until(() -> Files.exists(socket));
+        try (PeerServer qemu = PeerServer.startIn(
+                directory, "qemu-nbd", "-f", "raw", "-t", "-k", "SOCKET", pair.primaryDisk.toString())) {
             // qemu-nbd listens before it opens and locks the image.
-            Guest.run("nbd+unix:///?socket=" + socket, "read 0 512");
+            Guest.run(qemu.uri(), "read 0 512");
             assertRefused("lock", pair.primaryCommand("--sync", "full"));
-        } finally {
-            qemu.destroy();
-            assertTrue(qemu.waitFor(1, TimeUnit.MINUTES));
         }
         assertEquals("waiting", pair.secondaryStatus().get("state").asText());
     }

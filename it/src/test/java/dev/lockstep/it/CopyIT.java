@@ -51,8 +51,8 @@ class CopyIT {
         Path nbdcopys = directory.resolve("nbdcopy.raw");
         Peer.run("qemu-img", "create", "-q", "-f", "qcow2", middle.toString(), "32M")
                 .expectSuccess();
-        try (ToolServer from = serve(source);
-                ToolServer to = qemuNbd(middle)) {
+        try (PeerServer from = serve(source);
+                PeerServer to = qemuNbd(middle)) {
             copy("--flush", "--verify", from.uri(), to.uri());
             copy("--verify", to.uri(), result.toString());
             Peer.run("nbdcopy", to.uri(), nbdcopys.toString()).expectSuccess();
@@ -69,7 +69,7 @@ class CopyIT {
         byte[] before = new byte[SIZE + DATA];
         new Random(2).nextBytes(before);
         Files.write(longer, before);
-        try (ToolServer to = serve(longer)) {
+        try (PeerServer to = serve(longer)) {
             copy(source.toString(), to.uri());
         }
         byte[] after = Files.readAllBytes(longer);
@@ -82,12 +82,12 @@ class CopyIT {
     @Test
     void pipes_carry_every_byte_in_order() throws IOException {
         Path result = directory.resolve("result.raw");
-        try (ToolServer from = serve(source)) {
+        try (PeerServer from = serve(source)) {
             shell("$lockstep copy '%s' - | $lockstep copy - %s".formatted(from.uri(), result));
         }
         assertArrayEquals(Files.readAllBytes(source), Files.readAllBytes(result));
         assertTrue(kibibytes(result) < 3 * DATA / 1024, "zeroes take space");
-        try (ToolServer to = qemuNbdRaw(result)) {
+        try (PeerServer to = qemuNbdRaw(result)) {
             shell("head -c 5000 %s | $lockstep copy - '%s'".formatted(source, to.uri()));
         }
         assertEquals(SIZE, Files.size(result));
@@ -122,7 +122,7 @@ class CopyIT {
     @Test
     void the_connection_count_is_capped_at_the_maximum() throws IOException {
         Path result = directory.resolve("result.raw");
-        try (ToolServer from = serve(source)) {
+        try (PeerServer from = serve(source)) {
             copy("--conn=64", from.uri(), result.toString());
         }
         assertArrayEquals(Files.readAllBytes(source), Files.readAllBytes(result));
@@ -130,7 +130,7 @@ class CopyIT {
 
     @Test
     void copy_failures_give_a_one_line_error() {
-        try (ToolServer small = ToolServer.start(directory, "", "nbdkit", "-f", "-U", "SOCKET", "memory", "1M")) {
+        try (PeerServer small = PeerServer.startIn(directory, "nbdkit", "-f", "-U", "SOCKET", "memory", "1M")) {
             assertRefused("must not be smaller", source.toString(), small.uri());
         }
         assertRefused("same file", source.toString(), source.toString());
@@ -144,7 +144,7 @@ class CopyIT {
 
     @Test
     void verify_detects_a_server_that_drops_writes() {
-        try (ToolServer forgetful = ToolServer.start(directory, "", "nbdkit", "-f", "-U", "SOCKET", "null", "32M")) {
+        try (PeerServer forgetful = PeerServer.startIn(directory, "nbdkit", "-f", "-U", "SOCKET", "null", "32M")) {
             assertRefused(
                     "differs from %s at offset %d".formatted(source, 4 << 20),
                     "--verify",
@@ -155,9 +155,8 @@ class CopyIT {
 
     @Test
     void a_copy_fails_if_the_server_rejects_some_requests() {
-        try (ToolServer from = ToolServer.start(
+        try (PeerServer from = PeerServer.startIn(
                 directory,
-                "",
                 "nbdkit",
                 "-f",
                 "-U",
@@ -176,17 +175,8 @@ class CopyIT {
     @Test
     void a_server_crash_during_a_copy_gives_a_one_line_error() throws Exception {
         Path result = directory.resolve("result.raw");
-        try (ToolServer from = ToolServer.start(
-                directory,
-                "",
-                "nbdkit",
-                "-f",
-                "-U",
-                "SOCKET",
-                "--filter=delay",
-                "file",
-                source.toString(),
-                "rdelay=1")) {
+        try (PeerServer from = PeerServer.startIn(
+                directory, "nbdkit", "-f", "-U", "SOCKET", "--filter=delay", "file", source.toString(), "rdelay=1")) {
             Path logFile = directory.resolve("said");
             Process copying = Lockstep.launch(
                     logFile, "copy", "--no-extents", "--allocated", "-C1", "-R1", from.uri(), result.toString());
@@ -199,22 +189,21 @@ class CopyIT {
         }
     }
 
-    private ToolServer serve(Path disk) {
-        return ToolServer.start(directory, "", "nbdkit", "-f", "-U", "SOCKET", "file", disk.toString());
+    private PeerServer serve(Path disk) {
+        return PeerServer.startIn(directory, "nbdkit", "-f", "-U", "SOCKET", "file", disk.toString());
     }
 
-    private ToolServer qemuNbd(Path disk) {
+    private PeerServer qemuNbd(Path disk) {
         return qemuNbd("qcow2", disk);
     }
 
-    private ToolServer qemuNbdRaw(Path disk) {
+    private PeerServer qemuNbdRaw(Path disk) {
         return qemuNbd("raw", disk);
     }
 
-    private ToolServer qemuNbd(String format, Path disk) {
-        return ToolServer.start(
+    private PeerServer qemuNbd(String format, Path disk) {
+        return PeerServer.startIn(
                 directory,
-                "",
                 "qemu-nbd",
                 "-f",
                 format,

@@ -61,8 +61,8 @@ class ImgChangeIT {
     private List<String> served(String server, String image) throws IOException {
         String path = directory.resolve(image).toString();
         if (server.equals("qemu-nbd")) {
-            try (ToolServer theirs =
-                    ToolServer.start(directory, "", "qemu-nbd", "-r", "-t", "-k", "SOCKET", "-B", "b0", path)) {
+            try (PeerServer theirs =
+                    PeerServer.startIn(directory, "qemu-nbd", "-r", "-t", "-k", "SOCKET", "-B", "b0", path)) {
                 return dirty(theirs.uri());
             }
         }

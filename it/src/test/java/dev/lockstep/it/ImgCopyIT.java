@@ -148,9 +148,8 @@ class ImgCopyIT {
 
     /// Returns a bitmap's dirty ranges, as a server reports them.
     private String marked(String image, String bitmap) throws IOException {
-        try (ToolServer server = ToolServer.start(
+        try (PeerServer server = PeerServer.startIn(
                 directory,
-                "",
                 "qemu-nbd",
                 "-r",
                 "-t",
@@ -176,8 +175,8 @@ class ImgCopyIT {
         String read = "pread=if [ $4 -le 5200 ] && [ $(($4+$3)) -gt 5200 ]; then echo EIO no >&2; exit 1; fi; dd if="
                 + path("disk")
                 + " skip=$4 count=$3 iflag=count_bytes,skip_bytes status=none";
-        try (ToolServer server =
-                ToolServer.start(directory, "", "nbdkit", "-f", "-U", "SOCKET", "eval", "get_size=echo 64k", read)) {
+        try (PeerServer server =
+                PeerServer.startIn(directory, "nbdkit", "-f", "-U", "SOCKET", "eval", "get_size=echo 64k", read)) {
             String arguments = "-f raw %s ours".formatted(server.uri());
             run("convert " + arguments).expectErrorLine();
             assertFalse(Files.exists(path("ours")));

@@ -316,7 +316,7 @@ class ImgIT {
     @Test
     void servers_are_sources_and_targets() throws IOException {
         makeSparse(new Random(4), "source");
-        try (ToolServer server = ToolServer.start(directory, "", "nbdkit", "-f", "-U", "SOCKET", "memory", "8M")) {
+        try (PeerServer server = PeerServer.startIn(directory, "nbdkit", "-f", "-U", "SOCKET", "memory", "8M")) {
             img("convert", "-n", "-f", "raw", "-O", "raw", "source", server.uri())
                     .expectSuccess();
             img("compare", "-f", "raw", "-F", "raw", "source", server.uri()).expectSuccess();

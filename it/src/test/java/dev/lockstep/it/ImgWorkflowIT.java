@@ -76,8 +76,8 @@ class ImgWorkflowIT {
         run("qemu-img", "bitmap --add disk b").expectSuccess();
         write("qcow2", "disk", "write 2M 128k", "write -z 5M 64k");
         String disk = directory.resolve("disk").toString();
-        try (ToolServer server =
-                ToolServer.start(directory, "", "qemu-nbd", "-r", "-t", "-k", "SOCKET", "-B", "b", disk)) {
+        try (PeerServer server =
+                PeerServer.startIn(directory, "qemu-nbd", "-r", "-t", "-k", "SOCKET", "-B", "b", disk)) {
             String map = "map --output=json --image-opts driver=nbd,server.type=unix,server.path=%s"
                             .formatted(server.socket())
                     + ",x-dirty-bitmap=qemu:dirty-bitmap:";

@@ -49,9 +49,8 @@ class InfoIT {
     void output_matches_nbdinfo_for_qemu_nbd() throws IOException {
         Path disk = image("qcow2");
         Peer.run("qemu-img", "bitmap", "--add", disk.toString(), "b").expectSuccess();
-        try (ToolServer server = ToolServer.start(
+        try (PeerServer server = PeerServer.startIn(
                 directory,
-                "x",
                 "qemu-nbd",
                 "-f",
                 "qcow2",
@@ -68,8 +67,8 @@ class InfoIT {
                 "-k",
                 "SOCKET",
                 disk.toString())) {
-            compare(server.uri(), "base:allocation", "qemu:allocation-depth", "qemu:dirty-bitmap:b");
-            compareAnswers(server.uri());
+            compare(server.uri("x"), "base:allocation", "qemu:allocation-depth", "qemu:dirty-bitmap:b");
+            compareAnswers(server.uri("x"));
         }
     }
 
@@ -95,7 +94,7 @@ class InfoIT {
     void output_matches_nbdinfo_for_nbdkit() throws IOException {
         String[] empty = {"--", "[", "nbdkit", "memory", "0", "]"};
         assertEquals(Debian13.run("nbdinfo", empty).expectSuccess().output(), info(empty), "no bytes");
-        try (ToolServer server = ToolServer.start(directory, "", "nbdkit", "-f", "-U", "SOCKET", "memory", "1025")) {
+        try (PeerServer server = PeerServer.startIn(directory, "nbdkit", "-f", "-U", "SOCKET", "memory", "1025")) {
             compare(server.uri(), "base:allocation");
         }
     }
@@ -103,8 +102,8 @@ class InfoIT {
     @Test
     void output_matches_nbdinfo_for_servers_that_cannot_be_queried() throws IOException {
         for (String old : List.of("--mask-handshake=0", "--oldstyle")) {
-            try (ToolServer server =
-                    ToolServer.start(directory, "", "nbdkit", old, "-f", "-U", "SOCKET", "memory", "1M")) {
+            try (PeerServer server =
+                    PeerServer.startIn(directory, "nbdkit", old, "-f", "-U", "SOCKET", "memory", "1M")) {
                 compareText(server.uri());
                 compareJson(server.uri(), "--json");
             }
@@ -143,7 +142,7 @@ class InfoIT {
 
     @Test
     void failures_give_a_one_line_error() {
-        try (ToolServer server = ToolServer.start(directory, "", "nbdkit", "-f", "-U", "SOCKET", "memory", "1M")) {
+        try (PeerServer server = PeerServer.startIn(directory, "nbdkit", "-f", "-U", "SOCKET", "memory", "1M")) {
             String uri = server.uri();
             assertRefused("no metadata context 'a:b'", "--map=a:b", uri);
             assertRefused("unknown feature 'fly'", "--can", "fly", uri);
@@ -157,8 +156,8 @@ class InfoIT {
     @Test
     void a_format_is_detected_from_its_first_bytes() throws IOException {
         Path disk = image("qcow2");
-        try (ToolServer server =
-                ToolServer.start(directory, "", "nbdkit", "-f", "-U", "SOCKET", "file", disk.toString())) {
+        try (PeerServer server =
+                PeerServer.startIn(directory, "nbdkit", "-f", "-U", "SOCKET", "file", disk.toString())) {
             compareText(server.uri());
             assertTrue(info(server.uri()).contains("\tcontent: QEMU QCOW"));
         }

@@ -159,7 +159,7 @@ class IoIT {
 
     @Test
     void reads_and_writes_an_nbd_server() {
-        try (ToolServer server = ToolServer.start(directory, "", "nbdkit", "-f", "-U", "SOCKET", "memory", "1M")) {
+        try (PeerServer server = PeerServer.startIn(directory, "nbdkit", "-f", "-U", "SOCKET", "memory", "1M")) {
             assertSame(
                     run("qemu-io", List.of("write -P 9 1000 5000", "read -P 9 1000 5000"), "-f", "raw", server.uri()),
                     run("", List.of("write -P 9 1000 5000", "read -P 9 1000 5000"), "-f", "raw", server.uri()));

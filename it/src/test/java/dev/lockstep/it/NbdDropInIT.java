@@ -38,8 +38,8 @@ class NbdDropInIT {
     @Test
     void the_export_list_matches_qemu_nbd() throws Exception {
         Path qemuSocket = directory.resolve("qemu");
-        Process qemu = Peer.start(
-                directory.resolve("log"),
+        PeerServer qemu = PeerServer.start(
+                qemuSocket,
                 "qemu-nbd",
                 "-r",
                 "-t",
@@ -55,8 +55,9 @@ class NbdDropInIT {
                 "-k",
                 qemuSocket.toString(),
                 disk.toString());
-        try (Lockstep ours = Lockstep.start("nbd", "-t", "-x", "x y", "-f", "raw", "-k", socket(), disk.toString())) {
-            await().atMost(TIMEOUT).until(() -> Files.exists(qemuSocket));
+        try (qemu;
+                Lockstep ours =
+                        Lockstep.start("nbd", "-t", "-x", "x y", "-f", "raw", "-k", socket(), disk.toString())) {
             for (String server : List.of(qemuSocket.toString(), socket())) {
                 String theirs =
                         Peer.run("qemu-nbd", "-L", "-k", server).expectSuccess().output();
@@ -66,8 +67,6 @@ class NbdDropInIT {
                 assertTrue(theirs.startsWith("exports available: 1\n export: '"), theirs);
             }
             assertTrue(ours.isAlive());
-        } finally {
-            qemu.destroyForcibly().waitFor();
         }
     }
 
@@ -279,19 +278,12 @@ class NbdDropInIT {
         for (String mode : List.of("ignore", "unmap")) {
             for (String request : List.of("discard 0 64k", "write -z 0 64k", "write -z -u 0 64k")) {
                 makeDisk();
-                Process qemu = Peer.start(
-                        directory.resolve("log"),
-                        "qemu-nbd",
-                        "-f",
-                        "raw",
-                        "--discard=" + mode,
-                        "-k",
-                        socket(),
-                        disk.toString());
-                await().atMost(TIMEOUT).until(() -> Files.exists(Path.of(socket())));
-                Peer.run("qemu-io", "-f", "raw", "-d", "unmap", "-c", request, uri())
-                        .expectSuccess();
-                assertEquals(0, qemu.waitFor());
+                try (PeerServer qemu = PeerServer.startIn(
+                        directory, "qemu-nbd", "-f", "raw", "--discard=" + mode, "-k", "SOCKET", disk.toString())) {
+                    Peer.run("qemu-io", "-f", "raw", "-d", "unmap", "-c", request, qemu.uri())
+                            .expectSuccess();
+                    assertEquals(0, qemu.process().waitFor());
+                }
                 long theirs = allocated();
                 makeDisk();
                 long before = allocated();

@@ -148,7 +148,7 @@ class NbdQcow2IT {
         }
         qemuImg("check", mid);
         qemuIo(mid, "read -P 9 1536k 1k", "read -P 0 0 64k", "read -P 1 128k 64k");
-        try (ToolServer theirs = theirs("-r", "-B", "b0", mid)) {
+        try (PeerServer theirs = theirs("-r", "-B", "b0", mid)) {
             assertEquals(List.of("0+65536", "262144+131072", "1572864+32768"), dirty(theirs.uri()));
         }
     }
@@ -210,7 +210,7 @@ class NbdQcow2IT {
             contexts.add("qemu:dirty-bitmap:b0");
         }
         List<String> output;
-        try (ToolServer theirs = theirs(options)) {
+        try (PeerServer theirs = theirs(options)) {
             output = maps(theirs.uri(), contexts);
         }
         try (Lockstep ours = ours(options)) {
@@ -222,7 +222,7 @@ class NbdQcow2IT {
     private void sameBytes(String... options) throws IOException {
         Path copy = directory.resolve("theirs.raw");
         Path mine = directory.resolve("ours.raw");
-        try (ToolServer theirs = theirs(options)) {
+        try (PeerServer theirs = theirs(options)) {
             Peer.run("nbdcopy", theirs.uri(), copy.toString()).expectSuccess();
         }
         try (Lockstep ours = ours(options)) {
@@ -253,8 +253,8 @@ class NbdQcow2IT {
         return Lockstep.start(command("nbd", with("-t", "-k", directory + "/ours.sock", options)));
     }
 
-    private ToolServer theirs(String... options) {
-        return ToolServer.start(directory, "", command("qemu-nbd", with("-t", "-k", "SOCKET", options)));
+    private PeerServer theirs(String... options) {
+        return PeerServer.startIn(directory, command("qemu-nbd", with("-t", "-k", "SOCKET", options)));
     }
 
     private static String[] with(String first, String second, String third, String... rest) {

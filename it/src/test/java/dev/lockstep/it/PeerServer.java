@@ -6,35 +6,50 @@ import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.time.Duration;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.Stream;
 
-/// A third-party NBD server on a Unix socket. Closing it stops the server.
-final class PeerServer implements AutoCloseable {
-    /// The flags of a socket that listens.
+/// An NBD server process on a Unix socket. Closing it sends SIGTERM and waits for it to exit.
+record PeerServer(Process process, Path socket) implements AutoCloseable {
+    /// The flags of a listening socket in `/proc/net/unix`.
     private static final String LISTENING = " 00010000 ";
 
-    private final Process process;
-    private final Path socket;
+    private static final AtomicInteger SOCKET_COUNT = new AtomicInteger();
 
-    private PeerServer(Process process, Path socket) {
-        this.process = process;
-        this.socket = socket;
-    }
-
-    /// Starts a server and waits until it listens on the socket that its command names.
+    /// Starts a server and waits until it listens on `socket`. Its output goes to the socket's path plus `.log`.
     static PeerServer start(Path socket, String... command) {
         Path log = socket.resolveSibling(socket.getFileName() + ".log");
         Process process = Peer.start(log, command);
-        await().atMost(Duration.ofMinutes(1))
-                .pollInterval(Duration.ofMillis(10))
-                .until(() -> listens(process, socket, log));
+        awaitListening(process, socket, log);
         return new PeerServer(process, socket);
+    }
+
+    /// Starts a server on a new socket in `directory`, and waits until it listens.
+    ///
+    /// @param command the word SOCKET stands for the socket's path
+    static PeerServer startIn(Path directory, String... command) {
+        Path socket = directory.resolve("peer" + SOCKET_COUNT.incrementAndGet() + ".sock");
+        return start(
+                socket,
+                Stream.of(command)
+                        .map(word -> word.replace("SOCKET", socket.toString()))
+                        .toArray(String[]::new));
+    }
+
+    /// Waits until a socket listens. Its file exists earlier, while connections are still refused.
+    ///
+    /// @param log the output of the process, which is reported if the process exits
+    static void awaitListening(Process process, Path socket, Path log) {
+        await().until(() -> listens(process, socket, log));
     }
 
     /// Returns the URI of the default export.
     String uri() {
-        return "nbd+unix:///?socket=" + socket;
+        return uri("");
+    }
+
+    String uri(String export) {
+        return "nbd+unix:///%s?socket=%s".formatted(export, socket);
     }
 
     @Override
@@ -47,11 +62,10 @@ final class PeerServer implements AutoCloseable {
         }
     }
 
-    /// Checks the socket's state, because its file exists before it accepts connections.
     private static boolean listens(Process process, Path socket, Path log) {
         try {
             if (!process.isAlive()) {
-                throw new IllegalStateException("it has ended: " + Files.readString(log));
+                throw new IllegalStateException("the server exited before it listened: " + Files.readString(log));
             }
             Path sockets = Path.of("/proc/%d/net/unix".formatted(process.pid()));
             try (Stream<String> lines = Files.lines(sockets)) {

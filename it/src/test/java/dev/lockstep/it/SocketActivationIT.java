@@ -1,6 +1,5 @@
 package dev.lockstep.it;
 
-import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -96,7 +95,7 @@ class SocketActivationIT {
                 "raw",
                 disk.toString());
         try {
-            await().until(() -> Files.exists(directory.resolve("second")));
+            PeerServer.awaitListening(systemd, directory.resolve("second"), log);
             Guest.run("nbd+unix:///?socket=" + socket, "write -P 3 0 4k");
             Guest.run("nbd+unix:///?socket=" + directory.resolve("second"), "read -P 3 0 4k");
             systemd.destroy();
