@@ -45,12 +45,15 @@ final class MessageWriter {
         this.channel = channel;
     }
 
-    /// Queues an event without waiting.
+    /// Queues an event without waiting. A closed queue discards it.
     ///
-    /// @return false if the queue is full or closed
+    /// @return false if the queue is full
     boolean offer(byte[] message) {
         lock.lock();
         try {
+            if (closed) {
+                return true;
+            }
             if (!hasRoom()) {
                 return false;
             }
@@ -184,6 +187,15 @@ final class MessageWriter {
             queuedBytes = 0;
             filled.signalAll();
             changed.signalAll();
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    boolean isClosed() {
+        lock.lock();
+        try {
+            return closed;
         } finally {
             lock.unlock();
         }

@@ -201,7 +201,7 @@ final class ServerConnection implements Caller {
         if (outbox.send(Json.line(reply), REPLY_TIMEOUT)) {
             return true;
         }
-        if (channel.isOpen()) {
+        if (!outbox.isClosed()) {
             LOG.warn("disconnected {}: it does not read its replies", description);
         }
         return false;
