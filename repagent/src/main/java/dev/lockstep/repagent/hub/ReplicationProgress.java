@@ -148,10 +148,11 @@ final class ReplicationProgress implements Replica.SpaceHandler {
         return System.nanoTime() - lastPointNanos > time.toNanos();
     }
 
-    /// Returns the name to store with a point: none if it was to be quiesced and is not.
+    /// Returns the name to store with a point. It is empty if the request has timed out, or if the point was to be
+    /// quiesced and is not.
     String nameOf(Message.Point point) {
         Mark mark = marks.get(point.name());
-        return mark != null && mark.quiesce() && !point.quiesced() ? "" : point.name();
+        return mark == null || (mark.quiesce() && !point.quiesced()) ? "" : point.name();
     }
 
     void reached(Message.Point point) {

@@ -113,6 +113,21 @@ class HubTest {
     }
 
     @Test
+    void a_point_that_arrives_after_its_request_has_failed_leaves_the_name_free() throws Exception {
+        try (FakeAgent agent = protectedAgent()) {
+            reach(agent, second(30));
+            agent.write(0, 0, filled(2, 512));
+            agent.point(second(20), "late");
+            agent.write(0, 0, filled(3, 512));
+            reach(agent, second(10));
+
+            assertThrows(IOException.class, () -> read("vm1/V0@late"));
+            RecoveryPoint _ = hub.known("vm1").mark("late", false);
+            assertArrayEquals(disk, read("vm1/V0@late"));
+        }
+    }
+
+    @Test
     void every_recovery_point_can_be_read_while_replication_continues() throws Exception {
         try (FakeAgent agent = protectedAgent()) {
             reach(agent, second(30));
