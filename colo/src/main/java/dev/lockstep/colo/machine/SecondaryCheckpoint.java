@@ -11,7 +11,11 @@ final class SecondaryCheckpoint {
 
     static void begin(Transition t, Requester requester, Message.Checkpoint message) {
         if (isNext(t, requester, message.session(), message.generation(), message.epoch())) {
-            t.heard();
+            // Repetitions of the request may be queued ahead of a handover. If one counted as a heartbeat, the handover
+            // would wait for memory that a lost primary never sends.
+            if (t.peer.connected || !message.withMemory()) {
+                t.heard();
+            }
             Kind ordered = message.withMemory() ? Kind.WITH_MEMORY : Kind.ORDERED;
             Kind kind = t.record().standing() == Standing.INCONSISTENT ? Kind.END_OF_RESYNC : ordered;
             drain(t, new Swapping(Stage.DRAINING, 0, requester, kind, message.epoch()));

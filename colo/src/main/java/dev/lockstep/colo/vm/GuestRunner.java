@@ -103,7 +103,7 @@ final class GuestRunner {
     private GuestState stateOf(Guest current) {
         Relay stream = relay;
         if (current.isActive()) {
-            if (current.qemu().hasExited()) {
+            if (current.qemu().hasExited() || isTerminatingWhileProtected(current)) {
                 return GuestState.EXITED;
             }
             return suspended ? GuestState.SUSPENDED : frozen ? GuestState.FROZEN : GuestState.ACTIVE;
@@ -115,6 +115,14 @@ final class GuestRunner {
             return GuestState.BROKEN;
         }
         return stream.isEnded() ? GuestState.DETACHED : GuestState.STANDBY;
+    }
+
+    /// Such a QEMU may never exit: a checkpoint holds its last flush, and waits for memory that it no longer sends.
+    private boolean isTerminatingWhileProtected(Guest current) {
+        Sender stream = sender;
+        return current.qemu().isTerminating()
+                && stream != null
+                && stream.protection().established();
     }
 
     /// Detects a QEMU or a migration stream that makes no progress.
@@ -185,8 +193,8 @@ final class GuestRunner {
         }
     }
 
-    /// Kills QEMU, and waits up to the guest time-out for its connections and requests to end.
-    void endGuest() throws IOException, InterruptedException {
+    /// Kills QEMU and closes its migration stream.
+    private void killGuest() throws IOException, InterruptedException {
         Guest ending = guest;
         if (ending != null) {
             noteExit(ending);
@@ -206,7 +214,11 @@ final class GuestRunner {
         relay = null;
         suspended = false;
         frozen = false;
+    }
 
+    /// Kills QEMU, and waits up to the guest time-out for its connections and requests to end.
+    void endGuest() throws IOException, InterruptedException {
+        killGuest();
         for (long begin = System.nanoTime();
                 node.hasClients() || node.hasRequests();
                 LockSupport.parkNanos(Guest.POLL_NANOS)) {
@@ -230,19 +242,21 @@ final class GuestRunner {
     private void noteExit(Guest ending) throws InterruptedException {
         retryAfter(Duration.ZERO, Optional.empty());
         Qemu qemu = ending.qemu();
+        boolean exited = qemu.hasExited() || qemu.isTerminating();
         if (ending.isActive() && qemu.isPoweredOff()) {
             poweredOn = stopping;
             problem = null;
-        } else if (qemu.hasExited() || frozen) {
+        } else if (exited || frozen) {
             problem = (ending.isActive() ? "QEMU " : "the standby QEMU ")
-                    + (qemu.hasExited() ? qemu.describeExit() : "does not answer");
+                    + (exited ? qemu.describeExit() : "does not answer");
             LOG.warn("{}: {}", node.name(), problem);
             retryAfter(RETRY, Optional.empty());
         }
     }
 
+    /// Does not wait for QEMU's requests, because a checkpoint may hold them until the demotion cancels it.
     private void handOver() throws IOException, InterruptedException {
-        endGuest();
+        killGuest();
         try {
             node.order(Order.Supervise.HAND_OVER);
         } catch (QmpException e) {

@@ -30,7 +30,7 @@ public final class Policy {
         ACTIVATE,
         /// Kills QEMU, closes the migration stream, and reports that to the node.
         END_GUEST,
-        /// As [#END_GUEST], and then gives the primary role to the secondary.
+        /// Kills QEMU, closes the migration stream, and gives the primary role to the secondary.
         HAND_OVER,
         /// Stops QEMU's process, because the peer may have been promoted.
         SUSPEND,

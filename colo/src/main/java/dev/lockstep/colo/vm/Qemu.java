@@ -46,6 +46,7 @@ final class Qemu implements Queries, AutoCloseable {
 
     private volatile String lastError = "";
     private volatile boolean poweredOff;
+    private volatile boolean terminating;
     private volatile boolean coloInterrupted;
 
     /// When the last ping was sent that QEMU has answered.
@@ -138,9 +139,11 @@ final class Qemu implements Queries, AutoCloseable {
                     }
                 }
                 case "COLO_EXIT" -> coloInterrupted = true;
-                case "SHUTDOWN" ->
-                    poweredOff = POWER_OFF.contains(
-                            message.path("data").path("reason").asText());
+                case "SHUTDOWN" -> {
+                    String reason = message.path("data").path("reason").asText();
+                    poweredOff = POWER_OFF.contains(reason);
+                    terminating = reason.equals("host-signal");
+                }
                 default -> {}
             }
         }
@@ -163,6 +166,11 @@ final class Qemu implements Queries, AutoCloseable {
     /// Whether the monitor has closed, which it does when the process ends. All events have been seen by then.
     boolean hasExited() {
         return !monitor.isOpen();
+    }
+
+    /// Whether QEMU has received a signal such as SIGTERM. It exits once it has flushed its disks.
+    boolean isTerminating() {
+        return terminating;
     }
 
     /// Whether the guest has powered itself off, or a user has sent `quit`.
@@ -199,7 +207,7 @@ final class Qemu implements Queries, AutoCloseable {
     /// Describes the end of the process, as the predicate of a sentence.
     String describeExit() throws InterruptedException {
         if (!process.waitFor(EXIT_TIMEOUT)) {
-            return "closed its monitor";
+            return terminating ? "was terminated by a signal" : "closed its monitor";
         }
         boolean _ = errorReader.join(EXIT_TIMEOUT);
         int status = process.exitValue();

@@ -37,7 +37,7 @@ public record Situation(
         SUSPENDED,
         /// It is active, and has not answered for the guest time-out.
         FROZEN,
-        /// It was active, and has exited.
+        /// It was active, and has exited, or is protected and has begun to exit after a signal.
         EXITED
     }
 

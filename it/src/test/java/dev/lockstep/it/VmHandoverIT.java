@@ -1,0 +1,56 @@
+package dev.lockstep.it;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.cli.demo.CountingGuest;
+import dev.lockstep.it.CheckpointTrap.Point;
+import java.nio.file.Path;
+import java.util.List;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// Ends or stops the primary's QEMU while a checkpoint holds the disks and waits for the guest's memory.
+@NeedsPeers
+class VmHandoverIT {
+    /// The pair's time-outs are longer than the test waits, so the handover must not depend on them.
+    private static final String OPTIONS = """
+            checkpoint-interval = 0.3
+            heartbeat-timeout = 600
+            io-timeout = 600
+            shutdown-timeout = 0
+            """;
+
+    /// After TERM, QEMU flushes its disks before it exits. After STOP, the primary repeats its checkpoint request
+    /// until the guest time-out.
+    @ParameterizedTest
+    @ValueSource(strings = {"TERM", "STOP"})
+    void the_standby_guest_takes_over_from_a_qemu_that_is_lost_during_a_checkpoint(
+            String signal, @TempDir Path directory) throws Exception {
+        CheckpointTrap trap = new CheckpointTrap();
+        try (VmHost a = new VmHost(directory, "a");
+                VmHost b = new VmHost(directory, "b", trap)) {
+            for (VmHost host : List.of(a, b)) {
+                CountingGuest.writeDisk(host.disk());
+                host.configure(host == a ? b : a, OPTIONS);
+                host.start(VmRig.countingGuest());
+            }
+            a.execute("vm-failover");
+            a.awaitProtectedBy(b);
+            ProcessHandle qemu = a.qemu();
+
+            trap.spring(Point.BEFORE_LAST_BYTE, () -> VmHost.signal(signal, qemu));
+
+            assertEquals(
+                    "takeover",
+                    b.awaitStatus(status -> status.hasNonNull("origin"))
+                            .path("origin")
+                            .asText());
+            try (CountingGuest.Console console = new CountingGuest.Console(b.console())) {
+                assertEquals(console.next() + 1, console.next());
+            }
+            b.awaitProtectedBy(a);
+        }
+    }
+}
