@@ -1,7 +1,7 @@
 package dev.lockstep.colo.machine;
 
 import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
-import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Rounds;
@@ -9,9 +9,11 @@ import dev.lockstep.block.Seeds;
 import dev.lockstep.colo.vm.Policy;
 import dev.lockstep.colo.vm.Policy.Decision;
 import dev.lockstep.colo.vm.Situation;
+import java.util.Collections;
 import java.util.EnumMap;
 import java.util.EnumSet;
 import java.util.Set;
+import java.util.TreeSet;
 import org.junit.jupiter.api.Test;
 
 /// Simulates two supervisors on their pair under random faults. [SimulatedSupervisor] has the rules.
@@ -71,12 +73,16 @@ class SupervisorSimulationTest {
         });
     }
 
+    /// Asserts that one of the rules catches a broken supervisor. Depending on the seed, others may catch it earlier.
     private static void assertCaught(Set<String> rules, Mutation mutation) {
-        Violation caught = assertThrows(Violation.class, () -> {
-            for (int history = 0; history < MUTANT_HISTORIES; history++) {
+        Set<String> violated = new TreeSet<>();
+        for (int history = 0; history < MUTANT_HISTORIES && Collections.disjoint(rules, violated); history++) {
+            try {
                 new World(SEED + history, mutation, new EnumMap<>(Probe.class), null).runVirtualMachine(MOVES);
+            } catch (Violation violation) {
+                violated.add(String.valueOf(violation.getMessage()));
             }
-        });
-        assertTrue(rules.contains(caught.getMessage()), caught.getMessage());
+        }
+        assertFalse(Collections.disjoint(rules, violated), () -> "violated only: " + violated);
     }
 }
