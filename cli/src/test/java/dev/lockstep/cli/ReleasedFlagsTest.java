@@ -8,19 +8,21 @@ import java.nio.file.Path;
 import java.util.List;
 import java.util.Set;
 import java.util.TreeSet;
-import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 import picocli.CommandLine;
 import picocli.CommandLine.Model.OptionSpec;
 
-/// Checks that every subcommand and option of release 1e432fad still exists. Additions pass.
+/// Checks that every subcommand and option of the releases in `it/api` still exists. Additions pass.
 class ReleasedFlagsTest {
-    @Test
-    void released_commands_and_options_exist() throws IOException {
+    @ParameterizedTest
+    @ValueSource(strings = {"1e432fad", "6276c36c"})
+    void released_commands_and_options_exist(String release) throws IOException {
         Set<String> current = new TreeSet<>();
         collect("lockstep", Main.commandLine(), current);
         // The list for the next release.
         Files.write(Path.of("target/flags.txt"), current);
-        List<String> missing = Files.readAllLines(Path.of("../it/api/1e432fad-flags.txt")).stream()
+        List<String> missing = Files.readAllLines(Path.of("../it/api/" + release + "-flags.txt")).stream()
                 .filter(flag -> !current.contains(flag))
                 .toList();
         assertEquals(List.of(), missing);

@@ -3,6 +3,7 @@ package dev.lockstep.it;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Ports;
@@ -33,8 +34,10 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.FieldSource;
 
-/// Starts each kind of server on files that release 1e432fad wrote (`it/api/record-files`), and
+/// Starts each kind of server on files that a release wrote (`it/api/record-files`), and
 /// checks the data and that the release's QMP names, status keys and metrics still exist.
 ///
 /// Additions pass. Each test leaves the names that it saw in `target/interfaces-KIND.txt`, from
@@ -43,6 +46,7 @@ import org.junit.jupiter.api.io.TempDir;
 class ReleaseCompatibilityIT {
     private static final Path RECORDS = Lockstep.ROOT.resolve("it/api");
     private static final Path LAUNCHER = Path.of(System.getProperty("lockstep.launcher", Lockstep.ROOT + "/lockstep"));
+    private static final List<String> RELEASES = List.of("1e432fad", "6276c36c");
     private static final int MIB = 1 << 20;
     private static final Duration LIMIT = Duration.ofMinutes(1);
 
@@ -57,9 +61,10 @@ class ReleaseCompatibilityIT {
         servers.forEach(Lockstep::close);
     }
 
-    @Test
-    void a_stopped_pair_resumes_without_a_copy() throws Exception {
-        unpack("stopped");
+    @ParameterizedTest
+    @FieldSource("RELEASES")
+    void a_stopped_pair_resumes_without_a_copy(String release) throws Exception {
+        unpack(release, "stopped");
         changeUnnoticed("S.raw", 24 * MIB);
         int[] ports = {Ports.free(), Ports.free()};
         Lockstep _ = startSecondary("--metrics=" + ports[1]);
@@ -74,18 +79,20 @@ class ReleaseCompatibilityIT {
         assertNoneMissing("primary", "secondary");
     }
 
-    @Test
-    void durable_buffers_restore_the_checkpoint_after_a_crash() throws Exception {
-        unpack("crashed");
+    @ParameterizedTest
+    @FieldSource("RELEASES")
+    void durable_buffers_restore_the_checkpoint_after_a_crash(String release) throws Exception {
+        unpack(release, "crashed");
         Lockstep secondary = startSecondary();
         JsonNode _ = execute("s.mon", "colo-failover", "{}");
         assertEquals(0x11, read(secondary.uri(), 0));
         assertEquals(0x33, read(secondary.uri(), MIB));
     }
 
-    @Test
-    void the_write_intent_bitmap_limits_the_resync_after_a_crash() throws Exception {
-        unpack("degraded");
+    @ParameterizedTest
+    @FieldSource("RELEASES")
+    void the_write_intent_bitmap_limits_the_resync_after_a_crash(String release) throws Exception {
+        unpack(release, "degraded");
         changeUnnoticed("S.raw", 10 * MIB);
         Lockstep _ = startSecondary();
         Lockstep _ = startPrimary("--auto-resync");
@@ -95,14 +102,13 @@ class ReleaseCompatibilityIT {
         assertEquals(1, readFile("S.raw", 10 * MIB));
     }
 
-    @Test
-    void the_hub_keeps_its_recovery_points_and_the_agent_sends_only_what_it_marked() throws Exception {
-        unpack("hub");
+    @ParameterizedTest
+    @FieldSource("RELEASES")
+    void the_hub_keeps_its_recovery_points_and_the_agent_sends_only_what_it_marked(String release) throws Exception {
+        unpack(release, "hub");
         changeUnnoticed("V1.raw", 10 * MIB);
         int[] ports = {Ports.free(), Ports.free()};
-        Lockstep _ = start(
-                "hub serve --dir=%1$s/replicas --keep=36500d --listen=unix:%1$s/hub --export=unix:%1$s/past --monitor=unix:%1$s/hub.mon",
-                "--metrics=" + ports[0]);
+        startHub("--metrics=" + ports[0]);
         Lockstep _ = start(
                 "agent --name=vm1 --hub=unix:%1$s/hub --disk=V1:raw=%1$s/V1.raw --export=unix:%1$s/guest --monitor=unix:%1$s/agent.mon",
                 "--metrics=" + ports[1]);
@@ -121,9 +127,10 @@ class ReleaseCompatibilityIT {
         assertNoneMissing("hub", "agent");
     }
 
-    @Test
-    void a_bitmap_side_file_keeps_its_marks() throws Exception {
-        unpack("bitmap");
+    @ParameterizedTest
+    @FieldSource("RELEASES")
+    void a_bitmap_side_file_keeps_its_marks(String release) throws Exception {
+        unpack(release, "bitmap");
         int port = Ports.free();
         String command = "daemon --chardev socket,path=%1$s/qmp,server=on,wait=off,id=c --monitor chardev=c"
                 + " --blockdev driver=raw,node-name=disk,file.driver=file,file.filename=%1$s/disk.raw"
@@ -142,6 +149,49 @@ class ReleaseCompatibilityIT {
         }
     }
 
+    @Test
+    void nodes_that_choose_their_roles_resume_a_stopped_pair() throws Exception {
+        unpack("6276c36c", "stopped");
+        int[] ports = {Ports.free(), Ports.free()};
+        String node = "colo node --name=vm1 -f raw --mode=sync --heartbeat-timeout=30 --disk=%1$s/THIS.raw"
+                + " --export=unix:%1$s/THIS.sock --listen=unix:%1$s/THIS.repl --monitor=unix:%1$s/THIS.mon"
+                + " --peer=unix:%1$s/PEER.repl --peer-monitor=unix:%1$s/PEER.mon";
+        Lockstep _ = start(node.replace("THIS", "P").replace("PEER", "S"), "--metrics=" + ports[0]);
+        Lockstep secondary = start(node.replace("THIS", "S").replace("PEER", "P"), "--metrics=" + ports[1]);
+        for (String monitor : List.of(socket("P.mon"), socket("S.mon"))) {
+            Pair.awaitState(monitor, "running");
+            await().atMost(LIMIT).until(() -> Pair.status(monitor).path("peer").hasNonNull("lastHeardMs"));
+        }
+        assertEquals(0x11, read(secondary.uri(), 0));
+        observe("node-primary", "P.mon", "colo-status", ports[0]);
+        observe("node-secondary", "S.mon", "colo-status", ports[1]);
+        assertNoneMissing("node");
+    }
+
+    @Test
+    void the_stored_checksums_of_a_hub_reveal_damage() throws Exception {
+        unpack("6276c36c", "hub");
+        changeUnnoticed("replicas/vm1/V1.raw", 10 * MIB);
+        startHub();
+        Peer.Result result = Lockstep.run("hub", "verify", "--monitor", socket("hub.mon"));
+        assertEquals(1, result.exit(), result::toString);
+        assertTrue(result.toString().contains("V1.raw"), result::toString);
+    }
+
+    @Test
+    void a_backup_repository_restores_and_takes_the_next_increment() throws Exception {
+        unpack("6276c36c", "backup");
+        Lockstep _ = start("nbd -t -f raw -k %1$s/disk.sock --monitor unix:%1$s/disk.mon %1$s/disk.raw");
+        String output = Lockstep.succeed(words("backup run --repo %1$s/backups --monitor unix:%1$s/disk.mon"));
+        assertTrue(output.contains("incremental"), output);
+        for (int id = 1; id <= 3; id++) {
+            Lockstep.succeed(words("backup restore --repo %1$s/backups --force %1$s/restored.raw --at " + id));
+            for (int write = 1; write <= 3; write++) {
+                assertEquals(write <= id ? write : 0, readFile("restored.raw", (write - 1) * MIB));
+            }
+        }
+    }
+
     private void checkDaemon(int port) throws IOException {
         JsonNode bitmap = execute("qmp", "query-named-block-nodes", "{}")
                 .findPath("dirty-bitmaps")
@@ -156,11 +206,11 @@ class ReleaseCompatibilityIT {
     }
 
     /// Unpacks a scenario, and updates the identity of the disk in each state file to the unpacked copy.
-    private void unpack(String scenario) throws IOException {
+    private void unpack(String release, String scenario) throws IOException {
         Peer.run(
                         "tar",
                         "-xf",
-                        RECORDS + "/1e432fad-files.tar.gz",
+                        RECORDS.resolve(release + "-files.tar.gz").toString(),
                         "-C",
                         directory.toString(),
                         "--strip-components=1",
@@ -189,6 +239,12 @@ class ReleaseCompatibilityIT {
             disk.write(1);
         }
         Files.setLastModifiedTime(file, modified);
+    }
+
+    private void startHub(String... more) {
+        Lockstep _ = start(
+                "hub serve --dir=%1$s/replicas --keep=36500d --listen=unix:%1$s/hub --export=unix:%1$s/past --monitor=unix:%1$s/hub.mon",
+                more);
     }
 
     private Lockstep startSecondary(String... more) {
@@ -287,9 +343,11 @@ class ReleaseCompatibilityIT {
 
     private void assertNoneMissing(String... kinds) throws IOException {
         Files.write(Path.of("target/interfaces-%s.txt".formatted(kinds[0])), seen);
-        List<String> released = Files.readAllLines(RECORDS.resolve("1e432fad-interfaces.txt")).stream()
-                .filter(line -> Stream.of(kinds).anyMatch(line::startsWith))
-                .toList();
+        Set<String> released = new TreeSet<>();
+        for (String release : RELEASES) {
+            released.addAll(Files.readAllLines(RECORDS.resolve(release + "-interfaces.txt")));
+        }
+        released.removeIf(line -> Stream.of(kinds).noneMatch(line::startsWith));
         assertFalse(released.isEmpty());
         assertEquals(
                 List.of(),

@@ -15,10 +15,10 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Random;
-import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// Upgrades a pair of each release, one node at a time, under a guest that must see no failure.
 @SoakOnly
@@ -27,6 +27,8 @@ class UpgradeIT {
     private static final long SEED = Seeds.get();
     private static final Duration TIMEOUT = Duration.ofMinutes(1);
     private static final int SIZE = 16 << 20;
+    private static final String PREVIOUS = "6276c36c";
+    private static final String DURABLE = "--buffers %1$s.buffers --durable --checkpoint-every 2";
 
     @TempDir
     private Path directory;
@@ -72,16 +74,14 @@ class UpgradeIT {
         }
     }
 
-    @Test
-    void a_colo_node_pair_with_durable_buffers_is_upgraded_under_a_guest() throws Exception {
-        Path released = released("1e432fad");
-        for (String host : List.of("a", "b")) {
-            Files.write(directory.resolve(host + ".raw"), new byte[SIZE]);
-        }
+    @ParameterizedTest
+    @ValueSource(strings = {"1e432fad", PREVIOUS})
+    void a_colo_node_pair_with_durable_buffers_is_upgraded_under_a_guest(String release) throws Exception {
+        Path released = released(release);
+        createDisks();
         try (Lockstep oldPrimary = Lockstep.start(released, node("a", "b"));
                 Lockstep oldSecondary = Lockstep.start(released, node("b", "a"))) {
-            Lockstep.succeed("colo", "failover", "--to", "latest", "--force", "--monitor", socket("a.mon"));
-            awaitNodes();
+            promoteA();
             guest = attach(oldPrimary);
             awaitWrites();
             assertEquals(0, oldSecondary.terminate(), oldSecondary::toString);
@@ -105,8 +105,84 @@ class UpgradeIT {
         verify(directory.resolve("b.raw"));
     }
 
+    /// The guest stays on node b, so its requests are forwarded whenever a is the primary.
+    @ParameterizedTest
+    @CsvSource({"a, sync", "b, sync", "a, checkpoint", "b, checkpoint"})
+    void a_mixed_pair_forwards_requests_and_switches_over_in_both_directions(String releasedHost, String mode)
+            throws Exception {
+        createDisks();
+        String options = "--heartbeat-timeout 20 " + (mode.equals("sync") ? "--mode sync" : DURABLE);
+        try (Lockstep a = Lockstep.start(launcher("a", releasedHost), node("a", "b", options));
+                Lockstep b = Lockstep.start(launcher("b", releasedHost), node("b", "a", options))) {
+            promoteA();
+            guest = attach(b);
+            awaitWrites();
+            for (String primary : List.of("a", "b")) {
+                Lockstep.succeed("colo", "switchover", "--monitor", socket(primary + ".mon"));
+                awaitNodes();
+                awaitWrites();
+            }
+            pause();
+            assertEquals(0, b.terminate(), b::toString);
+            assertEquals(0, a.terminate(), a::toString);
+        }
+        verify(directory.resolve("a.raw"));
+        verify(directory.resolve("b.raw"));
+    }
+
+    /// Each node must understand the lease and the grant that the other version stores in etcd.
+    @ParameterizedTest
+    @ValueSource(strings = {"a", "b"})
+    void a_mixed_pair_fails_over_through_its_arbiter(String releasedHost) throws Exception {
+        createDisks();
+        try (Etcd etcd = new Etcd(directory)) {
+            String options = "--heartbeat-timeout 3 --mode sync " + String.join(" ", etcd.options());
+            try (Lockstep a = Lockstep.start(launcher("a", releasedHost), node("a", "b", options));
+                    Lockstep b = Lockstep.start(launcher("b", releasedHost), node("b", "a", options))) {
+                promoteA();
+                guest = attach(b);
+                awaitWrites();
+                a.kill9();
+                awaitWrites();
+                try (Lockstep restarted = Lockstep.start(launcher("a", releasedHost), node("a", "b", options))) {
+                    awaitNodes();
+                    assertEquals(
+                            "secondary",
+                            Pair.status(socket("a.mon")).get("role").asText());
+                    pause();
+                    b.kill9();
+                    guest = attach(restarted);
+                    awaitWrites();
+                    pause();
+                    assertEquals(0, restarted.terminate(), restarted::toString);
+                }
+            }
+        }
+        verify(directory.resolve("a.raw"));
+    }
+
+    private static Path launcher(String host, String releasedHost) {
+        return host.equals(releasedHost) ? released(PREVIOUS) : Lockstep.ROOT.resolve("lockstep");
+    }
+
+    private void createDisks() throws IOException {
+        for (String host : List.of("a", "b")) {
+            Files.write(directory.resolve(host + ".raw"), new byte[SIZE]);
+        }
+    }
+
+    private void promoteA() {
+        Lockstep.succeed("colo", "failover", "--to", "latest", "--force", "--monitor", socket("a.mon"));
+        awaitNodes();
+    }
+
     private String[] node(String host, String peer) {
-        return ("colo node --name vm1 -f raw --disk %1$s.raw --buffers %1$s.buffers --durable --checkpoint-every 2"
+        return node(host, peer, DURABLE);
+    }
+
+    /// Returns a node's command line. In `options`, `%1$s` is the prefix of the node's files.
+    private String[] node(String host, String peer, String options) {
+        return ("colo node --name vm1 -f raw --disk %1$s.raw " + options
                         + " --export unix:%1$s.sock --listen unix:%1$s.repl --monitor unix:%1$s.mon"
                         + " --peer unix:%2$s.repl --peer-monitor unix:%2$s.mon")
                 .formatted(directory.resolve(host), directory.resolve(peer))
