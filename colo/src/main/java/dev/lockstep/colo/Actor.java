@@ -1,6 +1,7 @@
 package dev.lockstep.colo;
 
 import dev.lockstep.colo.arbiter.ArbiterOptions;
+import dev.lockstep.colo.arbiter.Fence;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.Event;
@@ -59,6 +60,11 @@ public final class Actor implements AutoCloseable {
         /// Whether the node has clients. It is asked before each step.
         default boolean hasClients() {
             return false;
+        }
+
+        /// Returns what fences a silent primary; null for nothing. The actor's constructor calls this.
+        default @Nullable Fence peerFence() {
+            return null;
         }
     }
 
@@ -123,7 +129,7 @@ public final class Actor implements AutoCloseable {
     /// @throws IOException if the arbiter's certificates cannot be read
     public Actor(String name, Step first, RecordStore store, @Nullable ArbiterOptions arbiter, Executor executor)
             throws IOException {
-        this.arbitration = arbiter == null ? null : new Arbitration(arbiter, this);
+        this.arbitration = arbiter == null ? null : new Arbitration(arbiter, executor.peerFence(), this);
         this.executor = executor;
         this.store = store;
         this.node = first.node();

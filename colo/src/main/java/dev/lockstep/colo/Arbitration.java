@@ -39,9 +39,9 @@ final class Arbitration implements AutoCloseable {
     /// Used only by the keeper thread.
     private int pollsWithoutLease;
 
-    Arbitration(ArbiterOptions options, Actor actor) throws IOException {
+    Arbitration(ArbiterOptions options, @Nullable Fence fence, Actor actor) throws IOException {
         this.arbiter = new EtcdArbiter(options);
-        this.fence = options.fence() == null ? null : new Fence(options.fence());
+        this.fence = fence;
         this.actor = actor;
     }
 
@@ -71,7 +71,11 @@ final class Arbitration implements AutoCloseable {
         try {
             if (fence != null && claim.terms().fencesPeer()) {
                 arbiter.check(claim);
-                fence.run();
+                if (fence.isNeeded()) {
+                    // The peer may have been granted its own claim during the wait.
+                    arbiter.check(claim);
+                    fence.run();
+                }
             }
             arbiter.grant(claim);
             refusal = null;

@@ -2,6 +2,7 @@ package dev.lockstep.it;
 
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -137,7 +138,7 @@ class ArbiterIT {
                 Host b = new Host("b")) {
             Path fenced = directory.resolve("fenced");
             a.start(b);
-            b.start(a, "--fence", "test -e " + fenced);
+            b.start(a, "--fence", "test -e " + fenced, "--fence-delay", "0.5", "--on-promote", reportingHook());
             Lockstep.succeed("colo", "failover", "--to", "latest", "--force", "--monitor", a.address());
             awaitPair(a, b);
             a.node.kill9();
@@ -147,7 +148,63 @@ class ArbiterIT {
             assertTrue(b.is("secondary", "degraded"), b.node::toString);
             Files.createFile(fenced);
             b.awaitPrimary();
+            assertEquals("failover failure no yes", awaitHook());
         }
+    }
+
+    @Test
+    void a_node_that_is_restarted_after_a_crash_is_not_fenced() throws Exception {
+        try (Host a = new Host("a");
+                Host b = new Host("b")) {
+            startFencedPair(a, b);
+            a.node.kill9();
+            await().atMost(TIMEOUT).until(() -> b.node.toString().contains("for its node to restart"));
+            a.start(b);
+            assertTrue(awaitHook().endsWith(" no no"), b.node::toString);
+            assertFalse(Files.exists(directory.resolve("fenced")));
+        }
+    }
+
+    @Test
+    void a_planned_stop_does_not_fence_even_if_its_handover_fails() throws Exception {
+        try (Host a = new Host("a");
+                Host b = new Host("b")) {
+            startFencedPair(a, b);
+            etcd.close();
+            Lockstep.succeed("ctl", "--monitor", a.address(), "quit");
+            await().atMost(TIMEOUT).until(() -> !a.node.isAlive());
+            etcd.restart();
+            assertEquals("failover stop yes no", awaitHook());
+            assertFalse(Files.exists(directory.resolve("fenced")));
+        }
+    }
+
+    private void startFencedPair(Host a, Host b) {
+        a.start(b, "--heartbeat-timeout", "3");
+        b.start(
+                a,
+                "--heartbeat-timeout",
+                "3",
+                "--fence",
+                "touch " + directory.resolve("fenced"),
+                "--fence-delay",
+                "50",
+                "--on-promote",
+                reportingHook());
+        Lockstep.succeed("colo", "promote", "--monitor", a.address());
+        awaitPair(a, b);
+    }
+
+    private String reportingHook() {
+        return "echo $LOCKSTEP_CAUSE $LOCKSTEP_TRIGGER $LOCKSTEP_PLANNED $LOCKSTEP_FENCED >>"
+                + directory.resolve("hook");
+    }
+
+    /// Returns the line that the first run of [#reportingHook] wrote.
+    private String awaitHook() {
+        return await().atMost(TIMEOUT)
+                .ignoreExceptions()
+                .until(() -> Files.readAllLines(directory.resolve("hook")).getFirst(), _ -> true);
     }
 
     @Test

@@ -36,7 +36,7 @@ class PairSetupIT {
         try (Namespace network = new Namespace()) {
             network.run("ip", "link", "set", "lo", "up").expectSuccess();
             String init = "colo init --name vm1 --disk a.raw --peer-disk b.raw 127.0.0.1 127.0.0.2";
-            assertTrue(run(network, init).expectSuccess().output().contains("lockstep colo failover vm1\n"));
+            assertTrue(run(network, init).expectSuccess().output().contains("lockstep colo promote vm1\n"));
             assertEquals(
                     "rw-------",
                     PosixFilePermissions.toString(Files.getPosixFilePermissions(directory.resolve("vm1.psk"))));
@@ -51,7 +51,7 @@ class PairSetupIT {
                             "node",
                             "--config=" + directory + "/vm1.peer/vm1.pair",
                             "--export=unix:" + directory + "/b.sock")) {
-                run(network, "colo failover vm1").expectSuccess();
+                run(network, "colo promote vm1").expectSuccess();
                 run(network, "colo status vm1 --wait").expectSuccess();
                 assertArrayEquals(data, Files.readAllBytes(copy));
 

@@ -33,9 +33,10 @@ import picocli.CommandLine.Command;
             "",
             "Examples:",
             "  lockstep colo init --name vm1 --disk /dev/vg0/vm1 alpha bravo   write the configuration",
+            "  lockstep colo promote vm1        choose the first primary of a new pair",
             "  lockstep colo status             list the pairs on this host",
             "  lockstep colo switchover vm1     swap the primary and the secondary",
-            "  lockstep colo failover vm1       promote this node"
+            "  lockstep colo failover vm1       take over from a primary that is lost"
         })
 public final class ColoCommand implements Callable<Integer> {
 

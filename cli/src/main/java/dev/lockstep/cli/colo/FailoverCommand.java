@@ -16,6 +16,7 @@ import picocli.CommandLine.Option;
 /// `lockstep colo failover`.
 @Command(
         name = "failover",
+        aliases = "promote",
         description = {
             "Promote the secondary. It becomes the primary and continues alone.",
             "",
@@ -26,11 +27,12 @@ import picocli.CommandLine.Option;
             "Without --force it is rejected if the secondary is outdated or inconsistent, restarted during a session, or is"
                     + " still connected to its primary.",
             "",
-            "In a new pair, run it once on the node that has the data. The other node's disk is then overwritten."
+            "In a new pair, run `colo promote` once on the node that has the data. The other node's disk is then overwritten."
         },
         footer = {
             "",
             "Examples:",
+            "  lockstep colo promote vm1",
             "  lockstep colo failover vm1",
             "  lockstep colo failover --to latest --monitor 127.0.0.1:4444"
         })

@@ -318,7 +318,7 @@ final class InitCommand implements Callable<Integer> {
                 3. Start the node on %2$s:
                      %6$s
                 4. Promote the node whose data you want to keep. Warning: this overwrites the other host's disk.
-                     lockstep %12$s failover %7$s
+                     lockstep %12$s %7$s
 
                 %8$s
                 'lockstep colo status %7$s' and the status page on port %11$d show the progress of the first resync.
@@ -337,7 +337,7 @@ final class InitCommand implements Callable<Integer> {
                 first,
                 first + 1,
                 first + 2,
-                vm ? "vm" : "colo",
+                vm ? "vm failover" : "colo promote",
                 vm && isService() ? serviceOfVm() : "");
 
         if (isService()) {

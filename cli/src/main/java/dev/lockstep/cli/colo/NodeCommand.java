@@ -1,7 +1,11 @@
 package dev.lockstep.cli.colo;
 
+import dev.lockstep.colo.node.NodeOptions;
 import java.io.IOException;
+import java.time.Duration;
+import java.util.Optional;
 import java.util.concurrent.Callable;
+import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Model.CommandSpec;
@@ -16,7 +20,7 @@ import picocli.CommandLine.Spec;
             "",
             "Run this command on both hosts, with the local and peer addresses swapped. The last primary resumes that role"
                     + " unless its peer has been promoted since. After an outage the primary reconnects and copies only the"
-                    + " out-of-sync blocks. For two new disks, start both nodes and run `lockstep colo failover` on the one"
+                    + " out-of-sync blocks. For two new disks, start both nodes and run `lockstep colo promote` on the one"
                     + " that has the data.",
             "",
             "In sync and checkpoint mode, clients can connect to either node and stay connected through a switchover or a"
@@ -44,15 +48,24 @@ final class NodeCommand implements Callable<Integer> {
             description = "Switch over to this node when its clients take over writing, as after a live migration.")
     private boolean primaryFollowsWriter;
 
+    @Option(
+            names = "--fence-delay",
+            paramLabel = "SECONDS",
+            description = "If the primary's host responds and its node does not, wait this long before --fence runs."
+                    + " A node that is restarted meanwhile is not fenced. Default: 10.")
+    private @Nullable Duration fenceDelay;
+
     @Spec
     @SuppressWarnings("NullAway.Init")
     private CommandSpec spec;
 
     @Override
     public Integer call() throws IOException, InterruptedException {
-        return node.run(
-                spec.qualifiedName(),
-                builder -> builder.primaryFollowsWriter(primaryFollowsWriter),
-                NodeArguments.Started::nodeOnly);
+        return node.run(spec.qualifiedName(), this::addTo, NodeArguments.Started::nodeOnly);
+    }
+
+    private void addTo(NodeOptions.Builder builder) {
+        builder.primaryFollowsWriter(primaryFollowsWriter);
+        Optional.ofNullable(fenceDelay).ifPresent(builder::fenceDelay);
     }
 }

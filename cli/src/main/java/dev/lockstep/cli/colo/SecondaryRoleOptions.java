@@ -59,7 +59,9 @@ final class SecondaryRoleOptions {
             paramLabel = "COMMAND",
             description =
                     "A shell command that runs after this node has become the primary. LOCKSTEP_PAIR, LOCKSTEP_ROLE,"
-                            + " LOCKSTEP_CAUSE (start, switchover or failover), LOCKSTEP_REASON, LOCKSTEP_MODE, LOCKSTEP_EPOCH,"
+                            + " LOCKSTEP_CAUSE (start, switchover or failover), LOCKSTEP_TRIGGER (start, switchover, stop,"
+                            + " handover, operator or failure), LOCKSTEP_PLANNED and LOCKSTEP_FENCED (yes or no),"
+                            + " LOCKSTEP_REASON, LOCKSTEP_MODE, LOCKSTEP_EPOCH,"
                             + " LOCKSTEP_EXPORT, LOCKSTEP_MONITOR and LOCKSTEP_PEER describe the change.")
     private @Nullable String onPromote;
 

@@ -54,8 +54,7 @@ public final class EtcdArbiter implements Arbiter {
         for (int attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
             View view = read(pair);
             require(claim, view);
-            boolean needsNoLease =
-                    claim.terms() == Terms.IF_PRIMARY_IS_GONE && !view.keys().isLeased();
+            boolean needsNoLease = claim.terms().yieldsToLease() && !view.keys().isLeased();
             if (store(pair, claim.grant(), view.keys(), needsNoLease)) {
                 history.granted(claim.grant());
                 return;

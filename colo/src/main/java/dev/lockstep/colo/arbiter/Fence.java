@@ -10,47 +10,113 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// Runs the operator's fencing command, which stops the peer's host, for example through its power
-/// controller. Not thread-safe: calls must not overlap.
+/// controller. Calls of [#isNeeded] and [#run] must not overlap.
 public final class Fence {
+    /// What a probe finds at the address of a silent primary.
+    ///
+    /// @hidden
+    public enum Finding {
+        /// The host does not respond.
+        NO_HOST,
+        /// The host responds, and its node does not.
+        NO_NODE,
+        /// The node is still the primary.
+        PRIMARY,
+        /// The node runs and is not the primary, as after a restart.
+        SECONDARY
+    }
+
+    /// Examines the peer. It returns within a few seconds.
+    ///
+    /// @hidden
+    @FunctionalInterface
+    public interface Probe {
+        Finding examine() throws InterruptedException;
+    }
+
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
     private static final Duration TIMEOUT = Duration.ofSeconds(60);
+    private static final Duration PROBE_INTERVAL = Duration.ofMillis(250);
 
     /// Minimum time between a failed run and the next one.
     private static final long RETRY_NANOS = TimeUnit.SECONDS.toNanos(5);
 
     private final String command;
+    private final Duration delay;
+    private final Probe probe;
     private String failure = "";
     private long failedNanos;
+    private volatile boolean fenced;
 
-    /// Creates a fence that runs `command` with `sh -c`.
+    /// Creates a fence that runs `command` with `sh -c`, and is always needed.
     public Fence(String command) {
+        this(command, Duration.ZERO, () -> Finding.NO_HOST);
+    }
+
+    /// Creates a fence that spares a host whose node is restarted within `delay`.
+    ///
+    /// @hidden
+    public Fence(String command, Duration delay, Probe probe) {
         this.command = command;
+        this.delay = delay;
+        this.probe = probe;
+    }
+
+    /// Returns false if the peer's node is running and is no longer the primary. While its host responds
+    /// and its node does not, this waits for up to the delay.
+    ///
+    /// @hidden
+    public boolean isNeeded() throws InterruptedException {
+        fenced = false;
+        // The delay has passed before a run that failed.
+        if (delay.isZero() || isRetryPending()) {
+            return true;
+        }
+        long deadline = System.nanoTime() + delay.toNanos();
+        Finding finding = probe.examine();
+        if (finding == Finding.NO_NODE && failure.isEmpty()) {
+            LOG.warn("the primary's host responds; waiting up to {} s for its node to restart", delay.toSeconds());
+            while (finding == Finding.NO_NODE && System.nanoTime() - deadline < 0) {
+                Thread.sleep(PROBE_INTERVAL);
+                finding = probe.examine();
+            }
+        }
+        if (finding == Finding.SECONDARY) {
+            LOG.info("the primary's node has restarted, so its host is not fenced");
+            failure = "";
+        }
+        return finding != Finding.SECONDARY;
+    }
+
+    /// Whether the command has succeeded since the last call of [#isNeeded]. Any thread may call this.
+    ///
+    /// @hidden
+    public boolean hasFenced() {
+        return fenced;
+    }
+
+    private boolean isRetryPending() {
+        return !failure.isEmpty() && System.nanoTime() - failedNanos < RETRY_NANOS;
     }
 
     /// Runs the command and waits for it to exit.
     ///
     /// @throws IOException if it fails, or failed less than 5 s ago
     public void run() throws IOException, InterruptedException {
-        if (!failure.isEmpty() && System.nanoTime() - failedNanos < RETRY_NANOS) {
+        if (isRetryPending()) {
             throw new IOException(failure);
         }
-        failure = "";
-        String reason = attempt();
-        if (!reason.isEmpty()) {
-            failure =
-                    "this node was not promoted because '%s' did not fence the primary: %s".formatted(command, reason);
-            failedNanos = System.nanoTime();
-            LOG.warn("{}", failure);
-            throw new IOException(failure);
-        }
-    }
-
-    private String attempt() throws IOException, InterruptedException {
         try {
             HookRunner.run(List.of("sh", "-c", command), Map.of(), TIMEOUT);
-            return "";
         } catch (IOException e) {
-            return String.valueOf(e.getMessage());
+            failure = "this node was not promoted because '%s' did not fence the primary: %s"
+                    .formatted(command, e.getMessage());
+            failedNanos = System.nanoTime();
+            LOG.warn("{}", failure);
+            throw new IOException(failure, e);
         }
+        LOG.warn("the primary was fenced by '{}'", command);
+        failure = "";
+        fenced = true;
     }
 }

@@ -14,6 +14,9 @@ public record Claim(Identity history, Role role, Terms terms) {
     public enum Terms {
         /// Unless the peer has been granted its claim, or a primary holds a lease. The peer is fenced first.
         IF_PRIMARY_IS_GONE,
+        /// Unless the peer has been granted its claim, or a primary holds a lease. The peer has ended its session
+        /// cleanly, so it is not fenced.
+        IF_PRIMARY_HAS_LEFT,
         /// Unless the peer has been granted its claim, for which it has had time. The peer is fenced first.
         IF_PRIMARY_IS_SILENT,
         /// Unless the peer has been granted its claim.
@@ -24,6 +27,11 @@ public record Claim(Identity history, Role role, Terms terms) {
         /// Whether the fence command runs before the claim is granted.
         public boolean fencesPeer() {
             return this == IF_PRIMARY_IS_GONE || this == IF_PRIMARY_IS_SILENT;
+        }
+
+        /// Whether a primary's lease prevents the claim.
+        public boolean yieldsToLease() {
+            return this == IF_PRIMARY_IS_GONE || this == IF_PRIMARY_HAS_LEFT;
         }
     }
 
@@ -48,7 +56,7 @@ public record Claim(Identity history, Role role, Terms terms) {
                 .isPresent()) {
             return Optional.of(FailureSource.PEER_PROMOTED);
         }
-        return leased && terms == Terms.IF_PRIMARY_IS_GONE ? Optional.of(FailureSource.ARBITER) : Optional.empty();
+        return leased && terms.yieldsToLease() ? Optional.of(FailureSource.ARBITER) : Optional.empty();
     }
 
     private boolean isOfSameHistory(Grant grant) {

@@ -267,6 +267,8 @@ sealed interface Operation {
             NEGOTIATION,
             /// A primary that has stopped serving and cannot be joined at once.
             HANDOVER,
+            /// A primary that has ended its session cleanly in order to stop.
+            STOP,
             /// A primary that has left cleanly and waits to be joined.
             SWITCHOVER
         }

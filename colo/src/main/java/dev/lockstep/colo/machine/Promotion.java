@@ -74,7 +74,8 @@ final class Promotion {
                 || t.silentNanos() <= t.settings.heartbeatTimeoutNanos()) {
             return;
         }
-        Plan plan = automatic(t, Trigger.SILENCE);
+        boolean stopped = left && !t.record().open();
+        Plan plan = automatic(t, stopped ? Trigger.STOP : Trigger.SILENCE);
         if (refusal(t.node, plan.to(), false).isPresent()) {
             return;
         }
@@ -83,7 +84,8 @@ final class Promotion {
                 && t.settings.negotiates()
                 && t.settings.onPeerLoss() == OnPeerLoss.CONTINUE
                 && t.silentNanos() > t.settings.heartbeatTimeoutNanos() + Timing.CLAIM_HEAD_START_NANOS;
-        start(t, Requester.SELF, plan, overdue ? Claim.Terms.IF_PRIMARY_IS_SILENT : Claim.Terms.IF_PRIMARY_IS_GONE);
+        Claim.Terms afterFailure = overdue ? Claim.Terms.IF_PRIMARY_IS_SILENT : Claim.Terms.IF_PRIMARY_IS_GONE;
+        start(t, Requester.SELF, plan, stopped ? Claim.Terms.IF_PRIMARY_HAS_LEFT : afterFailure);
     }
 
     /// Takes the role from a primary that has stopped serving.
@@ -97,7 +99,8 @@ final class Promotion {
             return;
         }
         boolean clean = request.clean() && !t.record().open() && t.settings.negotiates();
-        Plan plan = automatic(t, clean ? Trigger.SWITCHOVER : Trigger.HANDOVER);
+        Trigger handover = t.record().open() ? Trigger.HANDOVER : Trigger.STOP;
+        Plan plan = automatic(t, clean ? Trigger.SWITCHOVER : handover);
         Optional<String> obstacle = dataObstacle(t.node, plan.to()).or(() -> checkpointObstacle(t.node, plan.to()));
         if (obstacle.isPresent()) {
             t.reject(requester, obstacle.get());
@@ -207,7 +210,7 @@ final class Promotion {
                     // The node stays paired, so that no write is acknowledged without the old primary.
                     case SWITCHOVER -> Standing.PAIRED;
                     case NEGOTIATION -> Standing.ALONE;
-                    case OPERATOR, SILENCE, HANDOVER -> Standing.PROMOTED;
+                    case OPERATOR, SILENCE, HANDOVER, STOP -> Standing.PROMOTED;
                 });
     }
 
@@ -241,14 +244,15 @@ final class Promotion {
         String target =
                 plan.to() == FailoverTo.CHECKPOINT ? "failover to the checkpoint" : "failover to the latest write";
         switch (plan.trigger()) {
-            case OPERATOR -> t.changeRole(Role.PRIMARY, RoleChange.FAILOVER, target + ", ordered by an operator");
+            case OPERATOR -> t.changeRole(Role.PRIMARY, RoleChange.OPERATOR, target + ", ordered by an operator");
             case SILENCE ->
                 t.changeRole(
                         Role.PRIMARY,
                         RoleChange.FAILOVER,
                         target + ", because the primary is silent and the arbiter agrees");
             case HANDOVER ->
-                t.changeRole(Role.PRIMARY, RoleChange.FAILOVER, target + ", because the primary has stopped serving");
+                t.changeRole(Role.PRIMARY, RoleChange.HANDOVER, target + ", because the primary has stopped serving");
+            case STOP -> t.changeRole(Role.PRIMARY, RoleChange.STOP, target + ", because the primary was stopped");
             case SWITCHOVER -> t.changeRole(Role.PRIMARY, RoleChange.SWITCHOVER, "switchover");
             case NEGOTIATION -> t.changeRole(Role.PRIMARY, RoleChange.START, "no other node can have newer writes");
         }
@@ -299,8 +303,10 @@ final class Promotion {
             return;
         }
         t.abort(failed.reason() + (operation.plan().trigger() == Trigger.OPERATOR ? FORCE_HELPS : ""));
-        if (failed.source() == Event.FailureSource.PEER_PROMOTED
-                && operation.plan().trigger() == Trigger.SILENCE) {
+        boolean unasked = operation.plan().trigger() == Trigger.SILENCE
+                || (operation.plan().trigger() == Trigger.STOP
+                        && operation.requester().equals(Requester.SELF));
+        if (failed.source() == Event.FailureSource.PEER_PROMOTED && unasked) {
             SecondarySide.outdate(t, Requester.SELF);
         }
     }

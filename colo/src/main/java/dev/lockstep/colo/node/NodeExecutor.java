@@ -7,6 +7,7 @@ import dev.lockstep.colo.Closing;
 import dev.lockstep.colo.ColoMonitor;
 import dev.lockstep.colo.LinkProtocol;
 import dev.lockstep.colo.PairNodes;
+import dev.lockstep.colo.arbiter.Fence;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.link.PeerConnection;
 import dev.lockstep.colo.machine.Action;
@@ -28,6 +29,7 @@ import dev.lockstep.colo.store.StateFile;
 import java.io.IOException;
 import java.util.Optional;
 import java.util.concurrent.CountDownLatch;
+import org.jspecify.annotations.Nullable;
 
 /// Carries out the actions of a node's state machine, and owns its current [DataPath].
 final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConnection.Host, AutoCloseable {
@@ -40,6 +42,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     private final PeerConnection peer;
     private final NodeReporter reporter;
     private final NodeExports exports;
+    private final @Nullable Fence fence;
     private final Actor actor;
     private final CountDownLatch ready = new CountDownLatch(1);
 
@@ -73,7 +76,8 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         path = new DataPath(options, host, watch);
         resources.add(this);
         Step first = firstStep();
-        reporter = resources.add(new NodeReporter(options, monitor, first.node()));
+        fence = PeerProbe.fence(options);
+        reporter = resources.add(new NodeReporter(options, monitor, first.node(), fence));
         actor = new Actor(options.name, first, this, options.arbiter, this);
         serve(first.node());
     }
@@ -134,6 +138,11 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         if (actor.isEnded()) {
             throw new IOException(actor.awaitEnd().orElse("the start was interrupted"));
         }
+    }
+
+    @Override
+    public @Nullable Fence peerFence() {
+        return fence;
     }
 
     @Override

@@ -49,6 +49,8 @@ public final class NodeOptions {
     /// The default time-out of a hook.
     public static final Duration HOOK_TIMEOUT_DEFAULT = Duration.ofMinutes(1);
 
+    private static final Duration FENCE_DELAY_DEFAULT = Duration.ofSeconds(10);
+
     /// Two heartbeat intervals and a margin.
     private static final Duration HEARTBEAT_TIMEOUT_MIN = Duration.ofMillis(500);
 
@@ -64,6 +66,7 @@ public final class NodeOptions {
     final SyncMode sync;
     final boolean force;
     final @Nullable ArbiterOptions arbiter;
+    final Duration fenceDelay;
     final @Nullable Path keepDiverged;
     final PairTls tls;
     final Duration ioTimeout;
@@ -101,6 +104,11 @@ public final class NodeOptions {
         hookTimeout = given.hookTimeout;
         diskDecorator = given.diskDecorator;
         settings = settings(given);
+        // A supervised guest ends with its node, so there is nothing to spare.
+        fenceDelay = given.fenceDelay.orElse(settings.supervised() ? Duration.ZERO : FENCE_DELAY_DEFAULT);
+        check(
+                given.fenceDelay.isEmpty() || (arbiter != null && arbiter.fence() != null),
+                "--fence-delay needs --fence");
         boolean expires = settings.negotiates() && !settings.supervised() && given.onPeerLoss == OnPeerLoss.CONTINUE;
         clientTimeoutNanos = given.clientTimeout
                 .map(Duration::toNanos)
@@ -234,6 +242,7 @@ public final class NodeOptions {
         private Optional<Duration> clientTimeout = Optional.empty();
         private Duration hookTimeout = HOOK_TIMEOUT_DEFAULT;
         private boolean primaryFollowsWriter;
+        private Optional<Duration> fenceDelay = Optional.empty();
         private @Nullable ArbiterOptions arbiter;
         private @Nullable Path keepDiverged;
         private boolean force;
@@ -353,6 +362,12 @@ public final class NodeOptions {
         /// Sets whether the primary role moves to this node when one of its clients begins to write.
         public Builder primaryFollowsWriter(boolean primaryFollowsWriter) {
             this.primaryFollowsWriter = primaryFollowsWriter;
+            return this;
+        }
+
+        /// Sets how long the fence command waits for a restart of the primary's node, while its host responds.
+        public Builder fenceDelay(Duration fenceDelay) {
+            this.fenceDelay = Optional.of(fenceDelay);
             return this;
         }
 

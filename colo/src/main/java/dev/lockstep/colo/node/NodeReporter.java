@@ -2,12 +2,12 @@ package dev.lockstep.colo.node;
 
 import dev.lockstep.colo.ColoMonitor;
 import dev.lockstep.colo.Status;
+import dev.lockstep.colo.arbiter.Fence;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.ModeChoice;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
-import dev.lockstep.colo.machine.RoleChange;
 import dev.lockstep.colo.machine.State;
 import java.util.Locale;
 import java.util.Objects;
@@ -37,10 +37,10 @@ final class NodeReporter implements AutoCloseable {
     /// Whether the primary was ordered to continue alone, so that the end of replication is no error.
     private volatile boolean goingAlone;
 
-    NodeReporter(NodeOptions options, ColoMonitor monitor, ReplicaState first) {
+    NodeReporter(NodeOptions options, ColoMonitor monitor, ReplicaState first, @Nullable Fence fence) {
         this.options = options;
         this.monitor = monitor;
-        hooks = new RoleHooks(options);
+        hooks = new RoleHooks(options, fence);
         role = first.role();
         disk = first.diskState();
         epoch = first.epoch();
@@ -97,7 +97,7 @@ final class NodeReporter implements AutoCloseable {
 
     void roleChanged(ReplicaState node, Action.RoleChanged changed) {
         String to = label(changed.role());
-        LOG.atLevel(changed.cause() == RoleChange.FAILOVER ? Level.WARN : Level.INFO)
+        LOG.atLevel(changed.cause().isPlanned() ? Level.INFO : Level.WARN)
                 .log(
                         "{}: {} to {} ({})",
                         options.name,

@@ -1,9 +1,11 @@
 package dev.lockstep.colo.node;
 
 import dev.lockstep.colo.Status;
+import dev.lockstep.colo.arbiter.Fence;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.RoleChange;
 import dev.lockstep.hook.HookRunner;
 import java.io.IOException;
 import java.util.List;
@@ -21,13 +23,15 @@ final class RoleHooks implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.pair");
 
     private final NodeOptions options;
+    private final @Nullable Fence fence;
     private final ExecutorService runner = Executors.newSingleThreadExecutor(
             Thread.ofPlatform().daemon().name("colo-hook").factory());
     private final CountDownLatch listening = new CountDownLatch(1);
     private volatile Status.@Nullable Hook last;
 
-    RoleHooks(NodeOptions options) {
+    RoleHooks(NodeOptions options, @Nullable Fence fence) {
         this.options = options;
+        this.fence = fence;
     }
 
     /// Lets hooks run. Until the export listens, a guest that a hook starts could not connect.
@@ -43,19 +47,28 @@ final class RoleHooks implements AutoCloseable {
     void run(ReplicaState node, Action.RoleChanged change) {
         String command = options.hooks.get(change.role());
         if (command == null) {
+            // The result of an earlier hook belongs to the other role.
+            runner.execute(() -> last = null);
             return;
         }
-        Map<String, String> environment = Map.of(
-                "LOCKSTEP_PAIR", options.name,
-                "LOCKSTEP_ROLE", change.role().name().toLowerCase(Locale.ROOT),
-                "LOCKSTEP_CAUSE", change.cause().label(),
-                "LOCKSTEP_REASON", change.reason(),
-                "LOCKSTEP_MODE", node.mode().label(),
-                "LOCKSTEP_EPOCH", Long.toString(node.epoch()),
-                "LOCKSTEP_EXPORT", options.export.toString(),
-                "LOCKSTEP_MONITOR", options.monitor.toString(),
-                "LOCKSTEP_PEER",
-                        options.peer == null ? "" : options.peer.monitor().toString());
+        RoleChange cause = change.cause();
+        boolean fenced =
+                change.role() == Role.PRIMARY && cause == RoleChange.FAILOVER && fence != null && fence.hasFenced();
+        Map<String, String> environment = Map.ofEntries(
+                Map.entry("LOCKSTEP_PAIR", options.name),
+                Map.entry("LOCKSTEP_ROLE", change.role().name().toLowerCase(Locale.ROOT)),
+                Map.entry("LOCKSTEP_CAUSE", cause.label()),
+                Map.entry("LOCKSTEP_TRIGGER", cause.trigger()),
+                Map.entry("LOCKSTEP_PLANNED", cause.isPlanned() ? "yes" : "no"),
+                Map.entry("LOCKSTEP_FENCED", fenced ? "yes" : "no"),
+                Map.entry("LOCKSTEP_REASON", change.reason()),
+                Map.entry("LOCKSTEP_MODE", node.mode().label()),
+                Map.entry("LOCKSTEP_EPOCH", Long.toString(node.epoch())),
+                Map.entry("LOCKSTEP_EXPORT", options.export.toString()),
+                Map.entry("LOCKSTEP_MONITOR", options.monitor.toString()),
+                Map.entry(
+                        "LOCKSTEP_PEER",
+                        options.peer == null ? "" : options.peer.monitor().toString()));
         runner.execute(() -> run(change.role() == Role.PRIMARY ? "on-promote" : "on-demote", command, environment));
     }
 

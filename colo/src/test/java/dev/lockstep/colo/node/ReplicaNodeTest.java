@@ -207,6 +207,14 @@ class ReplicaNodeTest {
     }
 
     @Test
+    void the_result_of_a_hook_is_not_shown_in_the_other_role() throws Exception {
+        startPair(it -> it.onPromote("true"));
+        await().atMost(TIMEOUT).until(() -> hookResult("a").equals("succeeded"));
+        switchOver("a", "b");
+        await().atMost(TIMEOUT).until(() -> health("a").hook() == null);
+    }
+
+    @Test
     void a_secondary_whose_disk_was_replaced_while_it_was_stopped_gets_a_full_resync() throws Exception {
         startPair(it -> it);
         try (RemoteDevice client = open("a")) {
