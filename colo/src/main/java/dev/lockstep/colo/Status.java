@@ -65,6 +65,7 @@ public record Status(
     /// @param outOfSyncBytes how much the next or the running resync has to copy; null on a secondary
     /// @param canServe whether a client's request would be served now; null on a secondary that does not forward
     /// @param hook the last role hook; null if none has run
+    /// @param pairId the random ID that both nodes share and that no role change alters; null before the first join
     public record Health(
             Mode mode,
             DiskState disk,
@@ -73,7 +74,21 @@ public record Status(
             @Nullable Long outOfSyncBytes,
             @Nullable Boolean canServe,
             Clients clients,
-            @Nullable Hook hook) {}
+            @Nullable Hook hook,
+            @Nullable String pairId) {
+        /// Creates a report without [#pairId].
+        public Health(
+                Mode mode,
+                DiskState disk,
+                String connection,
+                @Nullable String arbiter,
+                @Nullable Long outOfSyncBytes,
+                @Nullable Boolean canServe,
+                Clients clients,
+                @Nullable Hook hook) {
+            this(mode, disk, connection, arbiter, outOfSyncBytes, canServe, clients, hook, null);
+        }
+    }
 
     /// The clients of a node's export.
     ///
@@ -218,7 +233,8 @@ public record Status(
                     .put("connection", health.connection())
                     .put("arbiter", health.arbiter())
                     .put("outOfSyncBytes", health.outOfSyncBytes())
-                    .put("canServe", health.canServe());
+                    .put("canServe", health.canServe())
+                    .put("pairId", health.pairId());
             json.set("clients", Json.of(health.clients()));
             json.set("hook", health.hook() == null ? null : Json.of(health.hook()));
         }

@@ -97,7 +97,8 @@ record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
                         volume == null ? 0 : volume.waiting(),
                         waitingFor,
                         volume != null && volume.isOwner()),
-                executor.reporter().lastHook());
+                executor.reporter().lastHook(),
+                node.record().map(it -> it.identity().pair().toString()).orElse(null));
     }
 
     private long outOfSyncBytes(ReplicaState node, DataPath path) {
