@@ -3,6 +3,7 @@ package dev.lockstep.cli.common;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.tls.ClientTls;
 import dev.lockstep.qmp.QmpClient;
 import java.io.IOException;
 import java.net.ConnectException;
@@ -132,10 +133,15 @@ public abstract class MonitorClientOptions {
     /// Connects to any monitor with the same TLS options, such as that of the server's peer.
     public QmpClient connect(Address monitor, Duration timeout, QmpClient.Listener listener)
             throws IOException, InterruptedException {
+        return QmpClient.connect(monitor, timeout, tls(monitor), listener);
+    }
+
+    /// Returns the TLS settings for a connection to a monitor, or null if it is not encrypted.
+    public @Nullable ClientTls tls(Address monitor) throws IOException {
         ServerConfig file = config();
         if (file != null) {
             tls.fillFrom(file);
         }
-        return QmpClient.connect(monitor, timeout, tls.tls().client(monitor), listener);
+        return tls.tls().client(monitor);
     }
 }

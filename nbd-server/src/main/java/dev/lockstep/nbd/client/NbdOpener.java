@@ -14,6 +14,7 @@ import dev.lockstep.nbd.tls.TlsCredentials;
 import java.net.InetAddress;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.HexFormat;
 import java.util.function.Function;
 import java.util.function.ToIntFunction;
 import java.util.function.UnaryOperator;
@@ -34,6 +35,7 @@ import org.jspecify.annotations.Nullable;
 /// | `export` | the export name; empty by default |
 /// | `tls-creds` | the ID of a credentials object; makes TLS mandatory |
 /// | `tls-hostname` | the name to expect in the server's certificate |
+/// | `x-tls-key` | a one-time pre-shared key in hexadecimal, instead of `tls-creds` (not in QEMU) |
 /// | `x-dirty-bitmap` | the context that supplies extents instead of `base:allocation` |
 /// | `open-timeout` | seconds for which the first connection is retried |
 /// | `reconnect-delay` | seconds for which requests wait for a reconnect |
@@ -123,6 +125,11 @@ public record NbdOpener(Function<String, @Nullable TlsCredentials> credentials, 
         String export = options.textOrNull("export");
         String id = options.textOrNull("tls-creds");
         String hostname = options.textOrNull("tls-hostname");
+        String key = options.textOrNull("x-tls-key");
+        if (key != null && (id != null || !key.matches("(\\p{XDigit}{2}){16,64}"))) {
+            throw options.invalid("'%s' takes 16 to 64 bytes in hexadecimal, and excludes 'tls-creds'"
+                    .formatted(options.whole("x-tls-key")));
+        }
         if (id == null && hostname != null && !hostname.isEmpty()) {
             throw options.invalid("'%s' needs 'tls-creds': without it the connection is not encrypted"
                     .formatted(options.whole("tls-hostname")));
@@ -130,6 +137,10 @@ public record NbdOpener(Function<String, @Nullable TlsCredentials> credentials, 
         try {
             RemoteOptions remote = RemoteOptions.of(new NbdUri(address(server), export == null ? "" : export));
             RemoteOptions dialled = remote.withDialer(dialer(server));
+            if (key != null) {
+                return dialled.withTls(ClientTls.required(
+                        TlsCredentials.pskKey(HexFormat.of().parseHex(key), TlsCredentials.Endpoint.CLIENT)));
+            }
             return id == null ? dialled : dialled.withTls(tls(options, id).withHostname(hostname));
         } catch (IllegalArgumentException e) {
             throw options.invalid(String.valueOf(e.getMessage()));

@@ -14,20 +14,28 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Pre-shared keys in a file. See [TlsCredentials#psk].
+/// Pre-shared keys in a file, or one key in memory. See [TlsCredentials#psk].
 final class PskCredentials implements TlsCredentials {
     private static final Logger LOG = LoggerFactory.getLogger(PskCredentials.class);
 
-    private final Path file;
+    private final String origin;
     private final Endpoint endpoint;
     private final String username;
     private final ReloadedFiles<Map<String, byte[]>> keys;
 
     PskCredentials(Path file, Endpoint endpoint, String username) {
-        this.file = file;
+        this.origin = file.toString();
         this.endpoint = endpoint;
         this.username = username;
-        this.keys = new ReloadedFiles<>(List.of(file), this::load);
+        this.keys = new ReloadedFiles<>(List.of(file), () -> load(file));
+    }
+
+    PskCredentials(byte[] key, Endpoint endpoint) {
+        this.origin = "memory";
+        this.endpoint = endpoint;
+        this.username = PSK_USERNAME_DEFAULT;
+        Map<String, byte[]> only = Map.of(username, key.clone());
+        this.keys = new ReloadedFiles<>(List.of(), () -> only);
     }
 
     @Override
@@ -55,14 +63,14 @@ final class PskCredentials implements TlsCredentials {
 
     @Override
     public String toString() {
-        return "pre-shared keys in " + file;
+        return "pre-shared keys in " + origin;
     }
 
     private IOException unknownUser() {
-        return new IOException("%s has no key for the user '%s'".formatted(file, username));
+        return new IOException("%s has no key for the user '%s'".formatted(origin, username));
     }
 
-    private Map<String, byte[]> load() throws IOException {
+    private Map<String, byte[]> load(Path file) throws IOException {
         Map<String, byte[]> found = new HashMap<>();
         for (Line line : TextFile.read(file).statements("#")) {
             String entry = line.text().replaceFirst("(?<=:)(\\s*\\p{XDigit}*)\\s+#.*", "$1");

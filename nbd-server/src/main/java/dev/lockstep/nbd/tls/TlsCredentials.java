@@ -69,6 +69,11 @@ public sealed interface TlsCredentials permits X509Credentials, PskCredentials {
         return new PskCredentials(file, endpoint, username);
     }
 
+    /// Returns one pre-shared key for the default user name, such as a key generated for one connection.
+    static TlsCredentials pskKey(byte[] key, Endpoint endpoint) {
+        return new PskCredentials(key, endpoint);
+    }
+
     /// Returns the end that these credentials are for.
     Endpoint endpoint();
 
