@@ -102,6 +102,7 @@ final class Acceptance {
         boolean full = operation.join().sync() == SyncMode.FULL;
         t.node.restarted = false;
         t.node.lostUnflushedWrites = false;
+        t.node.unmarkedLoss = WriteLoss.NONE;
         t.node.allowOverwrite = false;
         t.node.hadGuest = t.node.hasClients && !t.node.guestsBarred;
         t.node.error = Optional.empty();

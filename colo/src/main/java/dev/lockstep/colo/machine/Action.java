@@ -13,7 +13,10 @@ public sealed interface Action {
     /// [Event.Stored]. Stores run in order.
     ///
     /// @param disk the state file names the present disk only if this is [DiskIdentity#SAME]
-    record Store(long ticket, DurableRecord record, Optional<Nonce> lastSynced, DiskIdentity disk) implements Action {}
+    /// @param owner the volume's owner, which is stored with the record
+    record Store(
+            long ticket, DurableRecord record, Optional<Nonce> lastSynced, DiskIdentity disk, Optional<Ownership> owner)
+            implements Action {}
 
     /// Long, primary: flushes both disks, so that a later [Drain] has little to flush.
     record Flush(long ticket) implements Action {}

@@ -59,11 +59,17 @@ public record Identity(Nonce pair, Nonce generation, List<Nonce> ancestors, long
         return there >= 0 && there <= line().indexOf(first);
     }
 
-    /// Whether this history holds every write that was acknowledged in `other`: it contains that one, and no
-    /// promotion since has dropped writes.
-    public boolean keepsWritesOf(Identity other) {
-        return contains(other)
-                && line().stream().takeWhile(it -> !it.equals(other.generation)).noneMatch(Nonce::isRollback);
+    /// Returns which of the writes that were acknowledged in `other` this history may lack.
+    public WriteLoss lossSince(Identity other) {
+        if (!contains(other)) {
+            return WriteLoss.ANY;
+        }
+        WriteLoss loss = WriteLoss.NONE;
+        Nonce later = generation;
+        for (int next = 0; !later.equals(other.generation); later = ancestors.get(next++)) {
+            loss = loss.max(WriteLoss.of(later));
+        }
+        return loss;
     }
 
     /// Whether this history branched off from `other`.

@@ -44,6 +44,9 @@ final class LocalFailure {
         String first = t.node.diskFailure.map(ReplicaState.DiskFailure::reason).orElse(failed.reason());
         t.node.diskFailure = Optional.of(new ReplicaState.DiskFailure(first, PeerState.Attempt.waiting(t.nanos)));
         String reason = "the local disk has failed: " + failed.reason();
+        if (failed.flush()) {
+            t.node.unmarkedLoss = t.node.unmarkedLoss.max(WriteLoss.UNFLUSHED);
+        }
         if (t.node.role == Role.SECONDARY) {
             t.node.lostUnflushedWrites |= failed.flush();
         } else if (hasSuccessor(t)) {

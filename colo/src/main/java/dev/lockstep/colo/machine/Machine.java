@@ -56,6 +56,9 @@ public final class Machine {
     }
 
     private static void startPromoted(Transition t) {
+        if (t.node.forwardsClients()) {
+            LossMarking.resumeAlone(t);
+        }
         if (t.node.state == State.FAILING_OVER) {
             Promotion.commit(t);
         } else {
@@ -81,6 +84,9 @@ public final class Machine {
         for (int left = t.node.deferred.size(); left > 0 && t.node.isIdle(); left--) {
             handle(t, t.takeDeferred());
         }
+        if (event instanceof Event.Clock) {
+            LossMarking.afterClock(t);
+        }
         VolumeOwnership.replicate(t);
         return t.end();
     }
@@ -88,6 +94,7 @@ public final class Machine {
     private static void handle(Transition t, Event event) {
         if (event instanceof Event.Stored stored) {
             t.node.durable = Optional.of(stored.record());
+            VolumeOwnership.stored(t.node, stored.ticket());
         }
         if (event instanceof Event.Clients(boolean present)) {
             t.node.hasClients = present;

@@ -231,7 +231,7 @@ final class Promotion {
         if (t.node.diskIdentity == DiskIdentity.CHANGED && operation.plan().force()) {
             t.node.diskIdentity = DiskIdentity.SAME;
         }
-        Identity identity = t.branch(operation.plan().losesWrites() ? t.random().markedAsRollback() : t.random());
+        Identity identity = t.branch(operation.plan().losesWrites() ? WriteLoss.ANY.mark(t.random()) : t.random());
         if (standing == Standing.PAIRED) {
             identity = identity.at(identity.epoch() + 1);
         }

@@ -64,7 +64,16 @@ public final class ReplicaState implements Cloneable {
     /// Secondary: the [Order.Supervise#COMMIT_MEMORY] that waits for the primary's request.
     Optional<Requester> memoryRequest = Optional.empty();
 
-    Optional<Ownership> owner = Optional.empty();
+    /// The loss that no generation of this node is marked with yet. See [LossMarking].
+    WriteLoss unmarkedLoss;
+
+    Optional<Ownership> owner;
+
+    /// The ownership that was last asked to be stored.
+    Optional<Ownership> storedOwner;
+
+    /// The ticket of the store that makes [#storedOwner] durable, or 0 if it is.
+    long ownerStore;
 
     /// Primary: the ownership that the secondary of this session has confirmed.
     Optional<Ownership> replicatedOwner = Optional.empty();
@@ -72,7 +81,7 @@ public final class ReplicaState implements Cloneable {
     /// Primary: the number of the [Message.SetOwner] in flight, or 0.
     long ownerCall;
 
-    /// Primary: the [Order.Acquire]s that wait for the secondary's confirmation.
+    /// Primary: the [Order.Acquire]s that wait for the store and for the secondary's confirmation.
     List<Long> ownerRequests = List.of();
 
     PeerState peer = new PeerState();
@@ -99,6 +108,9 @@ public final class ReplicaState implements Cloneable {
         mode = settings.mode().mode();
         record = stored.record();
         durable = record;
+        unmarkedLoss = LossMarking.atStart(stored);
+        owner = stored.owner();
+        storedOwner = owner;
         diskIdentity = record.isEmpty() ? DiskIdentity.SAME : stored.disk();
         tickedNanos = nanos;
         checkpointNanos = nanos;
@@ -165,6 +177,12 @@ public final class ReplicaState implements Cloneable {
 
     public Optional<Ownership> owner() {
         return owner;
+    }
+
+    /// Whether [#durableIdentity] shows every loss of acknowledged writes. Until then, no flush of the volume
+    /// may succeed.
+    public boolean isLossRecorded() {
+        return LossMarking.isRecorded(this);
     }
 
     /// Returns how full the secondary's buffers are, on a primary that knows it.

@@ -56,8 +56,14 @@ final class Transition {
         return nonce;
     }
 
-    /// Returns this node's history under a new generation.
-    Identity branch(Nonce generation) {
+    /// Whether [#random] has not been used yet.
+    boolean hasRandom() {
+        return random != null;
+    }
+
+    /// Returns this node's history under a new generation, which is marked if the node may have lost writes.
+    Identity branch(Nonce drawn) {
+        Nonce generation = node.unmarkedLoss.mark(drawn);
         return node.record
                 .map(record -> record.identity().branch(generation))
                 .orElseGet(() -> Identity.first(generation));
@@ -94,8 +100,11 @@ final class Transition {
 
     /// Starts to store a record, which takes effect at its [Event.Stored].
     long store(DurableRecord next) {
+        LossMarking.storing(node, next);
         node.record = Optional.of(next);
-        return start(ticket -> new Action.Store(ticket, next, peer.lastSynced, node.diskIdentity));
+        long ticket = start(it -> new Action.Store(it, next, peer.lastSynced, node.diskIdentity, node.owner));
+        VolumeOwnership.storing(node, ticket);
+        return ticket;
     }
 
     /// Starts to store the record of a primary whose secondary holds everything.

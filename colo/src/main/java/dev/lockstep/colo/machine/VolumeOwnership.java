@@ -4,10 +4,10 @@ import java.util.List;
 import java.util.Optional;
 import java.util.stream.Stream;
 
-/// Decides which client group may write, and replicates the decision before the group's first write.
+/// Decides which client group may write, and stores and replicates the decision before the group's first write.
 ///
-/// Ownership is held in memory on both nodes. If both have restarted, the term that each group presents
-/// decides between groups.
+/// The secondary stores the owner with its next record, which precedes any promotion. If the last primary ran a
+/// release that stores no owner, the term that each group presents decides between groups.
 final class VolumeOwnership {
     /// The reason given to a group that has lost ownership.
     static final String REVOKED =
@@ -54,10 +54,10 @@ final class VolumeOwnership {
                 return;
             }
             rejectWaiting(t, "another host acquired the volume at the same time");
-            // The epoch keeps the term of a new owner above those that were forgotten in a restart of both nodes.
+            // The next epoch keeps the term of a new owner above all that an older release has granted and forgotten.
             long next = order.heldTerm() > 0
                     ? order.heldTerm()
-                    : Math.max(term + 1, t.node.epoch() << TERMS_PER_EPOCH_BITS);
+                    : Math.max(term + 1, (t.node.epoch() + 1) << TERMS_PER_EPOCH_BITS);
             t.node.owner = Optional.of(new Ownership(next, order.group()));
         }
         t.node.ownerRequests =
@@ -71,8 +71,29 @@ final class VolumeOwnership {
                 && (t.node.ownerCall != 0 || !t.node.owner.equals(t.node.replicatedOwner));
     }
 
-    /// Sends the owner to the secondary, or answers the requests that waited for that. It runs after every event.
+    /// Notes that a store, which includes the owner, has begun.
+    static void storing(ReplicaState node, long ticket) {
+        if (!node.owner.equals(node.storedOwner)) {
+            node.storedOwner = node.owner;
+            node.ownerStore = ticket;
+        }
+    }
+
+    /// Notes that a store is durable.
+    static void stored(ReplicaState node, long ticket) {
+        if (node.ownerStore == ticket) {
+            node.ownerStore = 0;
+        }
+    }
+
+    /// Stores the owner and sends it to the secondary, or answers the requests that waited for that. It runs after
+    /// every event.
     static void replicate(Transition t) {
+        if (!t.node.ownerRequests.isEmpty()
+                && !t.node.owner.equals(t.node.storedOwner)
+                && Acknowledgement.of(t.node) != Acknowledgement.HOLD) {
+            long _ = t.store(t.record());
+        }
         if (t.node.role != Role.PRIMARY || t.peer.session.isEmpty()) {
             t.node.ownerCall = 0;
             t.node.replicatedOwner = Optional.empty();
@@ -87,7 +108,7 @@ final class VolumeOwnership {
             return;
         } else if (Acknowledgement.of(t.node) == Acknowledgement.HOLD) {
             rejectWaiting(t, "this node does not serve the volume");
-        } else {
+        } else if (t.node.ownerStore == 0) {
             t.node.ownerRequests.forEach(request -> t.accept(new Requester.Operator(request)));
             t.node.ownerRequests = List.of();
         }

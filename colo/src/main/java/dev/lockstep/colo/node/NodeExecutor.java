@@ -87,7 +87,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         Optional<DurableRecord> record =
                 stateFile.record().map(it -> hasBuffers ? path.secondary().verified(it) : it);
         StoredState stored = new StoredState(
-                record, stateFile.diskIdentity(), path.outOfSync().wholeIn());
+                record, stateFile.diskIdentity(), path.outOfSync().wholeIn(), stateFile.owner());
         StartDecision decision = StartDecision.decide(stored, options.role, options.force);
         if (decision instanceof StartDecision.Refuse(String reason)) {
             throw new IOException(reason);
@@ -250,7 +250,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         if (store.record().role() == Role.SECONDARY && store.lastSynced().isEmpty()) {
             path.outOfSync().clear();
         }
-        stateFile.store(store.record(), store.disk());
+        stateFile.store(store.record(), store.disk(), store.owner());
     }
 
     @Override

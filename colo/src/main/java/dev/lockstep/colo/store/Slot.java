@@ -3,6 +3,7 @@ package dev.lockstep.colo.store;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.Ownership;
 import dev.lockstep.colo.machine.Standing;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
@@ -24,22 +25,24 @@ import java.util.zip.CRC32C;
 ///     open true
 ///     volatile-buffers false
 ///     ancestors 0123456789abcdef0123456789abcdef ...
+///     owner 65536 0123456789abcdef0123456789abcdef
 ///     crc32c 89abcdef
 ///
-/// Exactly these lines, in this order, each ended by a newline. The checksum covers every byte
+/// Exactly these lines, in this order, each ended by a newline. `owner` is absent until a client has
+/// written through the volume, and older releases ignore it. The checksum covers every byte
 /// before its own line. In its file empty lines follow, up to [#BYTES_MAX], so that a slot never
 /// changes its size.
-record Slot(long sequence, DurableRecord record) {
+record Slot(long sequence, DurableRecord record, Optional<Ownership> owner) {
     private static final String MAGIC = "lockstep-state 1";
     private static final String CHECKSUM = "crc32c ";
     private static final int HEX_RADIX = 16;
 
-    /// 64 ancestors of 33 characters are 2112; the other lines stay below 300.
+    /// 64 ancestors of 33 characters are 2112; the other lines stay below 400.
     static final int BYTES_MAX = 4096;
 
     /// Returns this slot with its record marked as an unclean shutdown.
     Slot opened() {
-        return new Slot(sequence, record.opened());
+        return new Slot(sequence, record.opened(), owner);
     }
 
     byte[] encode() {
@@ -57,6 +60,7 @@ record Slot(long sequence, DurableRecord record) {
                 "ancestors",
                 String.join(
                         " ", identity.ancestors().stream().map(Nonce::toString).toList()));
+        owner.ifPresent(it -> line(text, "owner", it.term() + " " + it.group()));
         String body = text.toString();
         return (body + CHECKSUM + checksum(body) + "\n").getBytes(StandardCharsets.US_ASCII);
     }
@@ -115,7 +119,16 @@ record Slot(long sequence, DurableRecord record) {
                 identity,
                 Boolean.parseBoolean(field(fields, "open")),
                 Boolean.parseBoolean(field(fields, "volatile-buffers")));
-        return new Slot(Long.parseLong(field(fields, "sequence")), record);
+        return new Slot(
+                Long.parseLong(field(fields, "sequence")),
+                record,
+                Optional.ofNullable(fields.get("owner")).map(Slot::parseOwner));
+    }
+
+    private static Ownership parseOwner(String text) {
+        int space = text.indexOf(' ');
+        return new Ownership(
+                Long.parseLong(text.substring(0, Math.max(space, 0))), Nonce.parse(text.substring(space + 1)));
     }
 
     private static String field(Map<String, String> fields, String name) {

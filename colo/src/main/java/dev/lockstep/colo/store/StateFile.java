@@ -4,6 +4,7 @@ import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DurableRecord;
+import dev.lockstep.colo.machine.Ownership;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.channels.FileChannel;
@@ -61,6 +62,7 @@ public final class StateFile implements AutoCloseable {
     private final FileLock lock;
     private long sequence;
     private Optional<DurableRecord> record;
+    private Optional<Ownership> owner;
     private @Nullable IOException broken;
 
     /// Whether the record describes the present disks, so that [#close] notes their modification times.
@@ -86,6 +88,7 @@ public final class StateFile implements AutoCloseable {
         this.lock = lock;
         this.sequence = newest.map(Slot::sequence).orElse(0L);
         this.record = newest.map(Slot::record);
+        this.owner = newest.flatMap(Slot::owner);
     }
 
     /// Locks and reads a state file for disks that are not open. Their sizes are taken as unchanged.
@@ -160,6 +163,11 @@ public final class StateFile implements AutoCloseable {
         return record;
     }
 
+    /// Returns the volume's owner that was last read or stored.
+    public Optional<Ownership> owner() {
+        return owner;
+    }
+
     /// Returns whether the record that was found describes the present disks; `SAME` if there was none.
     public DiskIdentity diskIdentity() {
         return identity;
@@ -175,6 +183,11 @@ public final class StateFile implements AutoCloseable {
     /// @param disk whether the record describes the present disks. A replaced disk is not described until
     ///     it has been resynchronised, or an operator has promoted it
     public void store(DurableRecord next, DiskIdentity disk) throws IOException {
+        store(next, disk, owner);
+    }
+
+    /// Makes a record durable together with the volume's owner.
+    public void store(DurableRecord next, DiskIdentity disk, Optional<Ownership> nextOwner) throws IOException {
         if (broken != null) {
             throw new IOException(
                     "state file %s cannot be written after an earlier failure; restart this node".formatted(path),
@@ -191,10 +204,11 @@ public final class StateFile implements AutoCloseable {
             // The first record goes into every slot, so that no later one takes more space.
             do {
                 Path slot = slot(path, (int) (sequence % SLOTS));
-                write(slot, new Slot(sequence + 1, next).padded());
+                write(slot, new Slot(sequence + 1, next, nextOwner).padded());
                 sequence++;
             } while (sequence < SLOTS);
             record = Optional.of(next);
+            owner = nextOwner;
         } catch (IOException e) {
             broken = e;
             throw new IOException("state file %s cannot be written: %s".formatted(path, FileErrors.reason(e)), e);

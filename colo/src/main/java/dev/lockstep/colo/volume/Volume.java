@@ -7,6 +7,7 @@ import dev.lockstep.block.RangeLock;
 import dev.lockstep.colo.Signal;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Ownership;
+import dev.lockstep.colo.machine.WriteLoss;
 import dev.lockstep.nbd.Export;
 import java.util.List;
 import java.util.Map;
@@ -122,9 +123,7 @@ public final class Volume implements AutoCloseable {
     public void useRoute(Route next, Identity identity, Optional<Ownership> owner, long observedNanos) {
         lock.lock();
         try {
-            if (history != null
-                    && !history.generation().equals(identity.generation())
-                    && !identity.keepsWritesOf(history)) {
+            if (history != null && identity.lossSince(history) == WriteLoss.ANY) {
                 disconnectClients("the new primary may lack writes that were acknowledged");
             }
             history = identity;

@@ -6,7 +6,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Simulates clients on three hosts that use the volume through either node, and checks their results.
@@ -78,12 +77,6 @@ final class Clients {
 
     private long ownerSince;
 
-    /// The highest term that has been granted.
-    private long grantedTerm;
-
-    /// Whether both nodes have lost their memory of the owner, after which ownership is not guaranteed.
-    private boolean ownerForgotten;
-
     Clients(World world) {
         this.world = world;
     }
@@ -100,10 +93,6 @@ final class Clients {
     }
 
     void move(Workload workload) {
-        ownerForgotten |= grantedTerm > 0 && Stream.of(world.a, world.b).noneMatch(this::remembersOwner);
-        if (ownerForgotten) {
-            return;
-        }
         time++;
         Client client = clients.get(world.random.nextInt(HOSTS));
         int roll = world.random.nextInt(10);
@@ -122,12 +111,6 @@ final class Clients {
             resent += client.request.write ? 1 : 0;
             send(client, client.request);
         }
-    }
-
-    /// Whether a node that can still become the primary knows the last owner.
-    private boolean remembersOwner(Host node) {
-        boolean eligible = node.is(Role.PRIMARY) || !world.peer(node).is(Role.PRIMARY);
-        return node.isUp() && eligible && Ownership.termOf(node.up().owner()) >= grantedTerm;
     }
 
     private void send(Client client, Request request) {
@@ -157,7 +140,6 @@ final class Clients {
                 client.term = 0;
             } else if (answer.refusal().isEmpty()) {
                 long term = node.up().owner().orElseThrow().term();
-                grantedTerm = Math.max(grantedTerm, term);
                 open(client, new Channel(node, node.pathNumber, answer.request()), term);
             }
         }
@@ -216,9 +198,7 @@ final class Clients {
             return;
         }
         long term = packet.client().term;
-        Invariants.require(
-                ownerForgotten || term >= ownerTerm || packet.request().begin <= ownerSince,
-                "a former owner's writes fail");
+        Invariants.require(term >= ownerTerm || packet.request().begin <= ownerSince, "a former owner's writes fail");
         if (term > ownerTerm) {
             ownerTerm = term;
             ownerSince = time;

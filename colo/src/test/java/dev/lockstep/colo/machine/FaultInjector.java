@@ -56,7 +56,7 @@ record FaultInjector(World world, SimulatedRuntime runtime, Settings settings) {
         Action first = host.pending.getFirst();
         Event.FailureSource source = Event.FailureSource.LOCAL;
         long ticket = switch (first) {
-            case Action.Store(long own, var _, var _, var _) -> {
+            case Action.Store(long own, var _, var _, var _, var _) -> {
                 source = Event.FailureSource.STATE_FILE;
                 yield own;
             }

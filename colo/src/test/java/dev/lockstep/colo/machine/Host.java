@@ -54,6 +54,8 @@ final class Host {
 
     Optional<Identity> nextBuffersOf = Optional.empty();
     Optional<DurableRecord> stored = Optional.empty();
+
+    Optional<Ownership> storedOwner = Optional.empty();
     Optional<DurableRecord> durablyStored = Optional.empty();
     boolean asPrimary;
 

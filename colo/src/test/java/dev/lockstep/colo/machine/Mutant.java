@@ -187,8 +187,8 @@ enum Mutant implements Mutation {
     private static Step withStoredRecord(Step step, UnaryOperator<DurableRecord> change) {
         Step changed = mapActions(
                 step,
-                action -> action instanceof Action.Store(long ticket, var record, var lastSynced, var disk)
-                        ? new Action.Store(ticket, change.apply(record), lastSynced, disk)
+                action -> action instanceof Action.Store(long ticket, var record, var lastSynced, var disk, var owner)
+                        ? new Action.Store(ticket, change.apply(record), lastSynced, disk, owner)
                         : action);
         ReplicaState modified = step.node().copy();
         modified.record = modified.record.map(change);

@@ -122,7 +122,7 @@ record Operator(World world, SimulatedRuntime runtime, Settings settings) {
         Step step = Machine.start(
                 decision,
                 settings,
-                new StoredState(record, disk, host.lastSynced),
+                new StoredState(record, disk, host.lastSynced, host.storedOwner),
                 sync,
                 force,
                 world.nonce(),

@@ -214,7 +214,13 @@ final class SimulatedRuntime {
                 step(host, outcome);
                 host.diskFailed &= host.isUp() && host.up().diskFailure.isPresent();
             }
-            case Action.Store(long ticket, DurableRecord record, Optional<Nonce> lastSynced, DiskIdentity disk) -> {
+            case Action.Store(
+                    long ticket,
+                    DurableRecord record,
+                    Optional<Nonce> lastSynced,
+                    DiskIdentity disk,
+                    var owner) -> {
+                host.storedOwner = owner;
                 host.diskReplaced = disk == DiskIdentity.CHANGED || (host.diskReplaced && disk != DiskIdentity.SAME);
                 host.pending.remove(index);
                 host.rebaseBitmap(lastSynced);

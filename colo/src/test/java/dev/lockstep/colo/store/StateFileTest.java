@@ -10,6 +10,7 @@ import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.Ownership;
 import dev.lockstep.colo.machine.Standing;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
@@ -69,7 +70,14 @@ class StateFileTest {
         DurableRecord record = following(Long.MAX_VALUE).of(identity.at(Long.MAX_VALUE));
         store(record);
         assertEquals(Optional.of(record), load());
-        assertTrue(new Slot(Long.MAX_VALUE, record).encode().length <= Slot.BYTES_MAX);
+        assertTrue(new Slot(
+                                Long.MAX_VALUE,
+                                record,
+                                Optional.of(new Ownership(
+                                        Long.MAX_VALUE, record.identity().pair())))
+                        .encode()
+                        .length
+                <= Slot.BYTES_MAX);
     }
 
     @Test

@@ -1,0 +1,67 @@
+package dev.lockstep.colo.machine;
+
+/// Makes a node that may have lost acknowledged writes serve only in a generation that is marked with that
+/// [WriteLoss].
+///
+/// The next generation that the node begins gets the mark, whatever its cause. A primary that serves alone has no
+/// other cause, so it begins one here. A secondary's loss ends when it accepts a session.
+final class LossMarking {
+    private LossMarking() {}
+
+    /// Returns what a disk may have lost since its record was stored.
+    static WriteLoss atStart(StoredState stored) {
+        return stored.record()
+                .map(record -> stored.disk() == DiskIdentity.CHANGED
+                        ? WriteLoss.ANY
+                        : record.open() ? WriteLoss.UNFLUSHED : WriteLoss.NONE)
+                .orElse(WriteLoss.NONE);
+    }
+
+    /// Stores the record of a primary that resumes alone. It is open, so that the next start recognises a crash.
+    static void resumeAlone(Transition t) {
+        if (t.node.unmarkedLoss == WriteLoss.NONE) {
+            long _ = t.store(t.record().opened());
+        } else {
+            branch(t);
+        }
+    }
+
+    /// Begins a marked generation when the disk of a primary that serves alone works again.
+    static void afterClock(Transition t) {
+        if (t.node.unmarkedLoss != WriteLoss.NONE
+                && t.node.forwardsClients()
+                && t.node.role == Role.PRIMARY
+                && t.node.state == State.DEGRADED
+                && t.node.isIdle()
+                && t.node.diskFailure.isEmpty()
+                && !t.sharesHistory()
+                && t.hasRandom()) {
+            branch(t);
+        }
+    }
+
+    private static void branch(Transition t) {
+        long _ = t.store(t.record().of(t.branch(t.random())).opened());
+    }
+
+    /// Ends the loss if the record that is about to be stored begins a generation with its mark.
+    static void storing(ReplicaState node, DurableRecord next) {
+        Nonce generation = next.identity().generation();
+        if (node.record
+                        .filter(it -> !it.identity().generation().equals(generation))
+                        .isPresent()
+                && WriteLoss.of(generation).compareTo(node.unmarkedLoss) >= 0) {
+            node.unmarkedLoss = WriteLoss.NONE;
+        }
+    }
+
+    /// Whether the durable record shows every loss so far, and would show a crash.
+    static boolean isRecorded(ReplicaState node) {
+        if (node.unmarkedLoss != WriteLoss.NONE || node.durable.isEmpty()) {
+            return false;
+        }
+        DurableRecord durable = node.durable.get();
+        return (durable.open() || durable.isShared())
+                && node.record.orElseThrow().identity().lossSince(durable.identity()) == WriteLoss.NONE;
+    }
+}
