@@ -15,14 +15,6 @@ public record Advice(String text, Optional<Order> order, boolean warnsOfLoss) {
             "this disk is not copied automatically, because it may not be the one that the state"
                     + " file describes: it was replaced or restored, or is a device without a serial number";
 
-    /// The warning for a `colo secondary` whose disk was last used as the primary.
-    static final String WAS_PRIMARY = "this disk was last used as the primary but was started as a secondary, so it is"
-            + " waiting for a primary to connect. If the peer is also a secondary, stop this process and start it with"
-            + " `lockstep colo primary`";
-
-    private static final String RESYNC_ON_PRIMARY =
-            "run `lockstep colo resync` on the primary, or start it with --sync full";
-
     /// Returns the advice for a node; empty if it needs no operator, or its error says what to do.
     public static Optional<Advice> of(ReplicaState node) {
         if (node.state == State.FAILED) {
@@ -42,11 +34,9 @@ public record Advice(String text, Optional<Order> order, boolean warnsOfLoss) {
     }
 
     private static Optional<Advice> splitBrain(ReplicaState node) {
-        String steps = node.settings.negotiates()
-                ? "stop and start the other node if it is a primary, and run `lockstep colo resync --force` on the node whose disk you keep"
-                : "restart the other node with `lockstep colo secondary --force`, and run `lockstep colo resync` on the node whose disk you keep";
         return Optional.of(new Advice(
-                "choose the disk to keep; the writes that only the other disk has will be lost. Then " + steps,
+                "choose the disk to keep; the writes that only the other disk has will be lost. Then "
+                        + node.policy().remedies(node).splitBrain(),
                 Optional.empty(),
                 true));
     }
@@ -101,27 +91,18 @@ public record Advice(String text, Optional<Order> order, boolean warnsOfLoss) {
         if (node.isConnected()) {
             return Optional.empty();
         }
-        boolean negotiates = node.settings.negotiates();
+        RolePolicy.Remedies remedies = node.policy().remedies(node);
         if (node.record.isEmpty()) {
-            return plain(
-                    negotiates
-                            ? "run `lockstep colo failover` on the node whose disk has the data; the other disk will be overwritten"
-                            : "start the primary with `lockstep colo primary`");
+            return plain(remedies.newPair());
         }
-        if (node.record.get().role() == Role.PRIMARY && !negotiates) {
-            return plain(WAS_PRIMARY);
+        if (node.record.get().role() == Role.PRIMARY && !node.policy().reclaimsRole()) {
+            return plain(remedies.absentPrimary());
         }
-        String waiting = negotiates
-                ? "replication continues when the peer is the primary again"
-                : node.inSync() ? "start the primary with `lockstep colo primary`" : RESYNC_ON_PRIMARY;
-        if (node.diskIdentity == DiskIdentity.CHANGED) {
-            waiting = "this disk was replaced or modified; "
-                    + (negotiates
-                            ? "it gets a full resync once the peer is the primary; if the peer is a secondary, run"
-                                    + " `lockstep colo failover` there"
-                            : RESYNC_ON_PRIMARY);
-        }
-        return Optional.of(failover(node, waiting));
+        return Optional.of(failover(
+                node,
+                node.diskIdentity == DiskIdentity.CHANGED
+                        ? "this disk was replaced or modified; " + remedies.changedDisk()
+                        : remedies.absentPrimary()));
     }
 
     /// Returns the advice on promoting a secondary whose primary does not return.

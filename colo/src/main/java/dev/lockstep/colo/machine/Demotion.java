@@ -1,11 +1,12 @@
 package dev.lockstep.colo.machine;
 
+import dev.lockstep.colo.machine.Operation.Demoting.Disk;
 import java.util.Optional;
 
 /// Turns a primary into a secondary: in a switchover, after a disk failure, or because its peer was promoted.
 ///
 /// The node stops acknowledging and reading in the step that decides it. Only then is the peer asked to
-/// take over. A node that cannot change its role exits instead.
+/// take over.
 final class Demotion {
     private Demotion() {}
 
@@ -20,16 +21,13 @@ final class Demotion {
         }
         if (event instanceof Event.Failed failed) {
             LocalFailure.fail(t, failed.reason());
-        } else if (!t.settings.negotiates()) {
-            t.act(new Action.Exit(t.node.error()));
-        } else if (demoting.outdated()) {
-            t.node.operation = new Operation.Demoting(storeOutdated(t), false);
+        } else if (demoting.disk() == Disk.OUTDATED) {
+            t.node.operation = new Operation.Demoting(storeOutdated(t), Disk.UNCHANGED);
         } else {
             if (t.record().standing() == Standing.STALE) {
                 t.degradeTo(State.STALE, "this disk needs a resync");
             }
-            t.act(new Action.OpenGuest());
-            t.act(new Action.Ready());
+            t.ready();
             t.idle();
         }
         return true;
@@ -44,66 +42,51 @@ final class Demotion {
         // Under a generation of its own, a disk with writes of its own is no ancestor of the peer's, and is overwritten
         // only by force.
         DurableRecord record = t.sharesHistory() ? t.record() : t.record().of(t.branch(t.random()));
-        return t.store(record.as(Standing.STALE).with(true));
+        return t.store(record.as(Standing.STALE).withoutCheckpoint());
     }
 
     /// Gives up the role because this node can no longer serve, and asks the secondary to take over.
     static void handOver(Transition t, String reason) {
-        t.warn(reason + "; handing the primary role to the secondary");
-        boolean stopping =
-                t.node.operation instanceof Operation.Leaving leaving && leaving.order() instanceof Order.Quit;
-        Requester stopRequester = t.node.operation.requester();
-        if (t.settings.negotiates()) {
-            if (stopping && stopRequester instanceof Requester.Operator(long request)) {
-                t.idle();
-                t.defer(new Event.OperatorCommand(request, new Order.Quit(t.nanos)));
-            }
-            demote(t, RoleChange.FAILOVER, reason, true);
-            requestTakeOver(t, Requester.SELF, false);
-            return;
-        }
-        t.abort(reason);
-        PrimarySide.dropRemote(t, reason);
-        t.degradeTo(State.DEGRADED, reason);
-        long call = t.send(new Message.TakeOver(
-                t.record().identity().generation(), t.record().epoch() + 1, false));
-        t.node.operation = new Operation.Demoting(call, false);
+        demote(t, RoleChange.FAILOVER, reason, Disk.OUTDATED);
+        requestTakeOver(t, Requester.SELF, Message.TakeOver.from(t.record()));
     }
 
     /// Gives up the role after a clean end of the session.
     static void switchOver(Transition t, Requester requester) {
         t.idle();
-        demote(t, RoleChange.SWITCHOVER, "switchover", false);
-        requestTakeOver(t, requester, true);
+        demote(t, RoleChange.SWITCHOVER, "switchover", Disk.UNCHANGED);
+        requestTakeOver(t, requester, Message.TakeOver.withRejoin(t.record()));
     }
 
     /// Gives up the role because the guest has ended, so that the standby guest continues from the last
     /// checkpoint. This disk stays eligible, in case the peer does not take over.
     static void yieldToStandby(Transition t, Requester requester) {
-        demote(t, RoleChange.FAILOVER, "the guest moves to the peer", false);
-        requestTakeOver(t, requester, false);
+        demote(t, RoleChange.FAILOVER, "the guest moves to the peer", Disk.UNCHANGED);
+        requestTakeOver(t, requester, Message.TakeOver.from(t.record()));
     }
 
     /// Gives up the role because the peer has been promoted.
     static void depose(Transition t, String reason) {
-        if (t.settings.negotiates()) {
-            t.warn(reason + "; this node becomes the secondary");
-            demote(t, RoleChange.FAILOVER, reason, false);
-            t.node.error = Optional.empty();
-        } else {
-            t.abort(reason);
-            t.act(new Action.Exit(Optional.of(reason)));
-        }
+        t.warn(reason + "; this node becomes the secondary");
+        demote(t, RoleChange.FAILOVER, reason, Disk.UNCHANGED);
+        t.node.error = Optional.empty();
     }
 
     /// Gives up the role at the start, because the peer serves a disk that has diverged from this one.
     static void yieldInSplitBrain(Transition t, String reason) {
         t.report(reason);
         t.peer.splitBrain = true;
-        demote(t, RoleChange.START, "split brain", true);
+        demote(t, RoleChange.START, "split brain", Disk.OUTDATED);
     }
 
-    private static void demote(Transition t, RoleChange cause, String reason, boolean outdated) {
+    private static void demote(Transition t, RoleChange cause, String reason, Disk disk) {
+        if (t.node.operation instanceof Operation.Leaving leaving
+                && leaving.order() instanceof Order.Quit
+                && leaving.requester() instanceof Requester.Operator(long request)) {
+            // The node stops as a secondary instead.
+            t.idle();
+            t.defer(new Event.OperatorCommand(request, new Order.Quit(t.nanos)));
+        }
         t.abort(reason);
         if (t.peer.session.isPresent()) {
             PrimarySide.endSession(t, reason);
@@ -120,15 +103,12 @@ final class Demotion {
         if (!t.node.forwardsClients()) {
             t.act(new Action.DisconnectClients("this node is no longer the primary"));
         }
-        t.node.operation = new Operation.Demoting(t.start(Action.Demote::new), outdated);
+        t.node.operation = new Operation.Demoting(t.start(Action.Demote::new), disk);
     }
 
     /// Asks the peer to take over from the record of this node, which does not serve.
-    static void requestTakeOver(Transition t, Requester requester, boolean clean) {
-        // After an unclean end the secondary may have taken a checkpoint whose reply was lost.
-        long epoch = t.record().epoch() + (t.record().open() ? 1 : 0);
-        long call = t.send(new Message.TakeOver(t.record().identity().generation(), epoch, clean));
-        t.peer.handover = Optional.of(new PeerState.Handover(call, requester));
+    static void requestTakeOver(Transition t, Requester requester, Message.TakeOver request) {
+        t.peer.handover = Optional.of(new PeerState.Handover(t.send(request), requester));
     }
 
     private static void handedOver(Transition t, Requester requester, Optional<String> failure) {

@@ -39,8 +39,13 @@ public record DurableRecord(Standing standing, Identity identity, boolean open, 
     }
 
     /// Returns this record with another value of `volatileBuffers`.
-    public DurableRecord with(boolean otherVolatileBuffers) {
+    public DurableRecord withVolatileBuffers(boolean otherVolatileBuffers) {
         return new DurableRecord(standing, identity, open, otherVolatileBuffers);
+    }
+
+    /// Returns this record for a node that finds no checkpoint after a restart.
+    public DurableRecord withoutCheckpoint() {
+        return withVolatileBuffers(true);
     }
 
     /// Returns this record as it applies at start-up. An open record keeps its checkpoint only if its
@@ -49,7 +54,7 @@ public record DurableRecord(Standing standing, Identity identity, boolean open, 
     /// @param withBuffers whether the record's buffers were found
     /// @param durable whether this process's buffers survive a restart
     public DurableRecord found(boolean withBuffers, boolean durable) {
-        return with(open ? volatileBuffers || !withBuffers : !durable);
+        return withVolatileBuffers(open ? volatileBuffers || !withBuffers : !durable);
     }
 
     /// Whether the peer may hold this history too, and could be promoted from it.

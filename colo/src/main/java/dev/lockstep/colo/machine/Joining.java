@@ -13,11 +13,16 @@ import java.util.Optional;
 final class Joining {
     private Joining() {}
 
+    /// Begins a join that overwrites nothing that only the peer has.
+    static void begin(Transition t, Purpose purpose, Requester requester, SyncMode sync) {
+        begin(t, purpose, requester, sync, /* force= */ false);
+    }
+
     static void begin(Transition t, Purpose purpose, Requester requester, SyncMode sync, boolean force) {
         t.peer.outdateNotice = Optional.empty();
         Plan plan = new Plan(purpose, requester, sync, force, t.random());
         t.node.operation = new Operation.Joining(
-                Stage.QUERYING, t.send(new Message.Query(true)), plan, Optional.empty(), Optional.empty());
+                Stage.QUERYING, t.send(Message.Query.BEFORE_JOIN), plan, Optional.empty(), Optional.empty());
     }
 
     /// Advances a join, and returns whether the event belonged to it.
@@ -269,7 +274,8 @@ final class Joining {
 
     private static boolean mayServeAlone(Transition t, boolean force) {
         StoredState stored = new StoredState(t.node.record, t.node.diskIdentity, t.peer.lastSynced);
-        return StartDecision.decide(stored, Optional.of(Role.PRIMARY), force).equals(new StartDecision.Join(true));
+        return StartDecision.decide(stored, Optional.of(Role.PRIMARY), force) instanceof StartDecision.Join join
+                && join.alone();
     }
 
     /// Ends a join that has failed.

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.machine;
 
+import dev.lockstep.colo.machine.Event.FailureSource;
 import dev.lockstep.colo.machine.Operation.Leaving.Stage;
 import java.util.Optional;
 
@@ -20,11 +21,7 @@ final class Leaving {
     }
 
     static void switchOver(Transition t, Requester requester, Order.Switchover order) {
-        if (!t.settings.negotiates()) {
-            t.reject(
-                    requester,
-                    "only nodes started with `lockstep colo node` can switch over; stop both nodes, the primary first, and start each in the other role");
-        } else if (t.settings.supervised()) {
+        if (t.settings.supervised()) {
             t.reject(requester, "this pair runs a virtual machine; use `lockstep vm switchover`");
         } else if (t.node.state != State.RUNNING) {
             t.reject(requester, "a switchover needs a running pair, and this node is " + t.node.state.label());
@@ -63,17 +60,21 @@ final class Leaving {
         if (event instanceof Event.Clock
                 && awaitsPeer(operation)
                 && t.nanos - operation.sentNanos() > t.settings.ioTimeoutNanos()) {
-            failed(t, operation, "the secondary did not answer in time", false);
+            failed(t, operation, "the secondary did not answer in time", FailureSource.REMOTE);
             return false;
         }
         if (!Machine.ends(operation.ticket(), event)) {
             return false;
         }
         Optional<String> failure = Machine.failure(event);
-        if (event instanceof Event.Failed failed && failed.source() == Event.FailureSource.REMOTE) {
+        if (event instanceof Event.Failed failed && failed.source() == FailureSource.REMOTE) {
             PrimarySide.lost(t, failed.reason());
         } else if (failure.isPresent()) {
-            failed(t, operation, failure.get(), event instanceof Event.Failed);
+            failed(
+                    t,
+                    operation,
+                    failure.get(),
+                    event instanceof Event.Failed ? FailureSource.LOCAL : FailureSource.REMOTE);
         } else {
             advance(t, operation, event);
         }
@@ -101,13 +102,17 @@ final class Leaving {
                             t.store(t.record().at(epoch).as(Standing.PAIRED).closed()),
                             t.nanos);
                 } else {
-                    failed(t, operation, "the secondary sent an unexpected reply", false);
+                    failed(t, operation, "the secondary sent an unexpected reply", FailureSource.REMOTE);
                 }
             }
             case STORING -> left(t, operation);
             case STORING_ALONE, HANDING_OVER -> exit(t, operation.requester());
             case GROWING_PEER -> grow(t, operation);
-            case GROWING -> rejoin(t, operation.requester(), ((Order.Resize) operation.order()).zeroed());
+            case GROWING ->
+                rejoin(
+                        t,
+                        operation.requester(),
+                        ((Order.Resize) operation.order()).zeroed() ? SyncMode.UNSPECIFIED : SyncMode.FULL);
         }
     }
 
@@ -131,9 +136,8 @@ final class Leaving {
                 t.node.operation = operation.at(
                         Stage.GROWING_PEER, t.send(new Message.Grow(resize.disk(), resize.bytes())), t.nanos);
             default -> {
-                if (t.settings.negotiates() && t.settings.arbitrated()) {
-                    long call = t.send(new Message.TakeOver(
-                            t.record().identity().generation(), t.record().epoch(), false));
+                if (t.policy.handsOverAtStop(t.settings)) {
+                    long call = t.send(Message.TakeOver.from(t.record()));
                     t.node.operation = operation.at(Stage.HANDING_OVER, call, t.nanos);
                 } else {
                     exit(t, operation.requester());
@@ -149,14 +153,9 @@ final class Leaving {
     }
 
     /// Serves again after a resize, or after the attempt at one.
-    private static void rejoin(Transition t, Requester requester, boolean equal) {
+    private static void rejoin(Transition t, Requester requester, SyncMode sync) {
         if (t.node.state == State.WAITING) {
-            Joining.begin(
-                    t,
-                    Operation.Joining.Purpose.RESIZE,
-                    requester,
-                    equal ? SyncMode.UNSPECIFIED : SyncMode.FULL,
-                    false);
+            Joining.begin(t, Operation.Joining.Purpose.RESIZE, requester, sync);
         } else {
             t.act(new Action.OpenGuest());
             t.accept(requester);
@@ -164,8 +163,8 @@ final class Leaving {
         }
     }
 
-    /// @param local whether this node failed, and not its peer
-    private static void failed(Transition t, Operation.Leaving operation, String reason, boolean local) {
+    private static void failed(Transition t, Operation.Leaving operation, String reason, FailureSource source) {
+        boolean local = source == FailureSource.LOCAL;
         boolean stopping = operation.order() instanceof Order.Quit;
         if (operation.stage() == Stage.HANDING_OVER) {
             exit(t, operation.requester());
@@ -173,7 +172,7 @@ final class Leaving {
             t.reject(
                     operation.requester(),
                     "the %s could not grow its disk: %s".formatted(local ? "primary" : "secondary", reason));
-            rejoin(t, Requester.SELF, true);
+            rejoin(t, Requester.SELF, SyncMode.UNSPECIFIED);
         } else if (!local) {
             PrimarySide.lost(t, reason);
         } else if (stopping) {
@@ -202,6 +201,16 @@ final class Leaving {
             stopAlone(t, operation);
         }
         return true;
+    }
+
+    /// Completes a stop that waits for the secondary to take over, and returns whether there was one. The new primary's
+    /// first request can overtake its reply.
+    static boolean endsWithHandover(Transition t) {
+        if (t.node.operation instanceof Operation.Leaving operation && operation.stage() == Stage.HANDING_OVER) {
+            exit(t, operation.requester());
+            return true;
+        }
+        return false;
     }
 
     private static void stopAlone(Transition t, Operation.Leaving operation) {

@@ -31,7 +31,7 @@ final class LocalFailure {
         // A commit after a failover tests the disk itself, and may reopen it.
         boolean due = test.call() == 0 && t.nanos - test.triedNanos() >= Timing.RETRY_NANOS;
         if (event instanceof Event.Clock && due && t.node.isIdle() && t.node.state != State.FAILING_OVER) {
-            setTest(t, new PeerState.Attempt(t.start(Action.TestDisk::new), t.nanos, false));
+            setTest(t, PeerState.Attempt.inFlight(t.start(Action.TestDisk::new), t.nanos));
         }
         return false;
     }
@@ -50,7 +50,7 @@ final class LocalFailure {
         if (t.node.role == Role.SECONDARY) {
             t.node.lostUnflushedWrites |= failed.flush();
         } else if (hasSuccessor(t)) {
-            Demotion.handOver(t, reason);
+            handOver(t, reason);
         } else if (t.node.state == State.SYNCING) {
             PrimarySide.lost(t, reason);
         }
@@ -58,7 +58,12 @@ final class LocalFailure {
 
     /// Whether a primary can hand its role to a secondary that has every acknowledged write.
     private static boolean hasSuccessor(Transition t) {
-        return t.node.role == Role.PRIMARY && t.node.state == State.RUNNING && t.settings.handsOver();
+        return t.node.role == Role.PRIMARY && t.node.state == State.RUNNING && t.policy.handsOver(t.settings);
+    }
+
+    private static void handOver(Transition t, String reason) {
+        t.warn(reason + "; handing the primary role to the secondary");
+        t.policy.handOver(t, reason);
     }
 
     /// Stops the node from serving: without its state file it can promise nothing.
@@ -68,8 +73,8 @@ final class LocalFailure {
             Joining.abandon(t, join, reason);
             return;
         }
-        if (hasSuccessor(t) && t.settings.negotiates()) {
-            Demotion.handOver(t, reason);
+        if (hasSuccessor(t)) {
+            handOver(t, reason);
         }
         fail(t, reason);
     }

@@ -45,14 +45,10 @@ public final class Machine {
         t.node.hasPreSyncSnapshot = stored.filter(it -> it.standing() == Standing.INCONSISTENT && !it.volatileBuffers())
                 .isPresent();
         if (stored.filter(it -> it.role() == Role.PRIMARY).isPresent()) {
-            t.node.guestsBarred = t.settings.negotiates();
-            if (!force && !t.settings.negotiates()) {
-                t.warn(Advice.WAS_PRIMARY);
-            }
+            t.policy.startFormerPrimary(t);
         }
-        t.act(new Action.OpenGuest());
-        t.act(new Action.Ready());
-        RoleNegotiation.probe(t);
+        t.ready();
+        t.policy.awaitPrimary(t);
     }
 
     private static void startPromoted(Transition t) {
@@ -61,19 +57,12 @@ public final class Machine {
         }
         if (t.node.state == State.FAILING_OVER) {
             Promotion.commit(t);
+            t.ready();
         } else {
             // A crash may have come between the record and the release of the buffers.
             t.act(new Action.DropBuffers());
-            if (t.settings.negotiates()) {
-                RoleNegotiation.confirmSolePrimary(t);
-                return;
-            }
-            if (t.settings.rejoins()) {
-                PrimarySide.seekPeer(t);
-            }
+            t.policy.resumeAlone(t);
         }
-        t.act(new Action.OpenGuest());
-        t.act(new Action.Ready());
     }
 
     /// Returns the next state and the actions for an event.
@@ -106,7 +95,7 @@ public final class Machine {
         } else if (!LocalFailure.handle(t, event)
                 && !VolumeOwnership.handle(t, event)
                 && !StandbyGuest.handle(t, event)
-                && !RoleNegotiation.handle(t, event)
+                && !t.policy.handle(t, event)
                 && !Demotion.handle(t, event)
                 && !Promotion.handle(t, event)
                 && !Joining.handle(t, event)

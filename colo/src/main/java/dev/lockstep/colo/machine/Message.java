@@ -18,7 +18,13 @@ public sealed interface Message {
     /// Asks for a secondary's record, answered by [Known].
     ///
     /// @param joining whether a [Join] is to follow, so that the link first checks sizes and addresses
-    record Query(boolean joining) implements Request {}
+    record Query(boolean joining) implements Request {
+        /// The query that precedes a [Join].
+        static final Query BEFORE_JOIN = new Query(true);
+
+        /// The query of role negotiation.
+        static final Query RECORD_ONLY = new Query(false);
+    }
 
     /// A secondary's record.
     ///
@@ -87,7 +93,23 @@ public sealed interface Message {
     ///
     /// @param epoch the highest epoch that the secondary can have from the sender's last session
     /// @param clean whether the sender has left cleanly and waits to be joined as the secondary
-    record TakeOver(Nonce generation, long epoch, boolean clean) implements Request {}
+    record TakeOver(Nonce generation, long epoch, boolean clean) implements Request {
+        /// Returns the request of a node that has stopped serving with this record.
+        static TakeOver from(DurableRecord record) {
+            // After an unclean end the secondary may have taken a checkpoint whose reply was lost.
+            return withoutRejoin(record.identity().generation(), record.epoch() + (record.open() ? 1 : 0));
+        }
+
+        /// Returns the request of a node that does not wait to be joined.
+        static TakeOver withoutRejoin(Nonce generation, long epoch) {
+            return new TakeOver(generation, epoch, false);
+        }
+
+        /// Returns the request of a switchover, after which the sender waits to be joined.
+        static TakeOver withRejoin(DurableRecord record) {
+            return new TakeOver(record.identity().generation(), record.epoch(), true);
+        }
+    }
 
     /// Grows a disk of a secondary that is not connected.
     record Grow(String disk, long bytes) implements Request {}

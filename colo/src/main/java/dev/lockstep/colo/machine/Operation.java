@@ -160,9 +160,18 @@ sealed interface Operation {
     }
 
     /// Primary: becomes the secondary.
-    ///
-    /// @param outdated whether the node then stores that it is outdated
-    record Demoting(long ticket, boolean outdated) implements Operation {}
+    record Demoting(long ticket, Demoting.Disk disk) implements Operation {
+        /// What the node stores about its disk once it is the secondary.
+        enum Disk {
+            /// Nothing: the record stays, so the node can take the role again.
+            UNCHANGED,
+            /// That it is outdated.
+            OUTDATED
+        }
+    }
+
+    /// Primary with a fixed role: waits for the secondary to take over, and then exits.
+    record Resigning(long ticket) implements Operation {}
 
     /// Secondary: stops.
     record Stopping(long ticket, Requester requester) implements Operation {}
@@ -227,14 +236,24 @@ sealed interface Operation {
     }
 
     /// Secondary: drops the snapshot that it keeps during a resync.
-    ///
-    /// @param drained whether the guest is drained and the record is being stored
-    record DroppingSnapshot(long ticket, boolean drained) implements Operation {}
+    record DroppingSnapshot(DroppingSnapshot.Stage stage, long ticket) implements Operation {
+        enum Stage {
+            /// Drains the guest.
+            DRAINING,
+            /// Stores that there is no snapshot.
+            STORING
+        }
+    }
 
     /// Secondary: stores that it is outdated.
-    ///
-    /// @param fenced whether the session is closed and the record is being stored
-    record Outdating(long ticket, Requester requester, boolean fenced) implements Operation {}
+    record Outdating(Outdating.Stage stage, long ticket, Requester requester) implements Operation {
+        enum Stage {
+            /// Closes the session.
+            FENCING,
+            /// Stores the record.
+            STORING
+        }
+    }
 
     /// Secondary: grows a disk.
     record Growing(Growing.Stage stage, long ticket, Requester requester, Message.Grow request) implements Operation {

@@ -14,6 +14,14 @@ final class PeerState implements Cloneable {
         static Attempt waiting(long nanos) {
             return new Attempt(0, nanos, false);
         }
+
+        static Attempt inFlight(long call, long nanos) {
+            return new Attempt(call, nanos, false);
+        }
+
+        static Attempt refusedAt(long nanos) {
+            return new Attempt(0, nanos, true);
+        }
     }
 
     /// A [Message.TakeOver] in flight, and the party that waits for its outcome.

@@ -29,7 +29,7 @@ final class PrimarySide {
             case Event.RemoteFailed(String reason) when !isLeaving(t) -> lost(t, reason);
             case Event.Copied _ -> Checkpoint.endResync(t);
             case Event.PeerRequest request -> answer(t, new Requester.Peer(request.call()), request);
-            case Event.OperatorCommand command -> obey(t, command);
+            case Event.OperatorCommand command -> execute(t, command);
             default -> {}
         }
     }
@@ -119,7 +119,7 @@ final class PrimarySide {
 
     private static void unclaimed(Transition t, Event.Failed failed) {
         if (failed.source() == Event.FailureSource.PEER_PROMOTED) {
-            Demotion.depose(t, failed.reason());
+            t.policy.depose(t, failed.reason());
         } else {
             t.report("the guest's requests are held: " + failed.reason());
             t.act(new Action.OpenGuest());
@@ -147,7 +147,7 @@ final class PrimarySide {
         } else if (t.node.state == State.RUNNING) {
             Checkpoint.beginIfDue(t);
         } else if (mayRejoin(t)) {
-            Joining.begin(t, Purpose.RESYNC, Requester.SELF, SyncMode.FULL, false);
+            Joining.begin(t, Purpose.RESYNC, Requester.SELF, SyncMode.FULL);
         } else if (t.settings.onPeerLoss() == OnPeerLoss.CONTINUE
                 && t.node.holdsWrites()
                 && t.node.diskFailure.isEmpty()) {
@@ -177,19 +177,26 @@ final class PrimarySide {
         t.peer.outdateNotice = Optional.of(PeerState.Attempt.waiting(t.nanos - Timing.RETRY_NANOS));
     }
 
+    /// Looks for the peer of a node that has begun to serve alone, unless resyncs are left to the operator.
+    static void seekPeerIfRejoining(Transition t) {
+        if (t.settings.rejoins()) {
+            seekPeer(t);
+        }
+    }
+
     private static void notifyPeer(Transition t) {
         boolean due = t.peer.outdateNotice
                 .filter(it -> !it.refused() && it.call() == 0 && t.nanos - it.triedNanos() >= Timing.RETRY_NANOS)
                 .isPresent();
         if (due && t.node.state == State.DEGRADED) {
             long call = t.send(new Message.PeerStale(t.record().identity()));
-            t.peer.outdateNotice = Optional.of(new PeerState.Attempt(call, t.nanos, false));
+            t.peer.outdateNotice = Optional.of(PeerState.Attempt.inFlight(call, t.nanos));
         }
     }
 
     private static void notified(Transition t, Event outcome) {
         if (outcome instanceof Event.Refused(long _, Refusal refusal)) {
-            t.peer.outdateNotice = Optional.of(new PeerState.Attempt(0, t.nanos, true));
+            t.peer.outdateNotice = Optional.of(PeerState.Attempt.refusedAt(t.nanos));
             t.peer.splitBrain |= refusal.code() == Refusal.Code.SPLIT_BRAIN;
             // A node that reconnects automatically reports the outcome of its next join instead.
             if (!yieldsTo(t, refusal) && (!t.settings.rejoins() || t.peer.splitBrain)) {
@@ -210,7 +217,7 @@ final class PrimarySide {
                 && t.node.holdsWrites()
                 && t.sharesHistory();
         if (yields) {
-            Demotion.depose(t, "the peer was promoted while this node waited for it");
+            t.policy.depose(t, "the peer was promoted while this node waited for it");
         }
         return yields;
     }
@@ -227,8 +234,12 @@ final class PrimarySide {
                 && event.request() instanceof Message.PeerStale(Identity theirs)
                 && theirs.pair().equals(ours.get().pair())) {
             if (theirs.descendsFrom(ours.get()) && t.sharesHistory() && t.node.state != State.SYNCING) {
-                Demotion.depose(t, "the peer has been promoted");
-                if (t.settings.negotiates()) {
+                if (Leaving.endsWithHandover(t)) {
+                    t.reject(requester, "the former primary has stopped");
+                    return;
+                }
+                t.policy.depose(t, "the peer has been promoted");
+                if (t.node.role == Role.SECONDARY) {
                     t.defer(event);
                 } else {
                     t.reject(requester, "the former primary is exiting; start it as the secondary");
@@ -246,7 +257,7 @@ final class PrimarySide {
         t.reject(requester, refusal);
     }
 
-    private static void obey(Transition t, Event.OperatorCommand command) {
+    private static void execute(Transition t, Event.OperatorCommand command) {
         Requester requester = new Requester.Operator(command.request());
         if (command.order() instanceof Order.Quit
                 && t.node.operation instanceof Operation.Joining operation

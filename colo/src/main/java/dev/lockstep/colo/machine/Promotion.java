@@ -17,11 +17,8 @@ final class Promotion {
 
     /// Begins a failover that an operator has ordered.
     static void begin(Transition t, Requester requester, Order.Failover order) {
-        if (t.node.record.isEmpty() && t.settings.negotiates() && !order.force()) {
-            RoleNegotiation.beginFirstPromotion(t, requester);
-            return;
-        }
-        Optional<String> refusal = refusal(t.node, order.to(), order.force());
+
+        Optional<String> refusal = refusal(t.node, order);
         if (refusal.isPresent()) {
             t.reject(requester, refusal.get());
             return;
@@ -51,7 +48,7 @@ final class Promotion {
 
     /// Promotes a former primary whose peer is unreachable, if the arbiter agrees.
     static void claimRole(Transition t) {
-        if (refusal(t.node, FailoverTo.LATEST, false).isEmpty()) {
+        if (refusal(t.node, FailoverTo.LATEST).isEmpty()) {
             start(
                     t,
                     Requester.SELF,
@@ -61,31 +58,17 @@ final class Promotion {
     }
 
     /// Asks the arbiter for the primary role if the primary is silent and this node has every acknowledged write.
-    static void stepIn(Transition t) {
-        // A primary that left cleanly hands over itself. This covers its death before it has done so.
-        boolean left = t.node.state == State.WAITING
-                && t.settings.negotiates()
-                && t.peer.everHeard
-                && t.record().standing() == Standing.FOLLOWING;
+    static void replaceSilentPrimary(Transition t, Claim.Terms terms) {
         if (!t.settings.arbitrated()
                 || !t.node.isIdle()
-                || !(t.node.state == State.DEGRADED || left)
                 || t.node.restarted
                 || t.silentNanos() <= t.settings.heartbeatTimeoutNanos()) {
             return;
         }
-        boolean stopped = left && !t.record().open();
-        Plan plan = automatic(t, stopped ? Trigger.STOP : Trigger.SILENCE);
-        if (refusal(t.node, plan.to(), false).isPresent()) {
-            return;
+        Plan plan = automatic(t, terms == Claim.Terms.IF_PRIMARY_HAS_LEFT ? Trigger.STOP : Trigger.SILENCE);
+        if (refusal(t.node, plan.to()).isEmpty()) {
+            start(t, Requester.SELF, plan, terms);
         }
-        // A primary that is alive and continues without its peer has claimed by now, so its lease need not expire.
-        boolean overdue = !left
-                && t.settings.negotiates()
-                && t.settings.onPeerLoss() == OnPeerLoss.CONTINUE
-                && t.silentNanos() > t.settings.heartbeatTimeoutNanos() + Timing.CLAIM_HEAD_START_NANOS;
-        Claim.Terms afterFailure = overdue ? Claim.Terms.IF_PRIMARY_IS_SILENT : Claim.Terms.IF_PRIMARY_IS_GONE;
-        start(t, Requester.SELF, plan, stopped ? Claim.Terms.IF_PRIMARY_HAS_LEFT : afterFailure);
     }
 
     /// Takes the role from a primary that has stopped serving.
@@ -98,7 +81,7 @@ final class Promotion {
             t.reject(requester, "the secondary's disk is not up to date");
             return;
         }
-        boolean clean = request.clean() && !t.record().open() && t.settings.negotiates();
+        boolean clean = request.clean() && !t.record().open();
         Trigger handover = t.record().open() ? Trigger.HANDOVER : Trigger.STOP;
         Plan plan = automatic(t, clean ? Trigger.SWITCHOVER : handover);
         Optional<String> obstacle = dataObstacle(t.node, plan.to()).or(() -> checkpointObstacle(t.node, plan.to()));
@@ -267,7 +250,7 @@ final class Promotion {
         } else if (plan.trigger() == Trigger.SWITCHOVER) {
             t.act(new Action.DropBuffers());
             t.act(new Action.ShutGuest());
-            Joining.begin(t, Operation.Joining.Purpose.TAKEOVER, Requester.SELF, SyncMode.NONE, false);
+            Joining.begin(t, Operation.Joining.Purpose.TAKEOVER, Requester.SELF, SyncMode.NONE);
         } else {
             t.act(new Action.DropBuffers());
             t.act(new Action.OpenGuest());
@@ -279,9 +262,7 @@ final class Promotion {
     private static void serveAlone(Transition t, String reason) {
         t.become(State.DEGRADED, reason);
         t.idle();
-        if (t.settings.rejoins()) {
-            PrimarySide.seekPeer(t);
-        }
+        PrimarySide.seekPeerIfRejoining(t);
     }
 
     private static void failed(Transition t, Promoting operation, Event.Failed failed) {
@@ -312,14 +293,17 @@ final class Promotion {
     }
 
     /// Returns why a secondary rejects a failover.
-    static Optional<String> refusal(ReplicaState node, FailoverTo to, boolean force) {
-        String connected = "the primary is still connected"
-                + (node.settings.negotiates()
-                        ? ", so run `lockstep %s switchover` there to promote this node"
-                                .formatted(node.settings.supervised() ? "vm" : "colo")
-                        : "");
-        Optional<String> obstacle = node.isConnected() ? Optional.of(connected) : dataObstacle(node, to);
-        return obstacle.filter(_ -> !force).map(reason -> reason + FORCE_HELPS).or(() -> checkpointObstacle(node, to));
+    static Optional<String> refusal(ReplicaState node, Order.Failover order) {
+        return order.force() ? checkpointObstacle(node, order.to()) : refusal(node, order.to());
+    }
+
+    /// Returns why a secondary rejects a failover that is not forced.
+    private static Optional<String> refusal(ReplicaState node, FailoverTo to) {
+        Optional<String> obstacle = node.isConnected()
+                ? Optional.of("the primary is still connected"
+                        + node.policy().remedies(node).connectedPrimary())
+                : dataObstacle(node, to);
+        return obstacle.map(reason -> reason + FORCE_HELPS).or(() -> checkpointObstacle(node, to));
     }
 
     private static Optional<String> checkpointObstacle(ReplicaState node, FailoverTo to) {

@@ -133,6 +133,10 @@ public final class ReplicaState implements Cloneable {
         return settings;
     }
 
+    RolePolicy policy() {
+        return RolePolicy.of(settings);
+    }
+
     public Role role() {
         return role;
     }
@@ -312,15 +316,12 @@ public final class ReplicaState implements Cloneable {
 
     /// Whether clients of a secondary are forwarded to the primary.
     public boolean forwardsClients() {
-        return settings.negotiates() && mode != Mode.COLO;
+        return policy().forwardsClients(this);
     }
 
     /// Whether clients of a secondary are guests that run ahead on the active disk.
     public boolean runsGuestsAhead() {
-        return mode == Mode.COLO
-                || (mode == Mode.CHECKPOINT
-                        && !settings.negotiates()
-                        && settings.mode().source() != ModeChoice.Source.EXPLICIT);
+        return policy().runsGuestsAhead(this);
     }
 
     /// Returns why the node's export refuses a new client.
@@ -338,7 +339,7 @@ public final class ReplicaState implements Cloneable {
                     "this node is the secondary, and its disk has changed since its last clients were disconnected;"
                             + " connect to the primary, or take a checkpoint to admit a secondary guest");
         }
-        return runsGuestsAhead() && (hasCheckpoint() || !settings.negotiates())
+        return policy().admitsGuest(this)
                 ? Optional.empty()
                 : Optional.of("this node is the secondary; connect to the primary");
     }

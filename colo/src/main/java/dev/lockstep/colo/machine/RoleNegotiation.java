@@ -1,7 +1,5 @@
 package dev.lockstep.colo.machine;
 
-import java.util.Optional;
-
 /// Decides the roles of two nodes that choose them automatically, from what both have stored.
 ///
 /// Such a node starts as a secondary unless it last served alone. If it was the primary, it takes the role
@@ -10,8 +8,16 @@ import java.util.Optional;
 final class RoleNegotiation {
     private RoleNegotiation() {}
 
-    /// Handles the replies of role negotiation, and returns whether the event was one.
+    /// Handles the replies of role negotiation and the first promotion of a pair, and returns whether the event was
+    /// one.
     static boolean handle(Transition t, Event event) {
+        if (event instanceof Event.OperatorCommand(long request, Order.Failover order)
+                && !order.force()
+                && t.node.record.isEmpty()
+                && t.node.isIdle()) {
+            beginFirstPromotion(t, new Requester.Operator(request));
+            return true;
+        }
         if (Machine.ends(t.peer.probe.call(), event)) {
             t.peer.probe = PeerState.Attempt.waiting(t.nanos);
             if (isUndecided(t)) {
@@ -38,8 +44,7 @@ final class RoleNegotiation {
 
     /// Whether a secondary without a session may have to take the primary role or to hand it over.
     private static boolean isUndecided(Transition t) {
-        return t.settings.negotiates()
-                && t.node.role == Role.SECONDARY
+        return t.node.role == Role.SECONDARY
                 && t.node.isIdle()
                 && t.peer.session.isEmpty()
                 && t.peer.handover.isEmpty()
@@ -52,7 +57,7 @@ final class RoleNegotiation {
     /// Asks for the peer's record, if that is due.
     static void probe(Transition t) {
         if (isUndecided(t) && t.peer.probe.call() == 0 && t.nanos - t.peer.probe.triedNanos() >= Timing.PROBE_NANOS) {
-            t.peer.probe = new PeerState.Attempt(t.send(new Message.Query(false)), t.nanos, false);
+            t.peer.probe = PeerState.Attempt.inFlight(t.send(Message.Query.RECORD_ONLY), t.nanos);
         }
     }
 
@@ -81,7 +86,7 @@ final class RoleNegotiation {
                 known.details().filter(Message.Details::wantsRole).isPresent();
         boolean unfit = ours.standing() == Standing.STALE || t.node.diskFailure.isPresent();
         if (followed && (unfit || (peerHasClients && ours.open() && ours.isShared()))) {
-            Demotion.requestTakeOver(t, Requester.SELF, false);
+            Demotion.requestTakeOver(t, Requester.SELF, Message.TakeOver.from(ours));
             return;
         }
         if (unfit || (t.node.diskIdentity == DiskIdentity.CHANGED && !t.node.allowOverwrite)) {
@@ -96,9 +101,8 @@ final class RoleNegotiation {
     }
 
     private static void resume(Transition t, DurableRecord theirs) {
-        JoinDecision decision = JoinDecision.decide(t.node.record, Optional.of(theirs), SyncMode.UNSPECIFIED, false);
-        if (decision instanceof JoinDecision.Resume && !t.peer.resumeFailed) {
-            Joining.begin(t, Operation.Joining.Purpose.RESUME, Requester.SELF, SyncMode.UNSPECIFIED, false);
+        if (JoinDecision.resumes(t.record(), theirs) && !t.peer.resumeFailed) {
+            Joining.begin(t, Operation.Joining.Purpose.RESUME, Requester.SELF, SyncMode.UNSPECIFIED);
         } else if (theirs.standing() == Standing.INCONSISTENT) {
             Promotion.resumeRole(t);
         } else {
@@ -122,16 +126,15 @@ final class RoleNegotiation {
             return;
         }
         t.act(new Action.RoleChanged(Role.PRIMARY, RoleChange.START, "this node served alone before it was stopped"));
-        t.act(new Action.OpenGuest());
-        t.act(new Action.Ready());
+        t.ready();
         if (!(outcome instanceof Event.Replied)) {
             PrimarySide.seekPeer(t);
         }
     }
 
     /// Begins the first promotion of a disk that was never in a pair.
-    static void beginFirstPromotion(Transition t, Requester requester) {
-        long call = t.send(new Message.Query(false));
+    private static void beginFirstPromotion(Transition t, Requester requester) {
+        long call = t.send(Message.Query.RECORD_ONLY);
         t.node.operation = new Operation.Negotiating(Operation.Negotiating.Stage.FOUNDING, call, requester);
     }
 

@@ -110,7 +110,8 @@ final class SecondaryCheckpoint {
         }
         DurableRecord record = t.record().at(operation.epoch());
         if (operation.kind() != Kind.LOCAL) {
-            record = record.as(Standing.FOLLOWING).with(t.settings.volatileBuffers() || t.node.mode == Mode.SYNC);
+            record = record.as(Standing.FOLLOWING)
+                    .withVolatileBuffers(t.settings.volatileBuffers() || t.node.mode == Mode.SYNC);
             t.node.diskIdentity = DiskIdentity.SAME;
         }
         t.node.operation =

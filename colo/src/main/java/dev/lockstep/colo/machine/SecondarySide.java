@@ -2,7 +2,7 @@ package dev.lockstep.colo.machine;
 
 import java.util.Optional;
 
-/// The secondary's events: it obeys one session at a time.
+/// The secondary's events: it serves one session at a time.
 final class SecondarySide {
     static final Refusal SESSION_OVER = new Refusal(
             Refusal.Code.SESSION_OVER, "the session is over: the secondary was restarted, joined again or promoted");
@@ -19,8 +19,7 @@ final class SecondarySide {
                 if (t.heartbeatExpires()) {
                     disconnect(t, t.silence("primary"));
                 }
-                Promotion.stepIn(t);
-                RoleNegotiation.probe(t);
+                t.policy.awaitPrimary(t);
             }
             case Event.Heard(Nonce session)
             when t.peer.session.equals(Optional.of(session)) -> {
@@ -29,7 +28,7 @@ final class SecondarySide {
             }
             case Event.LinkLost(String reason) -> disconnect(t, reason);
             case Event.PeerRequest request -> answer(t, request);
-            case Event.OperatorCommand command -> obey(t, command);
+            case Event.OperatorCommand command -> execute(t, command);
             case Event.GuestWrote _ -> t.node.guestWrote = true;
             case Event.RemoteFailed(String reason)
             when t.peer.session.isPresent() -> {
@@ -93,21 +92,23 @@ final class SecondarySide {
             return;
         }
         if (t.node.isIdle()) {
-            t.node.operation = new Operation.DroppingSnapshot(t.drain(Optional.empty()), false);
+            t.node.operation = new Operation.DroppingSnapshot(
+                    Operation.DroppingSnapshot.Stage.DRAINING, t.drain(Optional.empty()));
         } else {
             t.defer(cause);
         }
     }
 
     private static void dropSnapshot(Transition t, Operation.DroppingSnapshot operation) {
-        if (operation.drained()) {
+        if (operation.stage() == Operation.DroppingSnapshot.Stage.STORING) {
             t.node.hasPreSyncSnapshot = false;
             t.act(new Action.StopSaving());
             t.act(new Action.OpenGuest());
             t.idle();
         } else {
             evictGuests(t, "a resync");
-            t.node.operation = new Operation.DroppingSnapshot(t.store(t.record().with(true)), true);
+            t.node.operation = new Operation.DroppingSnapshot(
+                    Operation.DroppingSnapshot.Stage.STORING, t.store(t.record().withoutCheckpoint()));
         }
     }
 
@@ -167,18 +168,21 @@ final class SecondarySide {
     /// Begins to store that the primary has continued alone.
     static void outdate(Transition t, Requester requester) {
         StandbyGuest.discard(t, "the primary has continued alone");
-        t.node.operation = new Operation.Outdating(fence(t, "the primary has continued alone"), requester, false);
+        t.node.operation = new Operation.Outdating(
+                Operation.Outdating.Stage.FENCING, fence(t, "the primary has continued alone"), requester);
     }
 
     private static void outdate(Transition t, Operation.Outdating operation) {
         if (!isWorseThanOutdated(t)) {
-            if (!operation.fenced()) {
+            if (operation.stage() == Operation.Outdating.Stage.FENCING) {
                 // A former primary has no buffers, and does not get any here.
                 boolean hasCheckpoint = t.node.hasCheckpoint();
                 t.node.restarted |= !hasCheckpoint;
                 DurableRecord stale = t.record().as(Standing.STALE);
                 t.node.operation = new Operation.Outdating(
-                        t.store(hasCheckpoint ? stale : stale.with(true)), operation.requester(), true);
+                        Operation.Outdating.Stage.STORING,
+                        t.store(hasCheckpoint ? stale : stale.withoutCheckpoint()),
+                        operation.requester());
                 return;
             }
             t.degradeTo(State.STALE, "the primary has continued alone");
@@ -221,7 +225,10 @@ final class SecondarySide {
             t.node.restarted = true;
             t.node.hasPreSyncSnapshot = false;
             t.node.operation = new Operation.Growing(
-                    Operation.Growing.Stage.STORING, t.store(t.record().with(true)), operation.requester(), request);
+                    Operation.Growing.Stage.STORING,
+                    t.store(t.record().withoutCheckpoint()),
+                    operation.requester(),
+                    request);
         } else {
             long ticket = t.start(it -> new Action.Grow(it, request.disk(), request.bytes()));
             t.node.operation =
@@ -229,7 +236,7 @@ final class SecondarySide {
         }
     }
 
-    private static void obey(Transition t, Event.OperatorCommand command) {
+    private static void execute(Transition t, Event.OperatorCommand command) {
         Requester requester = new Requester.Operator(command.request());
         if (command.order() instanceof Order.Failover
                 && t.node.operation instanceof Operation.Promoting operation

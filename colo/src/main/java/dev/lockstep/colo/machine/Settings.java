@@ -40,9 +40,4 @@ public record Settings(
     boolean waitsForPeer() {
         return rejoins && onPeerLoss == OnPeerLoss.STOP;
     }
-
-    /// Whether the primary role may move to the peer without an operator.
-    boolean handsOver() {
-        return negotiates || arbitrated;
-    }
 }

@@ -10,7 +10,10 @@ public sealed interface StartDecision {
     /// secondary stay untouched until the record says that this node is the primary.
     ///
     /// @param alone whether the disk may be served without a peer if the secondary is unreachable
-    record Join(boolean alone) implements StartDecision {}
+    record Join(boolean alone) implements StartDecision {
+        private static final Join OR_SERVE_ALONE = new Join(true);
+        private static final Join OR_EXIT = new Join(false);
+    }
 
     /// Waits for a primary, in this state.
     record Follow(State state) implements StartDecision {}
@@ -41,7 +44,7 @@ public sealed interface StartDecision {
         }
         // Serving a replaced disk would show other data than the clients wrote.
         return switch (decision) {
-            case Join _ -> new Join(false);
+            case Join _ -> Join.OR_EXIT;
             case ServeOn _ -> new Follow(State.WAITING);
             case Follow _, Refuse _ -> decision;
         };
@@ -74,21 +77,21 @@ public sealed interface StartDecision {
         DurableRecord record = stored.get();
         return switch (record.standing()) {
             case PAIRED, CHECKPOINTING -> new Join(force);
-            case ALONE, PROMOTED -> new Join(true);
+            case ALONE, PROMOTED -> Join.OR_SERVE_ALONE;
             case FAILING_OVER ->
                 record.volatileBuffers()
-                        ? ifForced(force, new Join(true), lostBuffers())
+                        ? ifForced(force, Join.OR_SERVE_ALONE, lostBuffers())
                         : new Refuse(
                                 "this disk is in the middle of a failover; start it with `lockstep colo secondary`, which completes the failover");
             case FOLLOWING ->
                 record.open()
                         ? ifForced(
                                 force,
-                                new Join(true),
+                                Join.OR_SERVE_ALONE,
                                 "this disk is a secondary whose session was open, so its primary may be ahead of it")
                         : new Join(force);
-            case STALE -> ifForced(force, new Join(true), "this disk is outdated");
-            case INCONSISTENT -> ifForced(force, new Join(true), "this disk is inconsistent");
+            case STALE -> ifForced(force, Join.OR_SERVE_ALONE, "this disk is outdated");
+            case INCONSISTENT -> ifForced(force, Join.OR_SERVE_ALONE, "this disk is inconsistent");
         };
     }
 

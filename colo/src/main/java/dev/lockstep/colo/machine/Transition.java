@@ -17,6 +17,7 @@ final class Transition {
     final ReplicaState node;
     final PeerState peer;
     final Settings settings;
+    final RolePolicy policy;
     final long nanos;
 
     private final List<Action> actions = new ArrayList<>();
@@ -28,6 +29,7 @@ final class Transition {
         node = before.copy();
         peer = node.peer;
         settings = node.settings;
+        policy = node.policy();
         nanos = input.nanos();
         random = input.random();
     }
@@ -147,6 +149,12 @@ final class Transition {
         peer.probe = PeerState.Attempt.waiting(nanos - Timing.PROBE_NANOS);
         peer.resumeFailed = false;
         act(new Action.RoleChanged(role, cause, reason));
+    }
+
+    /// Lets the guest's requests through, and reports that the start is complete.
+    void ready() {
+        act(new Action.OpenGuest());
+        act(new Action.Ready());
     }
 
     void idle() {

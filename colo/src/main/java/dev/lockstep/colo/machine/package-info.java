@@ -11,7 +11,8 @@
 /// - [StartDecision] and [JoinDecision]: what follows from one stored record, and from two;
 /// - [Acknowledgement]: when a write may be acknowledged;
 /// - [Machine], which passes each event to the class of one operation, such as `Joining`, `Checkpoint`,
-///   `Leaving`, `Promotion`, `Demotion` and `RoleNegotiation`, or else to `PrimarySide` or `SecondarySide`.
+///   `Leaving`, `Promotion`, `Demotion` and `RoleNegotiation`, or else to `PrimarySide` or `SecondarySide`;
+/// - `RolePolicy`: the only differences between `colo node` and a node with a fixed role.
 ///
 /// Three rules carry the rest. A record is durable before a node acts on it. A new generation begins
 /// whenever a disk starts a history that its peer may not share. Every request to the peer carries a

@@ -20,7 +20,9 @@ record FaultInjector(World world, SimulatedRuntime runtime, Settings settings) {
         world.trace(() -> "the disk of " + host.name + " fails");
         world.hadDiskFailure = true;
         host.diskFailed = true;
-        boolean hasSuccessor = host.is(Role.PRIMARY) && host.up().state() == State.RUNNING && settings.handsOver();
+        boolean hasSuccessor = host.is(Role.PRIMARY)
+                && host.up().state() == State.RUNNING
+                && RolePolicy.of(settings).handsOver(settings);
         runtime.step(host, new Event.DiskFailed("a fault", world.chance(30)));
         if (hasSuccessor && host.isUp()) {
             Invariants.require(

@@ -206,11 +206,13 @@ final class Invariants {
     void refused(Host host, Message.Join join) {
         world.hit(Probe.JOIN_REFUSED_BY_THE_SECONDARY);
         // The buffers found at start-up are not part of the stored record.
-        Optional<DurableRecord> before = join.before().map(it -> it.with(true));
+        Optional<DurableRecord> before = join.before().map(it -> it.withoutCheckpoint());
         boolean storing = host.pending.stream()
                 .anyMatch(action -> action instanceof Action.Store store
-                        && before.equals(Optional.of(store.record().with(true))));
-        require(storing || host.stored.map(it -> it.with(true)).equals(before), "a refused join changes no record");
+                        && before.equals(Optional.of(store.record().withoutCheckpoint())));
+        require(
+                storing || host.stored.map(it -> it.withoutCheckpoint()).equals(before),
+                "a refused join changes no record");
     }
 
     /// Called when a node has changed its role.

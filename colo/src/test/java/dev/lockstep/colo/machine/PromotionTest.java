@@ -23,7 +23,9 @@ class PromotionTest {
         ReplicaState node = stoppedSecondary(DiskIdentity.CHANGED).node();
         assertEquals(DiskState.INCONSISTENT, node.diskState());
         for (FailoverTo to : FailoverTo.values()) {
-            assertTrue(Promotion.refusal(node, to, false).orElseThrow().contains("replaced or modified"));
+            assertTrue(Promotion.refusal(node, new Order.Failover(to, false))
+                    .orElseThrow()
+                    .contains("replaced or modified"));
         }
     }
 

@@ -149,7 +149,7 @@ class StatesDocumentTest {
             for (boolean force : new boolean[] {false, true}) {
                 for (FailoverTo to : FailoverTo.values()) {
                     table.append(" | ")
-                            .append(Promotion.refusal(node, to, force)
+                            .append(Promotion.refusal(node, new Order.Failover(to, force))
                                     .map(it -> "refused: " + first(it))
                                     .orElse("promotes the node"));
                 }
