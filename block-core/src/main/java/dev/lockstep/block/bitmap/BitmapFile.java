@@ -186,6 +186,8 @@ public final class BitmapFile implements BitmapKeeper {
             OutputStream packed = new GZIPOutputStream(Channels.newOutputStream(channel), 1 << 16);
             DataOutputStream out = new DataOutputStream(packed);
             out.writeLong(bitmaps.size());
+            // A power failure must not bring an older modification time back.
+            FolderSync.withMetadata(image);
             storedNanos = imageNanos();
             out.writeLong(storedNanos);
             out.writeInt(kept.size());

@@ -11,8 +11,14 @@ public final class FolderSync {
 
     /// Syncs the directory that contains `file`.
     public static void around(Path file) throws IOException {
-        Path directory = file.toAbsolutePath().resolveSibling("");
-        try (FileChannel channel = FileChannel.open(directory, StandardOpenOption.READ)) {
+        withMetadata(file.toAbsolutePath().resolveSibling(""));
+    }
+
+    /// Syncs a file or a directory including its modification time, which a flush does not make durable.
+    ///
+    /// @hidden
+    public static void withMetadata(Path path) throws IOException {
+        try (FileChannel channel = FileChannel.open(path, StandardOpenOption.READ)) {
             channel.force(true);
         }
     }

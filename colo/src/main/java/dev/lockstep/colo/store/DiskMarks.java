@@ -1,5 +1,6 @@
 package dev.lockstep.colo.store;
 
+import dev.lockstep.block.file.FolderSync;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.Disks.Disk;
 import dev.lockstep.colo.machine.DiskIdentity;
@@ -95,12 +96,15 @@ public final class DiskMarks {
                 .collect(Collectors.joining());
     }
 
-    /// Returns a line with the present modification time and the virtual size of each regular file.
+    /// Returns a line with the present modification time and the virtual size of each regular file. It
+    /// syncs the files, so that a power failure does not bring an older time back.
     String modificationTimes(List<Long> sizes) throws IOException {
         StringBuilder lines = new StringBuilder();
         for (int index = 0; index < disks.size(); index++) {
+            Path file = disks.get(index).disk().file();
             FileTime modified = modified(disks.get(index).disk());
-            if (modified != null) {
+            if (file != null && modified != null) {
+                FolderSync.withMetadata(file);
                 lines.append(STOPPED)
                         .append(index)
                         .append(' ')

@@ -1,5 +1,6 @@
 package dev.lockstep.repagent.agent;
 
+import dev.lockstep.block.file.FolderSync;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
@@ -78,7 +79,12 @@ public final class LastState implements AutoCloseable {
     @Override
     public void close() throws IOException {
         if (note != null) {
+            // After a power failure the two must still agree.
+            if (changed != null && Files.exists(file)) {
+                FolderSync.withMetadata(file);
+            }
             Files.writeString(note, describe());
+            FolderSync.withMetadata(note);
         }
     }
 }
