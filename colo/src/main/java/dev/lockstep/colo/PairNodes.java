@@ -1,5 +1,6 @@
 package dev.lockstep.colo;
 
+import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -162,8 +163,8 @@ public final class PairNodes implements AutoCloseable {
     }
 
     private Node openDisk(Disk file, String name, boolean warns) throws BlockException {
-        Opened opened =
-                Drivers.all().open(graph, file.tree().with("node-name", name), Inherited.NOTHING.withUnmap(true));
+        Opened opened = PageCache.evictingOnOpen(() ->
+                Drivers.all().open(graph, file.tree().with("node-name", name), Inherited.NOTHING.withUnmap(true)));
         if (warns) {
             OpenImage.warnOfGuesses(opened);
         }

@@ -1,5 +1,6 @@
 package dev.lockstep.block.bitmap;
 
+import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -91,6 +92,7 @@ public final class RegionLog implements Closeable {
     /// @param starts the offsets of the second and later disks, if several are concatenated
     /// @throws BlockException also if the file is not a write-intent bitmap
     public static RegionLog open(Path path, long diskBytes, long... starts) throws BlockException {
+        PageCache.evict(path);
         FileOptions options = FileOptions.of(path);
         FileDevice file = Files.exists(path) ? FileDevice.open(options) : FileDevice.create(options, 0);
         boolean opened = false;

@@ -57,6 +57,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     private final IoPool pool = new IoPool();
     private final InlineReads inlineReads = new InlineReads();
     private final InlineWrites inlineWrites = new InlineWrites();
+    private final FileSync syncs;
     private final Flusher flusher;
     private final RangeLock blockLock;
 
@@ -76,6 +77,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         cache = options.cache();
         space = new FileSpace(this, file);
         transfers = new Transfers(this, file);
+        syncs = new FileSync(this, file, options);
         blockLock = new RangeLock(file.alignment());
         // With direct I/O there are no dirty pages that a failed sync could lose.
         flusher = cache.direct() ? Flusher.retrying(this::sync) : new Flusher(this::sync);
@@ -146,6 +148,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
 
     @Override
     public void read(long offset, ByteBuffer target) throws BlockException {
+        int count = target.remaining();
         if (Thread.currentThread().isVirtual()
                 && (readNow(offset, target) || transferWithAio(Operation.READ, offset, target))) {
             return;
@@ -154,6 +157,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
             transfers.read(offset, target);
             return null;
         });
+        syncs.checkReadable(offset, count);
     }
 
     @Override
@@ -175,7 +179,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
             return false;
         }
         // A short read means that the rest is not cached or the file ends. Both are rare.
-        if (got != count) {
+        if (got != count || syncs.mayBeLost(offset, count)) {
             return false;
         }
         target.position(target.limit());
@@ -186,6 +190,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     public boolean lendNow(long offset, int length, PagePipe pipe) {
         return !cache.direct()
                 && !closed.get()
+                && !syncs.mayBeLost(offset, length)
                 && (file.inMemory() || (file.noWait() && Posix.isCachedNow(file.fd(), offset, length)))
                 && pipe.lend(file.fd(), offset, length);
     }
@@ -198,6 +203,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
                 transfers.write(end - source.remaining(), source);
                 return null;
             });
+            syncs.wrote(offset, end - offset);
         }
         if (end > size()) {
             blockingWithInodeLock(this::truncateLastBlock);
@@ -281,6 +287,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         if (done != count) {
             return false;
         }
+        syncs.wrote(offset, count);
         source.position(source.limit());
         return true;
     }
@@ -293,9 +300,11 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         if (file.inMemory()) {
             return pipe.store(file.fd(), offset, length);
         }
-        return ((offset | length) & PAGE_MASK) == 0
+        int stored = ((offset | length) & PAGE_MASK) == 0
                 ? (int) Math.max(0, inlineWrites.write(file.fd(), pipe, 0, length, offset))
                 : 0;
+        syncs.wrote(offset, stored);
+        return stored;
     }
 
     @Override
@@ -310,6 +319,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
             }
             return null;
         });
+        syncs.wrote(offset, length);
         if (cache.writeThrough()) {
             flush();
         }
@@ -341,7 +351,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     @Override
     public List<Extent> extents(long offset, long length) throws BlockException {
         boolean firstOnly = ExtentLimit.isFirstOnly();
-        return space.isKnownData(offset, length)
+        return space.isKnownData(offset, length) || syncs.mayBeLost(offset, length)
                 ? List.of(Extent.of(offset, length, Extent.Kind.DATA))
                 : blocking(() -> space.extents(offset, length, firstOnly));
     }
@@ -466,6 +476,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     @Override
     public void close() {
         if (closed.compareAndSet(false, true)) {
+            syncs.beforeClose();
             file.lock().close();
         }
     }
@@ -476,18 +487,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     }
 
     private @Nullable Void sync() throws BlockException {
-        blockingWithInodeLock(() -> {
-            int result;
-            do {
-                result = Posix.fdatasync(file.fd());
-            } while (Errno.EINTR.is(result));
-            // A character device cannot be synced and returns EINVAL.
-            if (result < 0 && !(file.device() && Errno.EINVAL.is(result))) {
-                throw new BlockException(
-                        Errno.kind(result), "%s: flush: %s".formatted(description, Errno.text(result)));
-            }
-            return null;
-        });
+        blockingWithInodeLock(syncs::sync);
         return null;
     }
 

@@ -27,6 +27,9 @@ final class FileOpener {
             checkProtection(fd, stat, options);
             FileLock lock = new FileLock(fd, stat.character() ? options.with(Locking.OFF) : options);
             boolean _ = lock.claim(() -> options.readOnly() ? Claim.READ : Claim.WRITE);
+            if (PageCache.evictsOnOpen()) {
+                PageCache.evict(fd, options.path());
+            }
             OpenFile file = OpenFile.of(fd, options.cache().direct(), lock);
             if (file.length() < 0) {
                 throw new BlockException(

@@ -42,6 +42,23 @@ public final class Flusher {
         return new Flusher(sync, true);
     }
 
+    /// Whether an error comes from a sync that has failed permanently, so that no retry can succeed.
+    ///
+    /// @hidden
+    public static boolean isPermanent(Throwable error) {
+        Throwable cause = error.getCause();
+        return cause != null && (cause instanceof PermanentFailure || isPermanent(cause));
+    }
+
+    /// The cause of every error after a permanent failure.
+    private static final class PermanentFailure extends Exception {
+        private static final long serialVersionUID = 1;
+
+        PermanentFailure(BlockException first) {
+            super(first.getMessage(), first);
+        }
+    }
+
     /// Waits for a sync that starts after this call.
     ///
     /// @throws BlockException if that sync fails, or an earlier one failed permanently
@@ -64,7 +81,7 @@ public final class Flusher {
                         failure.kind(),
                         failure.getMessage()
                                 + "; written data may be lost, so every flush fails until the device is reopened",
-                        failure);
+                        new PermanentFailure(failure));
             }
         } finally {
             lock.unlock();

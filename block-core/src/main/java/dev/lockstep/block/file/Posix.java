@@ -57,6 +57,7 @@ final class Posix {
     private static final short F_WRLCK = 1;
     private static final short F_UNLCK = 2;
     private static final int SYNC_FILE_RANGE_WRITE = 2;
+    private static final int POSIX_FADV_DONTNEED = 4;
     private static final int AT_EMPTY_PATH = 0x1000;
     private static final int STATX_BASIC_STATS = 0x7ff;
     private static final int STATX_DIOALIGN = 0x2000;
@@ -68,6 +69,7 @@ final class Posix {
     private static final Libc.Function PREADV2 = Libc.function("preadv2");
     private static final Libc.Function FDATASYNC = Libc.function("fdatasync");
     private static final Libc.Function SYNC_FILE_RANGE = Libc.function("sync_file_range");
+    private static final Libc.Function FADVISE = Libc.function("posix_fadvise");
     private static final Libc.Function FALLOCATE = Libc.function("fallocate");
     private static final Libc.Function FTRUNCATE = Libc.function("ftruncate");
     private static final Libc.Function LSEEK = Libc.function("lseek");
@@ -189,6 +191,11 @@ final class Posix {
     /// Starts writeback of all dirty pages of a file.
     static int startWriteback(int fd) {
         return intCall(SYNC_FILE_RANGE, fd, 0, 0, SYNC_FILE_RANGE_WRITE, 0);
+    }
+
+    /// Evicts the pages of a file that are neither dirty nor mapped.
+    static void evictCleanPages(int fd) {
+        int _ = intCall(FADVISE, fd, 0, 0, POSIX_FADV_DONTNEED, 0);
     }
 
     static int fallocate(int fd, int mode, long offset, long length) {

@@ -10,6 +10,7 @@
 /// - [InlineWrites] decides when a buffered write may run on a thread that must not block. Reads
 ///   use `RWF_NOWAIT` instead.
 /// - [Flusher] combines concurrent flushes into one `fdatasync`, and remembers a failed one.
+/// - [FileSync] fails reads of what a failed sync may have lost, and [PageCache] evicts such pages.
 /// - [IoPool] runs blocking system calls, which would otherwise pin a carrier thread.
 /// - [NativeAio] submits direct I/O without a thread per request. At queue depth 1, [InlineReads]
 ///   lets the event loop wait briefly for a direct read.

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.secondary;
 
+import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -40,6 +41,7 @@ final class BufferFolder implements DurableBuffers.Files {
         } catch (IOException e) {
             throw failure(e);
         }
+        PageCache.evict(file);
         device = FileDevice.open(FileOptions.of(file));
         opened.put(name, device);
         return device;

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.store;
 
+import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.machine.DiskIdentity;
@@ -109,6 +110,8 @@ public final class StateFile implements AutoCloseable {
         if (Files.exists(path) && !Files.isRegularFile(path)) {
             throw new IOException(FOREIGN.formatted(path));
         }
+        // A record whose store has failed may still be cached.
+        List.of(path, slot(path, 0), slot(path, 1)).forEach(PageCache::evict);
         FileChannel channel;
         try {
             channel = FileChannel.open(

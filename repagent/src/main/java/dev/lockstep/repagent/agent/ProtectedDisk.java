@@ -61,6 +61,11 @@ final class ProtectedDisk extends FilterDevice implements Resizable {
     }
 
     @Override
+    public void flush() throws BlockException {
+        volume.flush(outgoing);
+    }
+
+    @Override
     public void read(long offset, ByteBuffer target) throws BlockException {
         checkUsable();
         super.read(offset, target);

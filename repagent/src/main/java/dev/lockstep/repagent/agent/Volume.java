@@ -1,5 +1,6 @@
 package dev.lockstep.repagent.agent;
 
+import java.util.concurrent.atomic.AtomicBoolean;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.RangeLock;
@@ -68,6 +69,9 @@ final class Volume {
     volatile @Nullable RoundSnapshot snapshot;
 
     private final Runnable onLogFailure;
+
+    /// Whether the last flush of the disk has failed.
+    private final AtomicBoolean flushFails = new AtomicBoolean();
 
     /// Opens the write-intent bitmap. Its marked regions start as stale and suspect.
     ///
@@ -317,6 +321,30 @@ final class Volume {
         stale.set(0, stale.size());
     }
 
+    /// Flushes the disk. After a failure the disk may lack writes that the hub has, so the marked regions are
+    /// compared again.
+    void flush(SendQueue outgoing) throws BlockException {
+        try {
+            disk.flush();
+            flushFails.set(false);
+        } catch (BlockException e) {
+            if (!flushFails.getAndSet(true)) {
+                LOG.warn("cannot flush volume '{}', so its recent writes are compared again: {}", name, e.getMessage());
+                outgoing.exclusively(this::suspectMarked);
+            }
+            throw e;
+        }
+    }
+
+    private void suspectMarked() {
+        if (log.isDisabled()) {
+            suspectAll();
+        } else {
+            log.addMarkedTo(suspect, Protocol.CLUSTER_BYTES);
+            log.addMarkedTo(stale, Protocol.CLUSTER_BYTES);
+        }
+    }
+
     /// Whether no bitmap indicates that the replica may differ in a range. Called under the queue's lock.
     boolean isReplicated(long offset, long length) {
         long from = cluster(offset);
@@ -374,7 +402,7 @@ final class Volume {
             return;
         }
         // After a power failure the disk must not be older than a replica that counts as in sync.
-        disk.flush();
+        flush(outgoing);
         for (long region = idle.nextSet(0); region < idle.size(); region = idle.nextSet(region + 1)) {
             long next = region;
             outgoing.exclusively(() -> clearMark(next));

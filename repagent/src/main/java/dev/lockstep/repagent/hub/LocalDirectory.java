@@ -1,5 +1,6 @@
 package dev.lockstep.repagent.hub;
 
+import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
@@ -26,6 +27,11 @@ record LocalDirectory(Path path) implements MachineDirectory {
     /// Opens a directory, creating it if necessary.
     static LocalDirectory open(Path path) throws IOException {
         return new LocalDirectory(Files.createDirectories(path, OWNER_ONLY));
+    }
+
+    /// Makes later reads return what the drive holds, and not pages whose write-back has failed. No file is open.
+    void evictCachedPages() throws IOException {
+        names().forEach(name -> PageCache.evict(path.resolve(name)));
     }
 
     @Override

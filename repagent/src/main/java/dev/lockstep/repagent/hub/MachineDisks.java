@@ -31,6 +31,7 @@ final class MachineDisks implements Closeable {
 
     /// Opens a machine's directory. A new machine has no volumes.
     static MachineDisks open(LocalDirectory directory, Replica.SpaceHandler spaceHandler) throws IOException {
+        directory.evictCachedPages();
         boolean isKnown = MachineRecord.isIn(directory.path());
         MachineRecord record = isKnown ? MachineRecord.load(directory) : MachineRecord.fresh();
         MachineDisks disks = new MachineDisks(directory, record, spaceHandler);

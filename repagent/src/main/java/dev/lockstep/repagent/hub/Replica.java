@@ -1,5 +1,6 @@
 package dev.lockstep.repagent.hub;
 
+import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.CopyBuffers;
@@ -114,7 +115,8 @@ final class Replica {
                 action.store();
                 return;
             } catch (BlockException e) {
-                if (e.kind() != Kind.NO_SPACE) {
+                // Free space does not bring back what a failed sync has lost.
+                if (e.kind() != Kind.NO_SPACE || Flusher.isPermanent(e)) {
                     throw e;
                 }
                 freeSpace(e);

@@ -1,0 +1,51 @@
+package dev.lockstep.block.file;
+
+import java.io.IOException;
+import java.nio.file.Path;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Makes reads of a file return what its drive holds.
+///
+/// After a failed write-back Linux keeps the pages in its cache as clean ones, also when the file is closed.
+/// Nothing shows a later process that this has happened. A program that compares or copies replicas therefore
+/// evicts the pages of its files before it reads them.
+///
+/// @hidden
+public final class PageCache {
+    private static final Logger LOG = LoggerFactory.getLogger(PageCache.class);
+    private static final ScopedValue<Boolean> EVICTS_ON_OPEN = ScopedValue.newInstance();
+
+    private PageCache() {}
+
+    /// Writes back the dirty pages of a file and evicts all its pages. It does nothing if the file cannot be
+    /// opened. Call it before taking a `java.nio` lock on the file, because closing a descriptor releases that.
+    public static void evict(Path file) {
+        int fd = Posix.open(file.toString(), Posix.O_RDONLY | Posix.O_CLOEXEC | Posix.O_NONBLOCK, 0);
+        if (fd >= 0) {
+            evict(fd, file);
+            Posix.close(fd);
+        }
+    }
+
+    /// Runs code that opens an image, and evicts the pages of each [FileDevice] that it opens on this thread,
+    /// including backing and data files.
+    public static <T, X extends IOException> T evictingOnOpen(ScopedValue.CallableOp<T, X> opening) throws X {
+        return ScopedValue.where(EVICTS_ON_OPEN, true).call(opening);
+    }
+
+    /// Whether the caller runs within [#evictingOnOpen].
+    static boolean evictsOnOpen() {
+        return EVICTS_ON_OPEN.isBound();
+    }
+
+    /// Writes back and evicts the pages of an open file. It blocks.
+    static void evict(int fd, Path file) {
+        int result = Posix.fdatasync(fd);
+        // A file that cannot be synced returns EINVAL.
+        if (result < 0 && !Errno.EINVAL.is(result)) {
+            LOG.warn("{}: writes that were not flushed are lost: {}", file, Errno.text(result));
+        }
+        Posix.evictCleanPages(fd);
+    }
+}
