@@ -57,6 +57,9 @@ public final class Actor implements AutoCloseable {
         /// Receives the state of a step, after its actions.
         default void applied(ReplicaState node) {}
 
+        /// Runs before each clock event.
+        default void tick() {}
+
         /// Whether the node has clients. It is asked before each step.
         default boolean hasClients() {
             return false;
@@ -107,6 +110,10 @@ public final class Actor implements AutoCloseable {
     /// How long [#close] waits for a store in progress.
     private static final Duration CLOSE_TIMEOUT = Duration.ofSeconds(5);
 
+    /// Stores and long actions use platform threads, because a file operation on a hung disk would pin a carrier.
+    private static final ExecutorService WORKERS = Executors.newCachedThreadPool(
+            Thread.ofPlatform().daemon().name("colo-action-", 0).factory());
+
     private final Executor executor;
     private final RecordStore store;
     private final @Nullable Arbitration arbitration;
@@ -115,7 +122,7 @@ public final class Actor implements AutoCloseable {
     private final PendingCalls<Action> replies = new PendingCalls<>();
     private final AtomicLong nextRequest = new AtomicLong(1);
     private final ExecutorService storer = Executors.newSingleThreadExecutor(
-            Thread.ofVirtual().name("colo-store").factory());
+            Thread.ofPlatform().daemon().name("colo-store").factory());
     private final CountDownLatch ended = new CountDownLatch(1);
     private final Signal steps = new Signal();
     private final Thread thread;
@@ -215,11 +222,9 @@ public final class Actor implements AutoCloseable {
         return new Action.Refuse(0, Refusal.of(STOPPED));
     }
 
-    /// Runs a long action on a virtual thread, and posts its outcome.
+    /// Runs a long action in the background, and posts its outcome.
     public void begin(long ticket, Work work) {
-        Thread.ofVirtual()
-                .name("colo-action-" + ticket)
-                .start(() -> run(ticket, FailureSource.LOCAL, work, new Event.Done(ticket)));
+        WORKERS.execute(() -> run(ticket, FailureSource.LOCAL, work, new Event.Done(ticket)));
     }
 
     /// Runs a long action after the stores that have been started, and before later ones.
@@ -283,6 +288,7 @@ public final class Actor implements AutoCloseable {
                 long now = System.nanoTime();
                 if (now - nextTick >= 0) {
                     nextTick = now + Timing.TICK_NANOS;
+                    executor.tick();
                     handle(new Event.Clock());
                 }
                 Runnable task = tasks.poll(nextTick - now, TimeUnit.NANOSECONDS);

@@ -1,6 +1,5 @@
 package dev.lockstep.block.bitmap;
 
-import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -9,6 +8,7 @@ import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.file.Flusher;
+import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.graph.Gate;
 import java.io.Closeable;
 import java.nio.ByteBuffer;

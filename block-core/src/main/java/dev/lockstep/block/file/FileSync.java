@@ -67,7 +67,8 @@ final class FileSync {
             unsynced.syncFailed(covered);
             Posix.evictCleanPages(file.fd());
         }
-        throw new BlockException(Errno.kind(result), "%s: flush: %s".formatted(device.description(), Errno.text(result)));
+        throw new BlockException(
+                Errno.kind(result), "%s: flush: %s".formatted(device.description(), Errno.text(result)));
     }
 
     /// Evicts the pages that were dirty or in use when a sync failed. It blocks if there was such a failure.

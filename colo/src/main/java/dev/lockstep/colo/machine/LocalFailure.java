@@ -4,8 +4,9 @@ import java.util.Optional;
 
 /// Handles the failure of a node's own disk or state file.
 ///
-/// A primary whose secondary is up to date hands its role over. A node with a failed disk makes no
-/// claim at the arbiter, is no resync source, and accepts no session, until a test of the disk succeeds.
+/// A primary whose secondary is up to date hands its role over. A node with a failed disk is not a
+/// resync source and accepts no session, until a test of the disk succeeds. It claims the role only when its
+/// primary hands it over.
 final class LocalFailure {
     private LocalFailure() {}
 
@@ -49,16 +50,11 @@ final class LocalFailure {
         }
         if (t.node.role == Role.SECONDARY) {
             t.node.lostUnflushedWrites |= failed.flush();
-        } else if (hasSuccessor(t)) {
+        } else if (t.node.hasSuccessor()) {
             handOver(t, reason);
         } else if (t.node.state == State.SYNCING) {
             PrimarySide.lost(t, reason);
         }
-    }
-
-    /// Whether a primary can hand its role to a secondary that has every acknowledged write.
-    private static boolean hasSuccessor(Transition t) {
-        return t.node.role == Role.PRIMARY && t.node.state == State.RUNNING && t.policy.handsOver(t.settings);
     }
 
     private static void handOver(Transition t, String reason) {
@@ -73,7 +69,7 @@ final class LocalFailure {
             Joining.abandon(t, join, reason);
             return;
         }
-        if (hasSuccessor(t)) {
+        if (t.node.hasSuccessor()) {
             handOver(t, reason);
         }
         fail(t, reason);

@@ -84,7 +84,10 @@ final class Promotion {
         boolean clean = request.clean() && !t.record().open();
         Trigger handover = t.record().open() ? Trigger.HANDOVER : Trigger.STOP;
         Plan plan = automatic(t, clean ? Trigger.SWITCHOVER : handover);
-        Optional<String> obstacle = dataObstacle(t.node, plan.to()).or(() -> checkpointObstacle(t.node, plan.to()));
+        // After an unclean handover no other node can serve, and a failed write has lost nothing that was acknowledged.
+        boolean needsWorkingDisk = plan.trigger() != Trigger.HANDOVER || t.settings.supervised();
+        Optional<String> obstacle =
+                dataObstacle(t.node, plan.to(), needsWorkingDisk).or(() -> checkpointObstacle(t.node, plan.to()));
         if (obstacle.isPresent()) {
             t.reject(requester, obstacle.get());
             return;
@@ -318,6 +321,10 @@ final class Promotion {
 
     /// Returns why the node's disk may not hold what a failover promises.
     static Optional<String> dataObstacle(ReplicaState node, FailoverTo to) {
+        return dataObstacle(node, to, true);
+    }
+
+    private static Optional<String> dataObstacle(ReplicaState node, FailoverTo to, boolean needsWorkingDisk) {
         if (node.record.isEmpty()) {
             return Optional.of("this node was never in sync with a primary");
         }
@@ -329,7 +336,7 @@ final class Promotion {
             return Optional.of(
                     "there is no standby guest at the checkpoint, and `lockstep vm failover` keeps the later writes");
         }
-        if (node.diskFailure.isPresent() && (latest || node.settings.arbitrated())) {
+        if (needsWorkingDisk && node.diskFailure.isPresent() && (latest || node.settings.arbitrated())) {
             return Optional.of("this node's disk has failed");
         }
         boolean fromCheckpoint = !latest && node.hasCheckpoint();

@@ -258,6 +258,11 @@ public final class ReplicaState implements Cloneable {
                 };
     }
 
+    /// Whether a primary can hand its role to a secondary that has every acknowledged write.
+    public boolean hasSuccessor() {
+        return role == Role.PRIMARY && state == State.RUNNING && policy().handsOver(settings);
+    }
+
     /// Whether a primary has lost its peer and may not acknowledge writes without it.
     public boolean holdsWrites() {
         return role == Role.PRIMARY && state == State.DEGRADED && Acknowledgement.of(this) == Acknowledgement.HOLD;

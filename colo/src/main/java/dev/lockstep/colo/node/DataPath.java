@@ -53,7 +53,7 @@ final class DataPath implements AutoCloseable {
         rawDisk = options.diskDecorator.apply(nodes.disk());
         watched = watch.watch(rawDisk);
         disk = new Gate(watched);
-        outOfSync = OutOfSyncTracker.open(options.state, nodes);
+        outOfSync = OutOfSyncTracker.open(options.state, nodes, watched);
         try {
             secondary = new SecondaryExecutor(host, disk, options.buffers);
         } catch (IOException e) {

@@ -24,6 +24,7 @@ import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.Step;
 import dev.lockstep.colo.machine.StepInput;
 import dev.lockstep.colo.machine.StoredState;
+import dev.lockstep.colo.primary.PrimaryExecutor;
 import dev.lockstep.colo.secondary.SecondaryExecutor;
 import dev.lockstep.colo.store.StateFile;
 import java.io.IOException;
@@ -52,6 +53,9 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     /// Whether the path is being replaced. Only the actor's thread sets it, and only the replacement clears it.
     private volatile boolean rebuilding;
 
+    /// The path that a demotion is closing, or null.
+    private volatile @Nullable DataPath demoted;
+
     /// Whether the next compaction clears every mark that it can. Used only between stores.
     private boolean compactAll;
 
@@ -65,7 +69,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         this.monitor = monitor;
         this.nodes = nodes;
         this.stateFile = stateFile;
-        watch = new WatchedDisk(options.ioTimeout, options.settings.negotiates(), this::post);
+        watch = new WatchedDisk(options.ioTimeout, options.settings.negotiates(), this::post, this::flushPeer);
         peer = resources.add(new PeerConnection(options.ioTimeout, this));
         if (options.peer != null) {
             peer.pointAt(options.peer);
@@ -152,6 +156,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
 
     @Override
     public void installed(ReplicaState node) {
+        watch.setHasSuccessor(node.hasSuccessor());
         if (!rebuilding) {
             path.installed(node);
         }
@@ -178,23 +183,38 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
 
     @Override
     public void applied(ReplicaState node) {
+        DataPath closing = demoted;
+        if (closing != null && node.diskState() == DiskState.FAILED) {
+            closing.abandonDisk();
+        }
         exports.update(node);
         reporter.update(node, actor.arbiterFault());
+    }
+
+    @Override
+    public void tick() {
+        watch.checkTimeouts();
+    }
+
+    private void flushPeer() {
+        PrimaryExecutor primary = path.primary();
+        if (primary != null) {
+            primary.pair().flushPeer();
+        }
     }
 
     private void demote(long ticket) {
         ReplicaState node = actor.node();
         boolean failed = node.diskState() == DiskState.FAILED;
         retirePath("this node is no longer the primary");
-        if (failed) {
-            path.abandonDisk();
-        }
+        demoted = path;
         actor.beginBetweenStores(ticket, () -> {
             WatchedDisk.Failure failure = watch.lastFailure();
             if (failed && failure.length() > 0) {
                 markForResync(failure);
             }
             path.close();
+            demoted = null;
             replacePath(node);
         });
     }
@@ -245,6 +265,16 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
 
     @Override
     public void store(Action.Store store) throws IOException {
+        try (var _ = watchStateFile()) {
+            storeRecord(store);
+        }
+    }
+
+    private IoWatchdog.Operation watchStateFile() {
+        return watch.watchFile("state file " + options.state);
+    }
+
+    private void storeRecord(Action.Store store) throws IOException {
         compactAll =
                 path.outOfSync().rebase(store.lastSynced()) || !store.record().open();
         if (store.record().role() == Role.SECONDARY && store.lastSynced().isEmpty()) {
@@ -255,7 +285,9 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
 
     @Override
     public void compact() throws IOException {
-        path.outOfSync().compact(compactAll);
+        try (var _ = watchStateFile()) {
+            path.outOfSync().compact(compactAll);
+        }
     }
 
     @Override

@@ -3,48 +3,69 @@ package dev.lockstep.colo.node;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.Pending;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Startable;
 import dev.lockstep.colo.machine.Event;
+import dev.lockstep.colo.primary.IoGuard;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
-/// Reports the failures of a node's disk, including requests that it does not answer in time.
+/// Reports the failures of a node's storage, including I/O that does not complete in time.
 ///
 /// A blocking request runs on a thread of its own, so that its caller can abandon it after the primary role
-/// has moved and can repeat it on the new primary. Requests that complete without blocking are passed through.
+/// has moved and can repeat it on the new primary. A write to the page cache may block too, and an event loop
+/// cannot abandon it. While the node has a successor, every write therefore gets its own thread.
 final class WatchedDisk {
     /// The most bytes that a test of the disk reads and writes back.
     private static final int TEST_BYTES = 64 << 10;
 
-    /// A request that failed. A flush has no range.
-    record Failure(long offset, long length, boolean write) {}
+    /// A request that failed. A flush, and I/O to another file, have no range.
+    record Failure(long offset, long length, boolean write) {
+        static final Failure NO_RANGE = new Failure(0, 0, false);
+    }
 
-    private final long timeoutNanos;
+    private final IoWatchdog watchdog;
     private final Consumer<Event> post;
+    private final Runnable flushPeer;
     private final boolean abandonsReads;
     private final BufferPool buffers = new BufferPool();
-
-    /// The requests that have exceeded the time-out, or were abandoned, and have not returned.
-    private final AtomicInteger overdue = new AtomicInteger();
-
-    private volatile Failure lastFailure = new Failure(0, 0, false);
+    private volatile Failure lastFailure = Failure.NO_RANGE;
+    private volatile boolean hasSuccessor;
 
     /// @param abandonsReads whether reads can be abandoned, which costs each blocking read one copy
-    WatchedDisk(Duration timeout, boolean abandonsReads, Consumer<Event> post) {
-        this.timeoutNanos = timeout.toNanos();
+    /// @param flushPeer flushes the secondary's disk, and posts the event for a failure before it returns
+    WatchedDisk(Duration timeout, boolean abandonsReads, Consumer<Event> post, Runnable flushPeer) {
+        this.watchdog = new IoWatchdog(timeout);
         this.abandonsReads = abandonsReads;
         this.post = post;
+        this.flushPeer = flushPeer;
+    }
+
+    /// Sets whether a failure would move the primary role to the peer.
+    void setHasSuccessor(boolean hasSuccessor) {
+        this.hasSuccessor = hasSuccessor;
+    }
+
+    /// Reports the I/O that has exceeded the time-out since the last call. It does not block.
+    void checkTimeouts() {
+        watchdog.poll().ifPresent(late -> Thread.startVirtualThread(() -> report(late.range(), late.reason(), false)));
+    }
+
+    /// Applies the time-out to I/O on another file of the node, until the result is closed.
+    IoWatchdog.Operation watchFile(String name) {
+        return watchdog.begin(name, Failure.NO_RANGE);
     }
 
     /// Returns the last request that failed.
@@ -52,9 +73,19 @@ final class WatchedDisk {
         return lastFailure;
     }
 
-    /// Whether a request that has exceeded the time-out has still not returned.
+    /// Whether I/O that has exceeded the time-out, or was abandoned, has still not returned.
     boolean hasOverdueRequests() {
-        return overdue.get() > 0;
+        return watchdog.hasOverdueOperations();
+    }
+
+    /// Posts a failure. A secondary whose disk fails too could not take over, so it is flushed first: if that
+    /// fails, the state machine drops the secondary and keeps the role.
+    private void report(Failure range, String reason, boolean losesWrites) {
+        lastFailure = range;
+        if (hasSuccessor) {
+            flushPeer.run();
+        }
+        post.accept(new Event.DiskFailed(reason, losesWrites));
     }
 
     /// Whether an error shows that the disk is faulty, and not that the request was wrong.
@@ -68,7 +99,13 @@ final class WatchedDisk {
     /// Repeats the last request that failed without changing the disk's content, and flushes. No other
     /// request is in flight.
     void test(Gate disk) throws BlockException {
-
+        try {
+            disk.flush();
+        } catch (BlockException e) {
+            // A write with FUA or an image's metadata may have hit the failure first, and reopening hides it.
+            post.accept(new Event.DiskFailed(e.getMessage(), true));
+            throw e;
+        }
         Failure failure = lastFailure;
         long length = Math.min(failure.length(), disk.size() - failure.offset());
         // A write may have failed in any part of its range.
@@ -87,13 +124,10 @@ final class WatchedDisk {
         return new Device(disk);
     }
 
-    private interface Request {
-        void run() throws BlockException;
-    }
-
-    /// The disk as one [DataPath] uses it.
-    final class Device extends FilterDevice {
-        private final Set<Thread> callers = ConcurrentHashMap.newKeySet();
+    /// The disk as one [DataPath] uses it, and the guard for that path's other I/O.
+    final class Device extends FilterDevice implements Startable, IoGuard {
+        private final String name = description();
+        private final Set<Thread> waiters = ConcurrentHashMap.newKeySet();
         private volatile boolean abandoned;
 
         private Device(Gate disk) {
@@ -103,7 +137,19 @@ final class WatchedDisk {
         /// Fails the requests that wait for the disk, and all later ones.
         void abandon() {
             abandoned = true;
-            callers.forEach(LockSupport::unpark);
+            waiters.forEach(LockSupport::unpark);
+        }
+
+        /// Requests run on virtual threads. The node's own work runs on platform threads, and is not abandoned.
+        @Override
+        public void run(String subject, Io io) throws BlockException {
+            if (Thread.currentThread().isVirtual()) {
+                start(subject, Failure.NO_RANGE, io).join(true);
+                return;
+            }
+            try (var _ = watchFile(subject)) {
+                io.run();
+            }
         }
 
         @Override
@@ -111,53 +157,87 @@ final class WatchedDisk {
             int length = target.remaining();
             Failure range = new Failure(offset, length, false);
             if (!abandonsReads) {
-                run(range, false, () -> child.read(offset, target));
+                start(name, range, () -> child.read(offset, target)).await(false);
                 return;
             }
             // An abandoned read must not fill a buffer that its caller has reused. Its own is not returned to the pool.
             ByteBuffer own = buffers.take(length);
-            run(range, true, () -> child.read(offset, own));
+            start(name, range, () -> child.read(offset, own)).await();
             target.put(own.flip());
             buffers.release(own);
         }
 
         @Override
+        public Pending startRead(long offset, ByteBuffer target) {
+            return () -> read(offset, target.duplicate());
+        }
+
+        @Override
         public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-            // An abandoned write may store other bytes, but only in a range that the write-intent bitmap has marked.
-            ByteBuffer view = source.duplicate();
-            run(new Failure(offset, source.remaining(), true), true, () -> child.write(offset, view, flags));
+            startWrite(offset, source, flags).await();
             source.position(source.limit());
         }
 
         @Override
+        public Pending startWrite(long offset, ByteBuffer source, Set<WriteFlag> flags) {
+            // An abandoned write may store other bytes, but only in a range that the write-intent bitmap has marked.
+            ByteBuffer view = source.duplicate();
+            return start(name, new Failure(offset, view.remaining(), true), () -> writeChild(offset, view, flags));
+        }
+
+        /// Copies a small heap buffer, which a file would otherwise pass to yet another thread.
+        private void writeChild(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+            if (source.isDirect() || source.remaining() > TEST_BYTES) {
+                child.write(offset, source, flags);
+                return;
+            }
+            ByteBuffer copy = buffers.take(source.remaining());
+            child.write(offset, copy.put(source).flip(), flags);
+            buffers.release(copy);
+        }
+
+        @Override
         public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
-            run(new Failure(offset, Math.min(length, TEST_BYTES), true), true, () -> child.zero(offset, length, flags));
+            startZero(offset, length, flags).await();
+        }
+
+        @Override
+        public Pending startZero(long offset, long length, Set<WriteFlag> flags) {
+            return start(name, firstPart(offset, length, true), () -> child.zero(offset, length, flags));
         }
 
         @Override
         public void discard(long offset, long length) throws BlockException {
-            run(new Failure(offset, Math.min(length, TEST_BYTES), true), true, () -> child.discard(offset, length));
+            start(name, firstPart(offset, length, true), () -> child.discard(offset, length))
+                    .await();
         }
 
         @Override
         public void flush() throws BlockException {
-            run(new Failure(0, 0, false), true, child::flush);
+            startFlush().await();
+        }
+
+        @Override
+        public Pending startFlush() {
+            return start(name, Failure.NO_RANGE, child::flush);
         }
 
         @Override
         public List<Extent> extents(long offset, long length) throws BlockException {
             AtomicReference<List<Extent>> extents = new AtomicReference<>(List.of());
-            run(
-                    new Failure(offset, Math.min(length, TEST_BYTES), false),
-                    true,
-                    () -> extents.set(child.extents(offset, length)));
+            start(name, firstPart(offset, length, false), () -> extents.set(child.extents(offset, length)))
+                    .await();
             return Objects.requireNonNull(extents.get());
         }
 
+        private static Failure firstPart(long offset, long length, boolean write) {
+            return new Failure(offset, Math.min(length, TEST_BYTES), write);
+        }
+
         @Override
-        public boolean readNow(long offset, ByteBuffer target) throws BlockException {
+        public boolean readNow(long offset, ByteBuffer target) {
             int position = target.position();
-            try {
+            try (var _ = watchdog.begin(name, new Failure(offset, target.remaining(), false))) {
                 return !abandoned && child.readNow(offset, target);
             } catch (BlockException _) {
                 // The blocking read reports the failure, on a thread that can wait for a role change.
@@ -168,121 +248,121 @@ final class WatchedDisk {
 
         @Override
         public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-            int position = source.position();
-            try {
-                return !abandoned && child.writeNow(offset, source);
+            if (hasSuccessor || abandoned) {
+                return false;
+            }
+            Failure range = new Failure(offset, source.remaining(), true);
+            try (var _ = watchdog.begin(name, range)) {
+                return child.writeNow(offset, source);
             } catch (BlockException e) {
-                report(new Failure(offset, source.limit() - position, true), e);
+                failed(range, e);
                 throw e;
             }
         }
 
-        private void run(Failure range, boolean abandonable, Request request) throws BlockException {
-            Call call = new Call(request, Thread.currentThread());
-            callers.add(call.caller);
-            try {
-                if (abandoned) {
-                    throw gone();
-                }
-                Thread.startVirtualThread(call);
-                await(call, range, abandonable);
-            } finally {
-                callers.remove(call.caller);
-            }
-            switch (call.failure) {
-                case null -> {}
-                case BlockException e -> {
-                    report(range, e);
-                    throw e;
-                }
-                case RuntimeException e -> throw e;
-                default -> throw (Error) call.failure;
-            }
+        private Call start(String subject, Failure range, Io io) {
+            Call call = new Call(watchdog.begin(subject, range), io);
+            Thread.startVirtualThread(call);
+            return call;
         }
 
-        private void await(Call call, Failure range, boolean abandonable) throws BlockException {
-            long begin = System.nanoTime();
-            boolean interrupted = false;
-            boolean reported = false;
-            try {
-                while (!call.isDone()) {
-                    long left = timeoutNanos - (System.nanoTime() - begin);
-                    if (abandoned && abandonable) {
-                        call.markOverdue();
-                        throw gone();
-                    } else if (reported) {
-                        LockSupport.park(this);
-                    } else if (left > 0) {
-                        LockSupport.parkNanos(this, left);
-                    } else {
-                        reported = true;
-                        call.markOverdue();
-                        lastFailure = range;
-                        post.accept(new Event.DiskFailed(
-                                "%s: no answer within %d ms".formatted(description(), timeoutNanos / 1_000_000),
-                                false));
-                    }
-                    interrupted |= Thread.interrupted();
-                }
-            } finally {
-                if (interrupted) {
-                    Thread.currentThread().interrupt();
-                }
-            }
-        }
-
-        private void report(Failure range, BlockException error) {
+        private void failed(Failure range, BlockException error) {
             if (!abandoned && isFault(error)) {
-                lastFailure = range;
-                post.accept(new Event.DiskFailed(error.getMessage(), range.length() == 0));
+                report(range, error.getMessage(), range.length() == 0 || Flusher.isPermanent(error));
             }
         }
 
         private BlockException gone() {
-            return new BlockException(Kind.GONE, "%s: this node no longer serves the disk".formatted(description()));
-        }
-    }
-
-    /// One blocking request on its own thread.
-    private final class Call implements Runnable {
-        private enum Phase {
-            RUNNING,
-            OVERDUE,
-            DONE
+            return new BlockException(Kind.GONE, "%s: this node no longer serves the disk".formatted(name));
         }
 
-        private final Request request;
-        private final Thread caller;
-        private final AtomicReference<Phase> phase = new AtomicReference<>(Phase.RUNNING);
+        /// Blocking I/O on its own thread. One thread at a time waits for it.
+        private final class Call implements Runnable, Pending {
+            private final IoWatchdog.Operation operation;
+            private final Io io;
+            private volatile @Nullable Thread waiter;
+            private volatile boolean done;
 
-        /// Written before the phase becomes `DONE`.
-        private @Nullable Throwable failure;
+            /// Written before `done`.
+            private @Nullable Throwable failure;
 
-        Call(Request request, Thread caller) {
-            this.request = request;
-            this.caller = caller;
-        }
-
-        @Override
-        public void run() {
-            try {
-                request.run();
-            } catch (BlockException | RuntimeException | Error e) {
-                failure = e;
+            Call(IoWatchdog.Operation operation, Io io) {
+                this.operation = operation;
+                this.io = io;
             }
-            if (phase.getAndSet(Phase.DONE) == Phase.OVERDUE) {
-                overdue.decrementAndGet();
+
+            @Override
+            public void run() {
+                try (operation) {
+                    if (abandoned) {
+                        throw gone();
+                    }
+                    io.run();
+                } catch (BlockException | RuntimeException | Error e) {
+                    failure = e;
+                }
+                done = true;
+                LockSupport.unpark(waiter);
             }
-            LockSupport.unpark(caller);
-        }
 
-        boolean isDone() {
-            return phase.get() == Phase.DONE;
-        }
+            @Override
+            public boolean succeedsWithin(long nanos) {
+                long deadline = System.nanoTime() + nanos;
+                waiter = Thread.currentThread();
+                for (long left = nanos; !done && left > 0; left = deadline - System.nanoTime()) {
+                    LockSupport.parkNanos(this, left);
+                }
+                return done && failure == null;
+            }
 
-        void markOverdue() {
-            if (phase.compareAndSet(Phase.RUNNING, Phase.OVERDUE)) {
-                overdue.incrementAndGet();
+            @Override
+            public void await() throws BlockException {
+                await(true);
+            }
+
+            /// Waits for a request to the disk, and reports its failure.
+            void await(boolean abandonable) throws BlockException {
+                try {
+                    join(abandonable);
+                } catch (BlockException e) {
+                    failed(operation.range(), e);
+                    throw e;
+                }
+            }
+
+            /// Waits for the I/O, and throws its failure.
+            void join(boolean abandonable) throws BlockException {
+                if (!done) {
+                    park(abandonable);
+                }
+                switch (failure) {
+                    case null -> {}
+                    case BlockException e -> throw e;
+                    case RuntimeException e -> throw e;
+                    default -> throw (Error) failure;
+                }
+            }
+
+            private void park(boolean abandonable) throws BlockException {
+                Thread current = Thread.currentThread();
+                boolean interrupted = false;
+                waiter = current;
+                waiters.add(current);
+                try {
+                    while (!done) {
+                        if (abandoned && abandonable) {
+                            operation.abandon();
+                            throw gone();
+                        }
+                        LockSupport.park(this);
+                        interrupted |= Thread.interrupted();
+                    }
+                } finally {
+                    waiters.remove(current);
+                    if (interrupted) {
+                        current.interrupt();
+                    }
+                }
             }
         }
     }

@@ -74,13 +74,14 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
     /// Opens the write-intent bitmap and resumes tracking from it.
     ///
     /// @param state the state file, beside which the bitmap is kept
+    /// @param guard runs the marks that need I/O
     /// @throws IOException if the bitmap can be neither used nor deleted
-    public static OutOfSyncTracker open(Path state, PairNodes nodes) throws IOException {
+    public static OutOfSyncTracker open(Path state, PairNodes nodes, IoGuard guard) throws IOException {
         long diskBytes = nodes.disk().size();
         long[] starts =
                 nodes.parts().stream().skip(1).mapToLong(PairNodes.Part::offset).toArray();
         Path file = state.resolveSibling(state.getFileName() + ".regions");
-        return new OutOfSyncTracker(diskBytes, PairIntentLog.open(file, diskBytes, starts));
+        return new OutOfSyncTracker(diskBytes, PairIntentLog.open(file, guard, diskBytes, starts));
     }
 
     /// Returns the generation in which the peer was last in sync, if the bitmap covers all changes

@@ -258,6 +258,12 @@ public final class PairDevice implements BlockDevice, Abortable {
         return new FlushOutcome(attempt.localFailure, attempt.peerFailure);
     }
 
+    /// Flushes the peer's disk alone. A failure is reported to the listener.
+    public void flushPeer() {
+        ReplicatedRequest attempt = new ReplicatedRequest(ackPolicy.policy().replica());
+        reportPeer(attempt.runTogether(Gate::startFlush, () -> {}), Operation.FLUSH, 0, 0);
+    }
+
     /// The result of a flush: for each disk, its failure or null.
     public record FlushOutcome(
             @Nullable BlockException localFailure, @Nullable BlockException peerFailure) {}

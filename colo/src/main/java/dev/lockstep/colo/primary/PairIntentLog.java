@@ -26,9 +26,11 @@ final class PairIntentLog implements AutoCloseable {
 
     private final Path file;
     private final WriteIntentBitmap log;
+    private final IoGuard guard;
 
     /// Takes ownership of an open log. Its file is deleted on closing if it has no baseline.
-    PairIntentLog(Path file, RegionLog log, long diskBytes) {
+    PairIntentLog(Path file, RegionLog log, IoGuard guard, long diskBytes) {
+        this.guard = guard;
         this.file = file;
         this.log = new WriteIntentBitmap(file, log, diskBytes, PairIntentLog::warn);
     }
@@ -36,9 +38,9 @@ final class PairIntentLog implements AutoCloseable {
     /// Opens or creates the bitmap of a disk. Returns null if the file cannot be written.
     ///
     /// @throws IOException if the file is not a bitmap, or if it is unusable and cannot be deleted
-    static @Nullable PairIntentLog open(Path file, long diskBytes, long... starts) throws IOException {
+    static @Nullable PairIntentLog open(Path file, IoGuard guard, long diskBytes, long... starts) throws IOException {
         try {
-            return new PairIntentLog(file, RegionLog.open(file, diskBytes, starts), diskBytes);
+            return new PairIntentLog(file, RegionLog.open(file, diskBytes, starts), guard, diskBytes);
         } catch (BlockException e) {
             if (e.kind() == Kind.INVALID) {
                 throw e;
@@ -84,7 +86,9 @@ final class PairIntentLog implements AutoCloseable {
 
     /// Durably marks a range that is about to be written.
     void mark(long offset, long length) throws BlockException {
-        log.mark(offset, length);
+        if (!log.markNow(offset, length)) {
+            guard.run("write-intent bitmap " + file, () -> log.mark(offset, length));
+        }
     }
 
     /// Sets or removes the baseline. Must not run concurrently with [#clearMarks].

@@ -1,7 +1,7 @@
 package dev.lockstep.colo.store;
 
-import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.PageCache;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DurableRecord;

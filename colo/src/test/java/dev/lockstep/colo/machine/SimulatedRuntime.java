@@ -51,8 +51,11 @@ final class SimulatedRuntime {
             case Action.Commit it -> host.pending.add(it);
             case Action.AskArbiter it -> {
                 Invariants.require(
-                        !host.diskFailed || it.claim().terms() == Claim.Terms.IN_ANY_CASE,
-                        "a node with a failed disk does not claim");
+                        !host.diskFailed
+                                || it.claim().terms() == Claim.Terms.IN_ANY_CASE
+                                || (host.up().operation instanceof Operation.Promoting promoting
+                                        && promoting.plan().trigger() == Operation.Promoting.Trigger.HANDOVER),
+                        "a node with a failed disk claims only a role that is handed over");
                 host.pending.add(it);
             }
             case Action.TestDisk it -> host.pending.add(it);

@@ -37,7 +37,7 @@ class PairIntentLogTest {
     @BeforeEach
     void begin() throws IOException {
         file = Files.createFile(directory.resolve("disk.regions"));
-        log = new PairIntentLog(file, RegionLog.open(device, DISK_BYTES), DISK_BYTES);
+        log = new PairIntentLog(file, RegionLog.open(device, DISK_BYTES), IoGuard.NONE, DISK_BYTES);
         assertTrue(log.rebase(LAST_SYNCED));
         RangeLock ranges = new RangeLock();
         log.clearMarks(true, region -> ranges.tryExclusive(region, 1));

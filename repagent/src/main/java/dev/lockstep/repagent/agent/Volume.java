@@ -1,6 +1,5 @@
 package dev.lockstep.repagent.agent;
 
-import java.util.concurrent.atomic.AtomicBoolean;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.RangeLock;
@@ -14,6 +13,7 @@ import dev.lockstep.repagent.Protocol;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.util.UUID;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;

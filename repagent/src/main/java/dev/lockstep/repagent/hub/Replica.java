@@ -1,9 +1,9 @@
 package dev.lockstep.repagent.hub;
 
-import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.CopyBuffers;
+import dev.lockstep.block.file.Flusher;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.util.HashSet;

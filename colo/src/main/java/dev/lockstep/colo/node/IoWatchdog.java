@@ -1,0 +1,78 @@
+package dev.lockstep.colo.node;
+
+import java.time.Duration;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+
+/// Finds local I/O that has exceeded its time-out. The I/O's own thread may be blocked in the kernel, so
+/// another thread polls. Thread-safe.
+final class IoWatchdog {
+    private final long timeoutNanos;
+    private final Set<Operation> running = ConcurrentHashMap.newKeySet();
+
+    IoWatchdog(Duration timeout) {
+        timeoutNanos = timeout.toNanos();
+    }
+
+    /// I/O in progress, which ends with [#close].
+    final class Operation implements AutoCloseable {
+        private final long beganNanos = System.nanoTime();
+        private final String subject;
+        private final WatchedDisk.Failure range;
+
+        /// Whether the operation has been reported or abandoned.
+        private volatile boolean overdue;
+
+        private Operation(String subject, WatchedDisk.Failure range) {
+            this.subject = subject;
+            this.range = range;
+        }
+
+        WatchedDisk.Failure range() {
+            return range;
+        }
+
+        /// Describes the time-out.
+        String reason() {
+            return "%s: no answer within %d ms".formatted(subject, timeoutNanos / 1_000_000);
+        }
+
+        /// Records that nothing waits for the operation any more.
+        void abandon() {
+            overdue = true;
+        }
+
+        @Override
+        public void close() {
+            running.remove(this);
+        }
+    }
+
+    /// Starts to watch an operation.
+    ///
+    /// @param subject the file or device, for messages
+    Operation begin(String subject, WatchedDisk.Failure range) {
+        Operation operation = new Operation(subject, range);
+        running.add(operation);
+        return operation;
+    }
+
+    /// Returns one of the operations that have exceeded the time-out since the last call.
+    Optional<Operation> poll() {
+        long now = System.nanoTime();
+        Operation found = null;
+        for (Operation operation : running) {
+            if (!operation.overdue && now - operation.beganNanos > timeoutNanos) {
+                operation.overdue = true;
+                found = operation;
+            }
+        }
+        return Optional.ofNullable(found);
+    }
+
+    /// Whether an operation that has exceeded the time-out, or was abandoned, is still running.
+    boolean hasOverdueOperations() {
+        return running.stream().anyMatch(operation -> operation.overdue);
+    }
+}
