@@ -217,7 +217,8 @@ public final class Main implements Callable<Integer> {
                 .description("Log more to standard error; repeat for debug output. The environment"
                         + " variable LOCKSTEP_LOG (off, error, warn, info, debug, trace) takes precedence.")
                 .build());
-        commandLine.getSubcommands().values().forEach(Main::configure);
+        // A command with an alias is listed under both names.
+        commandLine.getSubcommands().values().stream().distinct().forEach(Main::configure);
     }
 
     private static int run(ParseResult parsed) {
