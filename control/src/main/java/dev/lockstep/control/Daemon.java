@@ -19,9 +19,10 @@ import dev.lockstep.control.command.TransactionCommands;
 import dev.lockstep.control.device.DeviceCommands;
 import dev.lockstep.control.device.MediumCommands;
 import dev.lockstep.control.export.ExportCommands;
+import dev.lockstep.control.export.ExportServer;
 import dev.lockstep.control.job.JobCommands;
 import dev.lockstep.control.lookup.Devices;
-import dev.lockstep.control.lookup.ExportServer;
+import dev.lockstep.control.lookup.ExportTable;
 import dev.lockstep.control.lookup.Names;
 import dev.lockstep.control.node.CorruptionEvents;
 import dev.lockstep.control.node.GraphCommands;
@@ -53,7 +54,7 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.Stream;
 
-/// The storage daemon: a block graph, its NBD exports, and the QMP commands that change them.
+/// The storage daemon: a block graph, its exports, and the QMP commands that change them.
 ///
 /// ```java
 /// try (Daemon daemon = new Daemon(monitor)) {
@@ -68,6 +69,7 @@ public final class Daemon implements Closeable {
     private final Graph graph = new Graph();
     private final UserObjects objects;
     private final Devices devices = new Devices(graph);
+    private final ExportTable table;
     private final ExportServer server;
     private final NodeCommands nodes;
     private final ExportCommands exports;
@@ -95,16 +97,17 @@ public final class Daemon implements Closeable {
         });
         QuorumEvents quorums = new QuorumEvents(monitor);
         FdCommands descriptors = new FdCommands();
-        server = new ExportServer(
-                graph, id -> monitor.event(ExportCommands.DELETED, Json.object().put("id", id)), descriptors::take);
-        Names names = new Names(graph, server, devices);
+        table = new ExportTable(
+                graph, id -> monitor.event(ExportCommands.DELETED, Json.object().put("id", id)));
+        server = new ExportServer(table, descriptors::take);
+        Names names = new Names(graph, table, devices);
         jobs = new JobCommands(monitor::event);
         Registry drivers = Drivers.all(objects)
                 .with("quorum", new QuorumOpener(quorums::tell))
                 .with("nbd", new NbdOpener(objects::findCredentials).withDescriptors(descriptors::take))
                 .withNodeAliases(names::nodeNameOf);
         nodes = new NodeCommands(names, drivers, jobs, new CorruptionEvents(monitor, names)::watch);
-        exports = new ExportCommands(names, objects);
+        exports = new ExportCommands(names, nodes, objects, server);
         SnapshotCommands snapshots = new SnapshotCommands(names, nodes);
         CopyCommands copies = new CopyCommands(names, nodes, jobs);
         DeviceCommands guests = new DeviceCommands(names, nodes, monitor::event);
@@ -189,12 +192,12 @@ public final class Daemon implements Closeable {
     ///
     /// @param edge the graph edge that its clients use
     public void list(String id, Gate edge, Export export) {
-        server.list(id, edge, export);
+        table.list(id, edge, export);
     }
 
     /// Undoes [#list].
     public void unlist(String id) {
-        server.unlist(id);
+        table.unlist(id);
     }
 
     /// Returns the objects that nodes, servers and monitors can refer to.
@@ -256,6 +259,7 @@ public final class Daemon implements Closeable {
             replication.close();
             // Scripts open an image right after they signal the daemon, so the nodes close first.
             try (NbdServer _ = server.shutDown()) {
+                table.endAll();
                 devices.all().forEach(device -> devices.remove(device.id()));
                 graph.leaveAllToUsers();
             }

@@ -1,7 +1,7 @@
 package dev.lockstep.control;
 
 import dev.lockstep.control.command.Argument;
-import dev.lockstep.control.lookup.ExportServer;
+import dev.lockstep.control.export.ExportServer;
 import dev.lockstep.image.UserObjects;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.server.ServerOptions;

@@ -9,6 +9,8 @@ import dev.lockstep.nbd.SocketFile;
 import dev.lockstep.nbd.tls.ServerTls;
 import dev.lockstep.nbd.tls.TlsChannel;
 import dev.lockstep.qmp.ArgumentType.Structure;
+import dev.lockstep.unix.UnixListener;
+import dev.lockstep.unix.UnixSocket;
 import java.io.IOException;
 import java.net.SocketAddress;
 import java.net.StandardSocketOptions;
@@ -149,7 +151,7 @@ public final class QmpServer implements AutoCloseable {
         }
         if (address instanceof Address.Unix(Path path) && tls == null) {
             UnixListener listener = bound(address, () -> UnixListener.bind(path));
-            accept(address, listener, () -> admit(listener.accept()));
+            accept(address, listener, () -> admit(new UnixConnection(new UnixSocket(listener.accept()))));
             return address;
         }
         ServerSocketChannel listener = bound(address, () -> bind(address));

@@ -10,8 +10,9 @@ import dev.lockstep.block.graph.Node;
 import dev.lockstep.control.bitmap.BitmapName;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
-import dev.lockstep.control.lookup.ExportServer;
+import dev.lockstep.control.lookup.ExportTable;
 import dev.lockstep.control.lookup.Names;
+import dev.lockstep.control.node.NodeCommands;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.UserObjects;
 import dev.lockstep.nbd.Export;
@@ -37,6 +38,7 @@ public final class ExportCommands {
     private final Names names;
     private final Graph graph;
     private final UserObjects objects;
+    private final ExportTable table;
     private final ExportServer server;
 
     /// The `device` argument of each export that `nbd-server-add` created, by export ID.
@@ -122,10 +124,11 @@ public final class ExportCommands {
                     otherwise = "\"safe\"")
             RemoveMode mode) {}
 
-    public ExportCommands(Names names, UserObjects objects) {
+    public ExportCommands(Names names, NodeCommands nodes, UserObjects objects, ExportServer server) {
         this.names = names;
         this.graph = names.graph();
-        this.server = names.exports();
+        this.table = names.exports();
+        this.server = server;
         this.objects = objects;
     }
 
@@ -145,7 +148,7 @@ public final class ExportCommands {
                         "nbd-server-remove",
                         "Removes an export that nbd-server-add created.",
                         NbdRemoval.class,
-                        asked -> server.remove(asked.name(), asked.mode() == RemoveMode.HARD)),
+                        asked -> table.remove(asked.name(), asked.mode() == RemoveMode.HARD)),
                 Command.action(
                         "block-export-add",
                         "Exports a node over NBD. The NBD server must be running.",
@@ -155,7 +158,7 @@ public final class ExportCommands {
                         "block-export-del",
                         "Removes an export. BLOCK_EXPORT_DELETED is emitted when it is gone.",
                         Removal.class,
-                        asked -> server.remove(asked.id(), asked.mode() == RemoveMode.HARD)),
+                        asked -> table.remove(asked.id(), asked.mode() == RemoveMode.HARD)),
                 Command.query("query-block-exports", "Lists all exports.", _ -> exports()));
     }
 
@@ -168,8 +171,8 @@ public final class ExportCommands {
     /// removed.
     public void end(String device) throws IOException, InterruptedException {
         for (Map.Entry<String, String> export : devices.entrySet()) {
-            if (export.getValue().equals(device) && server.find(export.getKey()) != null) {
-                server.remove(export.getKey(), true);
+            if (export.getValue().equals(device) && table.find(export.getKey()) != null) {
+                table.remove(export.getKey(), true);
             }
         }
     }
@@ -221,7 +224,7 @@ public final class ExportCommands {
                 used.add(bitmap);
                 export = export.withContext(MetaContext.dirtyBitmap(name.name(), MarkedBytes.of(bitmap)));
             }
-            server.add(asked.id(), edge, export, used);
+            server.add(new ExportTable.Entry(asked.id(), ExportTable.NBD, edge, export), used);
             devices.remove(asked.id());
             added = true;
         } finally {
@@ -256,10 +259,10 @@ public final class ExportCommands {
 
     private ArrayNode exports() {
         ArrayNode all = Json.array();
-        for (ExportServer.Entry entry : server.entries()) {
+        for (ExportTable.Entry entry : table.entries()) {
             all.addObject()
                     .put("id", entry.id())
-                    .put("type", "nbd")
+                    .put("type", entry.type())
                     .put("node-name", String.valueOf(graph.target(entry.edge())))
                     .put("shutting-down", entry.isEnding());
         }

@@ -13,7 +13,7 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @hidden
 @SuppressWarnings("InvalidBlockTag")
-public record Names(Graph graph, ExportServer exports, Devices devices) {
+public record Names(Graph graph, ExportTable exports, Devices devices) {
     /// Returns the node with this name.
     public Node node(String name) throws QmpException {
         Node found = graph.node(name);
@@ -52,7 +52,7 @@ public record Names(Graph graph, ExportServer exports, Devices devices) {
     /// Returns the node of an export or device, the node with this name, or null.
     @Nullable
     public Node deviceOrNull(String device) {
-        ExportServer.Entry export = exports.find(device);
+        ExportTable.Entry export = exports.find(device);
         Gate edge = export == null ? devices.edge(device) : export.edge();
         return edge == null ? graph.node(device) : disk(edge);
     }

@@ -375,8 +375,13 @@ public final class NodeCommands {
         if (resizing.size() < 0) {
             throw new QmpException("Parameter 'size' expects a >0 size");
         }
+        resizeUnlessBusy(node, resizing.size());
+    }
+
+    /// Resizes a node as `block_resize` does, which fails while a job uses the node.
+    public void resizeUnlessBusy(Node node, long bytes) throws QmpException, BlockException {
         requireFree(node);
-        resize(node, resizing.size());
+        resize(node, bytes);
     }
 
     /// Resizes a node while it is in use.
@@ -388,6 +393,7 @@ public final class NodeCommands {
                 edge.resize(bytes);
                 change.remeasure();
                 change.commit();
+                names.exports().announceSizes();
                 BitmapActions.store(node);
             } finally {
                 graph.disconnect(edge);
@@ -403,6 +409,7 @@ public final class NodeCommands {
                 long _ = device.remeasure();
                 change.remeasure();
                 change.commit();
+                names.exports().announceSizes();
             }
         }
     }

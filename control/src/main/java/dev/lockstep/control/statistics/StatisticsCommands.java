@@ -9,7 +9,7 @@ import dev.lockstep.block.graph.Node;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.control.lookup.Devices;
-import dev.lockstep.control.lookup.ExportServer;
+import dev.lockstep.control.lookup.ExportTable;
 import dev.lockstep.control.lookup.Names;
 import dev.lockstep.control.node.NodeCommands;
 import dev.lockstep.control.node.NodeReport;
@@ -109,7 +109,7 @@ public final class StatisticsCommands {
         for (Devices.Device device : names.devices().all()) {
             all.add(disk(device.id(), device.edge()).put("qdev", device.id()));
         }
-        for (ExportServer.Entry export : names.exports().entries()) {
+        for (ExportTable.Entry export : names.exports().entries()) {
             all.add(disk(export.id(), export.edge()));
         }
         return all;
@@ -140,7 +140,7 @@ public final class StatisticsCommands {
         for (Devices.Device device : names.devices().all()) {
             addStatistics(all, device.id(), device.edge(), device.statistics());
         }
-        for (ExportServer.Entry export : names.exports().entries()) {
+        for (ExportTable.Entry export : names.exports().entries()) {
             addStatistics(all, export.id(), export.edge(), export.statistics());
         }
         return all;
@@ -173,7 +173,7 @@ public final class StatisticsCommands {
     }
 
     private RequestStatistics statistics(String id) throws QmpException {
-        ExportServer.Entry export = names.exports().find(id);
+        ExportTable.Entry export = names.exports().find(id);
         Devices.Device device = names.devices().find(id);
         if (export != null) {
             return export.statistics();

@@ -1,0 +1,218 @@
+package dev.lockstep.control.lookup;
+
+import dev.lockstep.block.bitmap.DirtyBitmap;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Graph;
+import dev.lockstep.export.Endpoint;
+import dev.lockstep.nbd.Export;
+import dev.lockstep.nbd.RequestStatistics;
+import dev.lockstep.qmp.QmpException;
+import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.locks.LockSupport;
+import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Consumer;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// The daemon's exports of all types. Thread-safe.
+///
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
+public final class ExportTable {
+    /// The type of an NBD export.
+    public static final String NBD = "nbd";
+
+    private static final long HANG_UP_NANOS = 250_000_000;
+    private static final long LOOK_NANOS = 5_000_000;
+
+    private final Graph graph;
+    private final Consumer<String> deleted;
+
+    /// Guards additions to `entries`.
+    private final ReentrantLock lock = new ReentrantLock();
+
+    private final List<Owned> entries = new CopyOnWriteArrayList<>();
+
+    /// Exports of other servers, which commands report but do not change.
+    private final List<Entry> foreign = new CopyOnWriteArrayList<>();
+
+    /// One export.
+    public static final class Entry {
+        private final String id;
+        private final String type;
+        private final Gate edge;
+        private final Export export;
+        private final AtomicBoolean ending = new AtomicBoolean();
+
+        /// @param type the name of the export type in QMP
+        /// @param edge the graph edge that its requests pass
+        public Entry(String id, String type, Gate edge, Export export) {
+            this.id = id;
+            this.type = type;
+            this.edge = edge;
+            this.export = export;
+        }
+
+        public String id() {
+            return id;
+        }
+
+        public String type() {
+            return type;
+        }
+
+        /// Returns the edge for its requests.
+        public Gate edge() {
+            return edge;
+        }
+
+        public Export export() {
+            return export;
+        }
+
+        /// Returns the statistics of its clients' requests.
+        public RequestStatistics statistics() {
+            return export.statistics();
+        }
+
+        /// Returns whether it rejects new clients and is waiting for its last requests.
+        public boolean isEnding() {
+            return ending.get();
+        }
+
+        /// Makes it reject new clients, and returns whether it accepted them until now.
+        public boolean beginEnding() {
+            return ending.compareAndSet(false, true);
+        }
+    }
+
+    private record Owned(Entry entry, Endpoint endpoint, List<DirtyBitmap> bitmaps) {}
+
+    /// Creates an empty table.
+    ///
+    /// @param deleted receives the ID of each removed export
+    public ExportTable(Graph graph, Consumer<String> deleted) {
+        this.graph = graph;
+        this.deleted = deleted;
+    }
+
+    /// Returns all exports, those of other servers first.
+    public List<Entry> entries() {
+        return Stream.concat(foreign.stream(), entries.stream().map(Owned::entry))
+                .toList();
+    }
+
+    /// Returns the daemon's own exports of one type.
+    public List<Entry> entries(String type) {
+        return entries.stream()
+                .map(Owned::entry)
+                .filter(entry -> entry.type.equals(type))
+                .toList();
+    }
+
+    /// Adds an export of another NBD server to the list.
+    public void list(String id, Gate edge, Export export) {
+        foreign.add(new Entry(id, NBD, edge, export));
+    }
+
+    /// Removes an export of another server from the list.
+    public void unlist(String id) {
+        foreign.removeIf(entry -> entry.id.equals(id));
+    }
+
+    /// Returns the export with this ID, or null.
+    @Nullable
+    public Entry find(String id) {
+        return entries().stream()
+                .filter(entry -> entry.id.equals(id))
+                .findFirst()
+                .orElse(null);
+    }
+
+    /// Fails if an export ID is already in use.
+    public void checkFree(String id) throws QmpException {
+        if (find(id) != null) {
+            throw new QmpException("Block export id '%s' is already in use".formatted(id));
+        }
+    }
+
+    /// Adds an export. Its removal closes the endpoint, releases the bitmaps and disconnects the edge.
+    public void add(Entry entry, Endpoint endpoint, List<DirtyBitmap> bitmaps) throws QmpException {
+        lock.lock();
+        try {
+            checkFree(entry.id);
+            entries.add(new Owned(entry, endpoint, List.copyOf(bitmaps)));
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    /// Notifies the clients of every export whose size has changed.
+    public void announceSizes() {
+        entries.forEach(owned -> owned.endpoint.announceSize());
+    }
+
+    /// Removes an export.
+    ///
+    /// @param hard whether to disconnect its clients. The call then returns at once, and the export
+    ///     is removed when their last requests have completed
+    public void remove(String id, boolean hard) throws QmpException, InterruptedException {
+        if (foreign.stream().anyMatch(entry -> entry.id.equals(id))) {
+            throw new QmpException(
+                    "Export '%s' cannot be removed: it does not belong to the daemon's NBD server".formatted(id));
+        }
+        Owned owned = entries.stream()
+                .filter(each -> each.entry.id.equals(id) && !each.entry.isEnding())
+                .findFirst()
+                .orElse(null);
+        if (owned != null && !hard && keepsClients(owned.endpoint)) {
+            throw new QmpException("export '%s' still in use".formatted(id));
+        }
+        if (owned == null || !owned.entry.beginEnding()) {
+            throw new QmpException("Export '%s' is not found".formatted(id));
+        }
+        if (owned.endpoint.hasClients()) {
+            owned.endpoint.hangUp();
+            Thread.ofVirtual().name("end of export " + id).start(() -> end(owned));
+        } else {
+            end(owned);
+        }
+    }
+
+    /// Returns whether clients remain connected. Waits briefly, because a disconnect is noticed
+    /// with a delay.
+    private static boolean keepsClients(Endpoint endpoint) {
+        long deadline = System.nanoTime() + HANG_UP_NANOS;
+        while (endpoint.hasClients() && System.nanoTime() < deadline) {
+            LockSupport.parkNanos(LOOK_NANOS);
+        }
+        return endpoint.hasClients();
+    }
+
+    /// Disconnects the clients of an export, waits for their last requests, and removes it.
+    public void end(Entry entry) {
+        entries.stream().filter(owned -> owned.entry.equals(entry)).forEach(this::end);
+    }
+
+    /// Ends all of the daemon's own exports.
+    public void endAll() {
+        entries.forEach(this::end);
+    }
+
+    private void end(Owned owned) {
+        boolean _ = owned.entry.beginEnding();
+        try {
+            owned.endpoint.close();
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+            return;
+        }
+        if (entries.remove(owned)) {
+            owned.bitmaps.forEach(DirtyBitmap::release);
+            graph.disconnect(owned.entry.edge);
+            deleted.accept(owned.entry.id);
+        }
+    }
+}
