@@ -43,8 +43,12 @@ public record ImageSpec(String text, @Nullable String format, boolean dotted, Us
         if (format == null) {
             return tree;
         }
-        if (tree.find("driver") != null && tree.find("file") == null) {
-            throw new IllegalArgumentException("'%s' already specifies a driver; remove -f".formatted(text));
+        if (tree.find("driver") instanceof Option.Text(String driver)
+                && !driver.equals(format)
+                && tree.find("file") == null) {
+            throw new IllegalArgumentException(
+                    "'%s' specifies the driver %s, so it cannot have the format %s; remove -f"
+                            .formatted(text, driver, format));
         }
         return ImageName.withFormat(tree, format);
     }

@@ -36,7 +36,25 @@ public record NewFile(String name, Options tree, Inherited inherited) {
 
     /// The file of a name, URI or `json:` text.
     public static NewFile of(String name, Inherited inherited) throws BlockException {
-        return new NewFile(name, tree(new ImageSpec(name, "raw", false)), inherited);
+        Options tree = tree(new ImageSpec(name, "raw", false));
+        requireWholeFile(tree);
+        // Other options of the top node apply when the new image is opened.
+        return new NewFile(
+                name,
+                tree.find("file") instanceof Options file
+                        ? ImageName.withFormat(Options.EMPTY.with("file", file), "raw")
+                        : tree,
+                inherited);
+    }
+
+    /// Rejects a name that selects a part of a file, because creating an image replaces the whole file.
+    static void requireWholeFile(Options image) throws BlockException {
+        if (image.find("file") != null && (image.find("offset") != null || image.find("size") != null)) {
+            throw new BlockException(
+                    Kind.INVALID,
+                    "cannot create an image with 'offset' or 'size' in its name: that would replace the whole file."
+                            + " Write to the existing image with 'img convert -n' or mode=existing");
+        }
     }
 
     /// The regular file that holds an image, with symbolic links resolved; null for a device or server.

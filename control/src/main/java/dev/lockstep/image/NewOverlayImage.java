@@ -89,6 +89,7 @@ public final class NewOverlayImage {
                                     .formatted(format)
                             : "an overlay must have the format qcow2 or qed, not '%s'".formatted(format));
         }
+        NewFile.requireWholeFile(image);
         Options file = file(image);
         String name = file.find("filename") instanceof Text(String given) ? given : "json:" + JsonOptions.text(file);
         Options options = Options.EMPTY.with("size", new Option.Whole(bytes));

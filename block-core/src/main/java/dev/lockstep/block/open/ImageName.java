@@ -75,14 +75,36 @@ public final class ImageName {
         }
     }
 
-    /// Adds a format to the tree of a file name. A raw image needs no format node, unless its file
-    /// is a `blkdebug` node, which observes the format above it.
+    /// Sets the format of an image's tree. As in QEMU, it replaces the top node's driver and keeps
+    /// that node's other options.
+    ///
+    /// The top node is omitted if it has no options and would only pass requests to a protocol node.
+    /// A `blkdebug` node keeps it, because it observes the format above it.
     public static Options withFormat(Options tree, String format) {
-        if (!(tree.find("file") instanceof Options file)) {
-            return tree.with("driver", format);
+        if (tree.find("file") instanceof Options file
+                && tree.without("file").without("driver").isEmpty()
+                && file.find("file") == null
+                && file.find("driver") instanceof Text(String protocol)
+                && (format.equals("raw")
+                        ? !protocol.equals("blkdebug")
+                        : format.equals(protocol) && tree.find("driver") == null)) {
+            return file;
         }
-        String driver = file.find("driver") instanceof Text text ? text.value() : "";
-        boolean enough = format.equals("raw") ? !driver.equals("blkdebug") : driver.equals(format);
-        return enough ? file : tree.with("driver", format);
+        return tree.with("driver", format);
+    }
+
+    /// Applies the format that an overlay records for its backing image. It overrides a format in a
+    /// `json:` name, but not a filter or a protocol.
+    ///
+    /// @param format empty if none is recorded
+    public static Options withRecordedFormat(Options tree, String format) {
+        boolean applies = tree.find("driver") instanceof Text(String driver)
+                ? isFormat(driver) && isFormat(format) && !driver.equals(format)
+                : !format.isEmpty();
+        return applies ? withFormat(tree, format) : tree;
+    }
+
+    private static boolean isFormat(String driver) {
+        return driver.equals("raw") || Formats.isFormat(driver);
     }
 }

@@ -173,11 +173,10 @@ public final class Registry {
             } catch (IllegalArgumentException e) {
                 throw new BlockException(Kind.INVALID, String.valueOf(e.getMessage()), e);
             }
-            if (tree.find("driver") != null) {
-                return tree;
+            if (role.isData()) {
+                return tree.find("driver") == null ? ImageName.withFormat(tree, "raw") : tree;
             }
-            String known = role.isData() ? "raw" : format;
-            return known.isEmpty() ? tree : ImageName.withFormat(tree, known);
+            return ImageName.withRecordedFormat(tree, format);
         }
 
         private static Options completed(Options tree, Options more) {

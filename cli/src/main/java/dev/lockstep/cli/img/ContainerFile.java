@@ -37,7 +37,13 @@ record ContainerFile(String format, String filename, Opened opened, Graph graph,
         if (!driver.isEmpty()) {
             return formatted ? container : container.as("raw");
         }
-        return container.probed();
+        ContainerFile probed = container.probed();
+        if (!probed.format.equals("raw") || tree.without("file").isEmpty()) {
+            return probed;
+        }
+        // Options such as `offset` belong to the raw node, which has not been opened.
+        probed.close();
+        return open(spec.with("driver", "raw"), inherited);
     }
 
     private ContainerFile as(String name) {

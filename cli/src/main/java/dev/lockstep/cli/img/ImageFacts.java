@@ -94,7 +94,7 @@ public record ImageFacts(
     }
 
     /// Returns the backing image, or null. The user's options override the recorded name, which is
-    /// relative to this image's directory. A `json:` name overrides the recorded format.
+    /// relative to this image's directory.
     @Nullable
     ImageSpec backing() throws BlockException {
         Option given = spec.tree().find("backing");
@@ -113,7 +113,11 @@ public record ImageFacts(
             return null;
         }
         String name = fullBackingName(recorded);
-        String format = name.startsWith(JSON_NAME) ? null : known.backingFormat();
+        String format = known.backingFormat();
+        if (format != null && name.startsWith(JSON_NAME)) {
+            Options named = Images.tree(new ImageSpec(name, null, false), null);
+            format = ImageName.withRecordedFormat(named, format).equals(named) ? null : format;
+        }
         return new ImageSpec(name, format, false, spec.objects());
     }
 
