@@ -2,8 +2,10 @@ package dev.lockstep.block.job;
 
 import java.util.concurrent.TimeUnit;
 
-/// Limits a job's read rate. Guarded by the job's lock.
-final class RateLimit {
+/// Limits the read rate of a job or a resync. Not thread-safe.
+///
+/// @hidden
+public final class RateLimit {
     private static final double NANOS = TimeUnit.SECONDS.toNanos(1);
 
     private long bytesPerSecond;
@@ -12,7 +14,7 @@ final class RateLimit {
     /// Sets the limit. The next read is admitted immediately.
     ///
     /// @param limit bytes per second; 0 for none
-    void limit(long limit) {
+    public void limit(long limit) {
         bytesPerSecond = limit;
         next = System.nanoTime();
     }
@@ -22,11 +24,12 @@ final class RateLimit {
     }
 
     /// The time until the next read is admitted; 0 or less if it is now.
-    long nanosLeft() {
+    public long nanosLeft() {
         return bytesPerSecond == 0 ? 0 : next - System.nanoTime();
     }
 
-    void take(long bytes) {
+    /// Charges a read that begins now.
+    public void take(long bytes) {
         next = System.nanoTime() + nanos(bytes);
     }
 

@@ -93,7 +93,16 @@ final class Acceptance {
                 }
                 t.node.operation = operation.at(Stage.STORING, t.store(operation.next()));
             }
-            case STORING -> open(t, operation);
+            case STORING -> {
+                if (t.node.knowsDisk()) {
+                    open(t, operation);
+                } else {
+                    // The record is inconsistent now, which is true of any disk. Naming this one lets the resync
+                    // resume.
+                    t.node.diskIdentity = DiskIdentity.SAME;
+                    t.node.operation = operation.at(Stage.STORING, t.store(operation.next()));
+                }
+            }
         }
     }
 

@@ -89,10 +89,11 @@ public sealed interface Action {
     /// Serves the disk itself as the primary, without buffers.
     record DropBuffers() implements Action {}
 
-    /// Begins a resync. Ends in [Event.Copied] or [Event.RemoteFailed].
-    ///
-    /// @param partial whether only the out-of-sync blocks are copied
-    record StartCopy(boolean partial) implements Action {}
+    /// Primary: marks every block as out of sync.
+    record InvalidatePeer() implements Action {}
+
+    /// Begins to copy the out-of-sync blocks. Ends in [Event.Copied] or [Event.RemoteFailed].
+    record StartCopy() implements Action {}
 
     /// The start is complete: the process prints `ready:`.
     record Ready() implements Action {}

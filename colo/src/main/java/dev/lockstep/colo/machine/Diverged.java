@@ -6,4 +6,10 @@ import java.util.BitSet;
 ///
 /// @param lastSynced the generation in which the peer was last in sync
 /// @hidden
-public record Diverged(Nonce lastSynced, BitSet regions) {}
+public record Diverged(Nonce lastSynced, BitSet regions) {
+    /// Whether a resync has cleared marks since the peer was last in sync. The regions then do not cover the writes
+    /// that a failover to the state before that resync has dropped.
+    public boolean isOfUnfinishedResync(Identity own) {
+        return own.containsSince(lastSynced.inverted(), own.generation());
+    }
+}

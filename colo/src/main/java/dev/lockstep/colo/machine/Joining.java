@@ -165,6 +165,7 @@ final class Joining {
         }
         DurableRecord theirs = known.record().get();
         return wasSecondary(t, t.peer.lastSynced.get(), theirs)
+                || wasSecondary(t, t.peer.lastSynced.get().inverted(), theirs)
                 || known.diverged()
                         .filter(it -> wasPrimary(t, it.lastSynced(), theirs))
                         .isPresent();
@@ -213,7 +214,7 @@ final class Joining {
         switch (operation.stage()) {
             case ATTACHING -> {
                 long ticket = full
-                        ? t.store(record(t, operation, Standing.ALONE))
+                        ? storeResync(t, record(t, operation, Standing.ALONE))
                         : t.storeInSync(record(t, operation, Standing.PAIRED));
                 t.node.operation = operation.at(Stage.STORING, ticket);
             }
@@ -222,13 +223,13 @@ final class Joining {
                     abandon(t, operation, t.node.error().orElseThrow());
                     return;
                 }
-                boolean partial = t.peer.lastSynced.isPresent();
+                boolean partial = operation.lastSynced().isPresent();
                 t.become(
                         full ? State.SYNCING : State.RUNNING,
                         !full ? "connected" : partial ? "partial resync" : "full resync");
                 t.act(new Action.OpenGuest());
                 if (full) {
-                    t.act(new Action.StartCopy(partial));
+                    t.act(new Action.StartCopy());
                 }
                 t.idle();
                 t.accept(operation.requester());
@@ -239,6 +240,15 @@ final class Joining {
             case DOUBTING -> abandon(t, operation, t.node.error.orElseThrow());
             case QUERYING, JOINING -> {}
         }
+    }
+
+    /// Stores that a resync begins. From here on the bitmap refers to this peer, so an interrupted resync resumes.
+    private static long storeResync(Transition t, DurableRecord record) {
+        if (t.peer.lastSynced.isEmpty()) {
+            t.act(new Action.InvalidatePeer());
+        }
+        t.peer.lastSynced = Optional.of(record.identity().generation().inverted());
+        return t.store(record);
     }
 
     private static DurableRecord record(Transition t, Operation.Joining operation, Standing standing) {

@@ -11,6 +11,12 @@ public record Nonce(long high, long low) {
     private static final int HEX_DIGITS = 32;
     private static final int HEX_DIGITS_HALF = 16;
 
+    /// Converts between a generation and the baseline of an unfinished resync that began in it. No history contains
+    /// that baseline, so it is never taken for a generation in which the peer was in sync.
+    Nonce inverted() {
+        return new Nonce(~high, ~low);
+    }
+
     /// Reads what [#toString] writes.
     public static Nonce parse(String hex) {
         if (hex.length() != HEX_DIGITS) {

@@ -48,8 +48,8 @@ final class PeerState implements Cloneable {
     /// Primary: whether the secondary's release records the volume's owner.
     boolean tracksOwner;
 
-    /// Primary: the generation in which the peer last held everything. Every write since is in the
-    /// write-intent bitmap.
+    /// Primary: the baseline of the write-intent bitmap, which covers everything that the peer lacks. It is the
+    /// generation in which the peer last held everything, or that of an unfinished resync, [Nonce#inverted].
     Optional<Nonce> lastSynced = Optional.empty();
 
     /// Primary: how full the secondary's buffers were at its last heartbeat.

@@ -112,7 +112,6 @@ final class SecondaryCheckpoint {
         if (operation.kind() != Kind.LOCAL) {
             record = record.as(Standing.FOLLOWING)
                     .withVolatileBuffers(t.settings.volatileBuffers() || t.node.mode == Mode.SYNC);
-            t.node.diskIdentity = DiskIdentity.SAME;
         }
         t.node.operation =
                 operation.at(Stage.STORING, t.store(operation.kind() == Kind.LAST ? record.closed() : record));

@@ -9,6 +9,7 @@ import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.bitmap.RegionLog;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.colo.PairNodes;
+import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.store.StateFile;
@@ -45,7 +46,11 @@ final class DivergedWrites {
     }
 
     /// Returns when the regions are on stable storage. The disks must not be written to meanwhile.
-    void keep(DurableRecord record, BitSet regions) throws IOException {
+    void keep(DurableRecord record, Diverged diverged) throws IOException {
+        BitSet regions = (BitSet) diverged.regions().clone();
+        if (diverged.isOfUnfinishedResync(record.identity())) {
+            regions.set(0, Math.toIntExact(Math.ceilDiv(nodes.disk().size(), RegionLog.REGION_BYTES)));
+        }
         boolean stoppedTogether = !record.open() && record.standing() == Standing.PAIRED;
         if (stoppedTogether || regions.isEmpty()) {
             return;

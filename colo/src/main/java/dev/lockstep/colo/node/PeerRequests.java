@@ -47,7 +47,7 @@ final class PeerRequests implements LinkProtocol.Receiver {
         // A primary asks for the record before it overwrites this disk, and has changed nothing if this takes too long.
         Optional<Diverged> diverged = executor.path().outOfSync().diverged();
         if (divergedWrites != null && diverged.isPresent() && known.record().isPresent()) {
-            divergedWrites.keep(known.record().get(), diverged.get().regions());
+            divergedWrites.keep(known.record().get(), diverged.get());
         }
         return known.with(diverged);
     }

@@ -9,15 +9,17 @@ import java.util.concurrent.atomic.AtomicBoolean;
 final class AttachedPeer {
     final Gate gate;
 
-    /// Whether the peer is in sync, apart from requests in flight. Until the resync is complete, a
-    /// flush on both nodes does not prove that.
-    volatile boolean whole;
+    /// Whether the peer is in sync, apart from requests in flight.
+    volatile boolean inSync;
+
+    /// Whether every write that the peer has missed is left to its resync. Only then does a flush on both nodes
+    /// show that the peer has the other writes.
+    volatile boolean hasRecentWrites;
 
     private final AtomicBoolean lost = new AtomicBoolean();
 
-    AttachedPeer(Gate gate, boolean whole) {
+    AttachedPeer(Gate gate) {
         this.gate = gate;
-        this.whole = whole;
     }
 
     /// Marks the peer as lost after a failed request. Only the first failure is reported to the

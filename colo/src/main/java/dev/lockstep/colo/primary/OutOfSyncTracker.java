@@ -15,16 +15,17 @@ import java.util.ArrayList;
 import java.util.BitSet;
 import java.util.List;
 import java.util.Optional;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
 /// Tracks the clusters that may be out of sync: those written since the last flush that succeeded on
-/// both nodes, or all if no peer has been in sync. Thread-safe.
+/// both nodes, and those that a resync has yet to copy. Thread-safe.
 ///
 /// A write is added when both disks have finished it, before it is acknowledged. A flush sets the
 /// current set aside and starts an empty one. If it succeeds on both nodes the old set is discarded;
-/// otherwise it is merged back.
+/// otherwise it is merged back. A resync keeps its clusters in a set that no flush discards.
 ///
 /// The write-intent bitmap is a coarser, durable superset, from which tracking resumes after a crash.
 ///
@@ -33,7 +34,7 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
     /// The granularity of tracking and resync.
     static final int CLUSTER_BYTES = 64 << 10;
 
-    /// The minimum interval for clearing marks, so that an occasionally written region costs at most
+    /// The minimum interval for clearing marks after a store, so that an occasionally written region costs at most
     /// one sync in it.
     private static final long CLEAR_INTERVAL_NANOS = TimeUnit.MINUTES.toNanos(1);
 
@@ -43,10 +44,18 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
     /// The clusters in which a local write failed, so that the disks may differ.
     final ClusterBitmap differing;
 
-    /// Guards: `flushing`, and every change of `current`.
+    /// Guards: `aside`, `uncopied`, every change of `current`, and the clearing of a mark.
     private final ReentrantLock lock = new ReentrantLock();
 
-    private final List<ClusterBitmap> flushing = new ArrayList<>();
+    /// Keeps marks from being cleared while the baseline changes.
+    private final Semaphore baseline = new Semaphore(1);
+
+    /// The sets of the flushes in progress, and [#uncopied].
+    private final List<ClusterBitmap> aside = new ArrayList<>();
+
+    /// The clusters that the peer gets only from a resync.
+    private ClusterBitmap uncopied;
+
     private final long diskBytes;
     private volatile ClusterBitmap current;
     private volatile boolean peerHoldsRest;
@@ -66,6 +75,8 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
         this.log = log;
         this.current = emptySet(diskBytes);
         this.differing = emptySet(diskBytes);
+        this.uncopied = emptySet(diskBytes);
+        aside.add(uncopied);
         if (log != null && log.wholeIn().isPresent()) {
             log.addTo(current);
         }
@@ -95,40 +106,108 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
     ///
     /// @return whether that changed, so that everything is marked until the next [#compact]
     public boolean rebase(Optional<Nonce> lastSynced) throws BlockException {
-        return log != null && log.rebase(lastSynced);
+        baseline.acquireUninterruptibly();
+        try {
+            return log != null && log.rebase(lastSynced);
+        } finally {
+            baseline.release();
+        }
     }
 
     /// Clears the marks of regions that the peer has, at most once a minute unless `all` is set. It is called
     /// after each store of a record.
     public void compact(boolean all) throws BlockException {
-        if (log != null && (all || System.nanoTime() - clearedNanos > CLEAR_INTERVAL_NANOS)) {
-            log.clearMarks(all, this::holdIfOnPeer);
+        if (all || System.nanoTime() - clearedNanos > CLEAR_INTERVAL_NANOS) {
+            clearMarks(all ? marked(0, diskBytes) : idleRegions());
             clearedNanos = System.nanoTime();
         }
     }
 
+    /// Returns the marked regions that end in a range of bytes.
+    BitSet marked(long from, long to) {
+        long end = to == diskBytes ? Math.ceilDiv(to, RegionLog.REGION_BYTES) : to / RegionLog.REGION_BYTES;
+        return log == null ? new BitSet() : log.marked(from / RegionLog.REGION_BYTES, end);
+    }
+
+    /// Returns the marked regions that have not been written since the previous call.
+    BitSet idleRegions() {
+        return log == null ? new BitSet() : log.idleRegions();
+    }
+
+    /// Whether one of the regions has a write that no flush has covered yet.
+    boolean hasUnflushed(BitSet regions) {
+        return regions.stream().anyMatch(region -> !noneIn(current, region));
+    }
+
+    /// Durably clears the marks of those of the regions that are in sync.
+    void clearMarks(BitSet regions) throws BlockException {
+        if (log == null) {
+            return;
+        }
+        baseline.acquireUninterruptibly();
+        try {
+            regions.stream().forEach(region -> clearIfInSync(log, region));
+        } finally {
+            baseline.release();
+        }
+        log.flush();
+    }
+
+    private void clearIfInSync(PairIntentLog marks, int region) {
+        lock.lock();
+        try (var idle = ranges.tryShared((long) region * RegionLog.REGION_BYTES, RegionLog.REGION_BYTES)) {
+            if (idle != null
+                    && noneIn(current, region)
+                    && noneIn(differing, region)
+                    && aside.stream().allMatch(set -> noneIn(set, region))) {
+                marks.clear(region);
+            }
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    private static boolean noneIn(ClusterBitmap set, int region) {
+        long clusters = RegionLog.REGION_BYTES / CLUSTER_BYTES;
+        return set.noneSet(region * clusters, Math.min(set.size(), (region + 1) * clusters));
+    }
+
     /// Forgets all ranges, on a secondary whose primary has taken note of them.
     public void clear() {
+        replaceUncopied(emptySet(diskBytes));
         endFlush(beginFlush(), true);
     }
 
-    private RangeLock.@Nullable Hold holdIfOnPeer(long region) {
-        long offset = region * RegionLog.REGION_BYTES;
-        long end = Math.min(diskBytes, offset + RegionLog.REGION_BYTES);
-        RangeLock.Hold hold = ranges.tryExclusive(offset, end - offset);
-        if (hold != null && !isOnPeer(offset / CLUSTER_BYTES, Math.ceilDiv(end, CLUSTER_BYTES))) {
-            hold.close();
-            return null;
-        }
-        return hold;
+    /// Marks every cluster as out of sync. The caller then sets a new baseline, which makes that durable.
+    void invalidate() {
+        ClusterBitmap all = emptySet(diskBytes);
+        all.set(0, all.size());
+        replaceUncopied(all);
     }
 
-    private boolean isOnPeer(long from, long to) {
+    /// Returns the clusters that a new resync must copy. They stay out of sync until it clears them in that set.
+    ClusterBitmap beginResync() {
         lock.lock();
         try {
-            return current.noneSet(from, to)
-                    && flushing.stream().allMatch(set -> set.noneSet(from, to))
-                    && differing.noneSet(from, to);
+            replaceUncopied(all());
+            peerHoldsRest = true;
+            return uncopied;
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    /// Records that the peer has everything, although not all of it may be flushed.
+    void peerInSync() {
+        replaceUncopied(emptySet(diskBytes));
+        peerHoldsRest = true;
+    }
+
+    private void replaceUncopied(ClusterBitmap next) {
+        lock.lock();
+        try {
+            aside.set(aside.indexOf(uncopied), next);
+            uncopied = next;
         } finally {
             lock.unlock();
         }
@@ -155,8 +234,14 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
 
     /// Adds a range that is changed by something other than a write of the guest.
     public void change(long offset, long length) throws BlockException {
+        // The caller holds no range. A region that is added first keeps its mark, or is marked again.
+        lock.lock();
+        try {
+            add(offset, length);
+        } finally {
+            lock.unlock();
+        }
         begin(offset, length);
-        add(offset, length);
     }
 
     /// Marks a range in the write-intent bitmap, or returns false if that needs I/O.
@@ -178,11 +263,6 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
         }
     }
 
-    /// Sets whether the peer is in sync outside the tracked clusters.
-    void peerHolds(boolean rest) {
-        peerHoldsRest = rest;
-    }
-
     @Override
     public long nextMarked(long offset) {
         return peerHoldsRest ? nextNoted(offset) : offset;
@@ -192,7 +272,7 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
         lock.lock();
         try {
             long cluster = current.nextSet(offset / CLUSTER_BYTES);
-            for (ClusterBitmap set : flushing) {
+            for (ClusterBitmap set : aside) {
                 cluster = Math.min(cluster, set.nextSet(offset / CLUSTER_BYTES));
             }
             return Math.max(offset, cluster * CLUSTER_BYTES);
@@ -213,7 +293,7 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
             do {
                 before = cluster;
                 cluster = current.nextClear(cluster);
-                for (ClusterBitmap set : flushing) {
+                for (ClusterBitmap set : aside) {
                     cluster = set.nextClear(cluster);
                 }
             } while (cluster != before);
@@ -249,7 +329,7 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
         try {
             ClusterBitmap before = current;
             current = emptySet(diskBytes);
-            flushing.add(before);
+            aside.add(before);
             return before;
         } finally {
             lock.unlock();
@@ -260,7 +340,7 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
     void endFlush(ClusterBitmap before, boolean durable) {
         lock.lock();
         try {
-            flushing.remove(before);
+            aside.remove(before);
             if (!durable) {
                 current.setAll(before);
             }
@@ -285,7 +365,7 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
         try {
             ClusterBitmap all = emptySet(diskBytes);
             all.setAll(current);
-            flushing.forEach(all::setAll);
+            aside.forEach(all::setAll);
             return all;
         } finally {
             lock.unlock();

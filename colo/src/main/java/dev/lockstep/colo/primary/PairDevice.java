@@ -18,6 +18,7 @@ import dev.lockstep.colo.primary.AckPolicy.Policy;
 import dev.lockstep.colo.primary.PairListener.Failure;
 import dev.lockstep.colo.primary.PairListener.Operation;
 import java.nio.ByteBuffer;
+import java.util.BitSet;
 import java.util.List;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
@@ -50,10 +51,9 @@ public final class PairDevice implements BlockDevice, Abortable {
     private final OutOfSyncTracker lacking;
     private final InlineWaits waits = new InlineWaits();
     private final AckPolicy ackPolicy = new AckPolicy();
-    private final ResyncIo resyncIo;
 
-    /// Limits the resync while the guest is active.
-    final ResyncThrottle throttle = new ResyncThrottle();
+    /// The throttle of the latest resync, which takes note of the guest's requests.
+    volatile ResyncThrottle throttle = new ResyncThrottle();
 
     /// Slows the guest before a switchover.
     final WriteThrottle writeThrottle = new WriteThrottle();
@@ -64,7 +64,6 @@ public final class PairDevice implements BlockDevice, Abortable {
         this.listener = listener;
         this.lacking = lacking;
         this.ranges = lacking.ranges;
-        this.resyncIo = new ResyncIo(local, lacking, ackPolicy, listener);
     }
 
     @Override
@@ -245,7 +244,7 @@ public final class PairDevice implements BlockDevice, Abortable {
     @Override
     public void flush() throws BlockException {
         ackPolicy.awaitNoHold();
-        ReplicatedRequest attempt = flushBoth();
+        ReplicatedRequest attempt = flushBoth(ackPolicy.policy().replica());
         acknowledge(attempt, Operation.FLUSH, 0, 0);
     }
 
@@ -254,7 +253,7 @@ public final class PairDevice implements BlockDevice, Abortable {
     ///
     /// @return the failures; a missing peer is not one
     public FlushOutcome flushNow() {
-        ReplicatedRequest attempt = flushBoth();
+        ReplicatedRequest attempt = flushBoth(ackPolicy.policy().replica());
         return new FlushOutcome(attempt.localFailure, attempt.peerFailure);
     }
 
@@ -262,6 +261,26 @@ public final class PairDevice implements BlockDevice, Abortable {
     public void flushPeer() {
         ReplicatedRequest attempt = new ReplicatedRequest(ackPolicy.policy().replica());
         reportPeer(attempt.runTogether(Gate::startFlush, () -> {}), Operation.FLUSH, 0, 0);
+    }
+
+    /// Flushes the local disk and one peer for the runtime, and throws the failure of either.
+    void flushWith(AttachedPeer replica) throws BlockException {
+        ReplicatedRequest attempt = flushBoth(replica);
+        BlockException failure = attempt.peerFailure == null ? attempt.localFailure : attempt.peerFailure;
+        if (failure != null) {
+            throw failure;
+        }
+    }
+
+    /// Clears the marks of the write-intent bitmap in the regions that have not been written since the previous call.
+    /// Flushes both disks first if the guest has not.
+    void clearIdleMarks() throws BlockException {
+        BitSet idle = lacking.idleRegions();
+        AttachedPeer replica = ackPolicy.policy().replica();
+        if (replica != null && replica.inSync && lacking.hasUnflushed(idle)) {
+            flushWith(replica);
+        }
+        lacking.clearMarks(idle);
     }
 
     /// The result of a flush: for each disk, its failure or null.
@@ -274,36 +293,27 @@ public final class PairDevice implements BlockDevice, Abortable {
 
     /// Replicates all further writes to `peer`, which may be larger than the local disk.
     ///
-    /// @param whole whether the peer is in sync already; otherwise call [#copied] after the resync
-    public void attach(Gate peer, boolean whole) {
+    /// @param inSync whether the peer is in sync already; otherwise call [#peerInSync] after the resync
+    AttachedPeer attach(Gate peer, boolean inSync) {
         if (peer.size() < size()) {
             throw new IllegalArgumentException(
                     "%s has %d bytes, %s has %d".formatted(description(), size(), peer.description(), peer.size()));
         }
-        if (whole) {
-            lacking.peerHolds(true);
+        AttachedPeer replica = new AttachedPeer(peer);
+        ackPolicy.peer(replica);
+        if (inSync) {
+            peerInSync();
         }
-        ackPolicy.peer(new AttachedPeer(peer, whole));
+        return replica;
     }
 
-    /// Begins a resync of the attached peer.
-    ///
-    /// @param onlyLacking whether the peer is in sync except for the tracked ranges
-    /// @return the clusters to copy; null for all
-    @Nullable
-    ClusterBitmap beginCopy(boolean onlyLacking) {
-        lacking.peerHolds(onlyLacking);
-        // Wait for the writes that began before the peer was attached. Later ones reach both disks.
-        ranges.exclusive(0, size()).close();
-        return onlyLacking ? lacking.all() : null;
-    }
-
-    /// Records that the resync of the attached peer is complete.
-    public void copied() {
+    /// Records that the attached peer is in sync. Must not run concurrently with [#attach].
+    void peerInSync() {
         AttachedPeer replica = ackPolicy.policy().replica();
-        if (replica != null) {
-            replica.whole = true;
-            lacking.peerHolds(true);
+        if (replica != null && !replica.inSync) {
+            lacking.peerInSync();
+            replica.hasRecentWrites = true;
+            replica.inSync = true;
         }
     }
 
@@ -346,7 +356,10 @@ public final class PairDevice implements BlockDevice, Abortable {
     ///
     /// @throws BlockException if a local read or the peer failed; the disks still differ
     public void reconcile() throws BlockException {
-        resyncIo.reconcile();
+        AttachedPeer replica = ackPolicy.policy().replica();
+        if (replica != null) {
+            resyncIo(replica).reconcile();
+        }
     }
 
     /// Compares the disks from an offset on, for about a second.
@@ -354,24 +367,22 @@ public final class PairDevice implements BlockDevice, Abortable {
     /// @param repair whether to copy differing ranges to the peer
     public Side.Verified verify(long offset, boolean repair) throws BlockException {
         AttachedPeer replica = ackPolicy.policy().replica();
-        if (replica == null || !replica.whole || offset < 0) {
+        if (replica == null || !replica.inSync || offset < 0) {
             throw new BlockException(Kind.INVALID, "cannot compare the disks: this needs a running pair");
         }
-        return new Verification(resyncIo, repair).run(offset, size());
+        return new Verification(resyncIo(replica), repair).run(offset, size());
     }
 
-    /// Returns the access to both disks that resync and verification use.
-    ResyncIo resyncIo() {
-        return resyncIo;
+    /// Returns the access to the local disk and a peer that resync and verification use.
+    ResyncIo resyncIo(AttachedPeer replica) {
+        return new ResyncIo(local, lacking, replica, listener);
     }
 
-    private ReplicatedRequest flushBoth() {
-        AttachedPeer replica = ackPolicy.policy().replica();
-        // A copy that ends meanwhile may have written what the peer's flush did not cover.
-        boolean whole = replica != null && replica.whole;
+    private ReplicatedRequest flushBoth(@Nullable AttachedPeer replica) {
+        boolean coversPeer = replica != null && replica.hasRecentWrites;
         ClusterBitmap covered = lacking.beginFlush();
         ReplicatedRequest attempt = new ReplicatedRequest(replica).runTogether(Gate::startFlush, local::flush);
-        lacking.endFlush(covered, whole && attempt.onBoth());
+        lacking.endFlush(covered, coversPeer && attempt.onBoth());
         reportPeer(attempt, Operation.FLUSH, 0, 0);
         return attempt;
     }

@@ -2,10 +2,10 @@ package dev.lockstep.colo.primary;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.bitmap.RegionLog;
 import dev.lockstep.block.bitmap.WriteIntentBitmap;
+import dev.lockstep.block.file.FolderSync;
 import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.Nonce;
 import java.io.IOException;
@@ -14,7 +14,6 @@ import java.nio.file.Path;
 import java.util.BitSet;
 import java.util.Optional;
 import java.util.UUID;
-import java.util.function.LongFunction;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -45,7 +44,10 @@ final class PairIntentLog implements AutoCloseable {
             if (e.kind() == Kind.INVALID) {
                 throw e;
             }
-            Files.deleteIfExists(file);
+            // A file that returned after a power failure would be trusted, and would lack the writes from now on.
+            if (Files.deleteIfExists(file)) {
+                FolderSync.around(file);
+            }
             warn(e);
             return null;
         }
@@ -67,11 +69,23 @@ final class PairIntentLog implements AutoCloseable {
 
     /// Returns the baseline generation together with the marked regions.
     Optional<Diverged> diverged() {
+        return wholeIn().map(generation -> new Diverged(generation, marked(0, log.regions())));
+    }
+
+    /// Returns the marked regions from `from` to before `to`.
+    BitSet marked(long from, long to) {
         BitSet marked = new BitSet();
-        for (long region = log.nextMarked(0); region < log.regions(); region = log.nextMarked(region + 1)) {
+        for (long region = log.nextMarked(from); region < to; region = log.nextMarked(region + 1)) {
             marked.set(Math.toIntExact(region));
         }
-        return wholeIn().map(generation -> new Diverged(generation, marked));
+        return marked;
+    }
+
+    /// Returns the marked regions that have not been written since the previous call.
+    BitSet idleRegions() {
+        BitSet idle = new BitSet();
+        marked(0, log.regions()).stream().filter(log::isIdle).forEach(idle::set);
+        return idle;
     }
 
     /// Adds every cluster of a marked region.
@@ -91,7 +105,7 @@ final class PairIntentLog implements AutoCloseable {
         }
     }
 
-    /// Sets or removes the baseline. Must not run concurrently with [#clearMarks].
+    /// Sets or removes the baseline. Must not run concurrently with [#clear].
     ///
     /// @return whether a new baseline was set, which marks every region
     boolean rebase(Optional<Nonce> wholeIn) throws BlockException {
@@ -106,23 +120,15 @@ final class PairIntentLog implements AutoCloseable {
         return wholeIn.isPresent() && !log.isDisabled();
     }
 
-    /// Clears the marks of regions that are in sync.
-    ///
-    /// @param all whether to include regions written since the previous call
-    /// @param hold locks a region against writes; returns null if it may be out of sync
-    void clearMarks(boolean all, LongFunction<RangeLock.@Nullable Hold> hold) throws BlockException {
-        if (log.isDisabled()) {
-            return;
+    /// Clears the mark of a region that is in sync. No write to it may be in progress.
+    void clear(long region) {
+        if (!log.isDisabled()) {
+            log.clear(region);
         }
-        for (long region = log.nextMarked(0); region < log.regions(); region = log.nextMarked(region + 1)) {
-            if (log.isIdle(region) || all) {
-                try (var held = hold.apply(region)) {
-                    if (held != null) {
-                        log.clear(region);
-                    }
-                }
-            }
-        }
+    }
+
+    /// Stores the cleared marks.
+    void flush() throws BlockException {
         log.flush();
     }
 

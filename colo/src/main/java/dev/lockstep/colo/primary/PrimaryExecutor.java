@@ -12,6 +12,7 @@ import dev.lockstep.colo.machine.Acknowledgement;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Event.FailureSource;
+import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.State;
@@ -40,6 +41,10 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
     private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(5);
     private static final long WARN_INTERVAL_NANOS = 1_000_000_000L;
 
+    /// A region of the write-intent bitmap is cleared after one to two such intervals without a write. The next write
+    /// to it then costs a sync.
+    private static final Duration CLEAR_INTERVAL = Duration.ofSeconds(20);
+
     private final PairNodes nodes;
     private final Gate guest;
     private final Supplier<Peer> peer;
@@ -47,6 +52,7 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
     private final Consumer<Event> post;
     private final Consumer<QuorumEvent> reports;
     private final PairDevice pair;
+    private final Periodic clearing;
     private final Pauses pauses = new Pauses();
     private final AtomicLong warnedNanos = new AtomicLong(System.nanoTime() - WARN_INTERVAL_NANOS);
 
@@ -62,8 +68,14 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
     /// Used only by the actor's thread.
     private boolean guestShut;
 
+    private volatile Mode mode = Mode.CHECKPOINT;
+
     /// The remote child of one session.
-    private record Attachment(Nonce session, Gate gate) {}
+    private record Attachment(Nonce session, AttachedPeer replica) {
+        Gate gate() {
+            return replica.gate;
+        }
+    }
 
     /// Creates the executor of a primary that has no session yet.
     ///
@@ -88,6 +100,20 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
         this.post = post;
         this.reports = reports;
         this.pair = new PairDevice(local, lacking, this);
+        this.clearing = new Periodic("colo-clear-marks", CLEAR_INTERVAL, this::clearIdleMarks);
+    }
+
+    /// The other modes clear marks at checkpoints, because `--keep-diverged` must find the writes that a failover
+    /// to the checkpoint drops.
+    private void clearIdleMarks() {
+        try {
+            if (mode == Mode.SYNC) {
+                pair.clearIdleMarks();
+            }
+        } catch (BlockException e) {
+            // The disk or the peer has reported the failure to the state machine.
+            LOG.debug("cannot clear the write-intent bitmap: {}", reason(e));
+        }
     }
 
     /// Returns the device that replicates the guest's writes.
@@ -127,8 +153,9 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
     /// Applies the acknowledgement rule of a state.
     public void installed(ReplicaState node) {
         pair.permit(Acknowledgement.of(node));
+        mode = node.mode();
         if (node.state() == State.RUNNING) {
-            pair.copied();
+            pair.peerInSync();
         }
     }
 
@@ -144,7 +171,8 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
             case Action.ShutGuest() -> shutGuest();
             case Action.OpenGuest() -> openGuest();
             case Action.FailRemote(String reason) -> losePeer(reason).ifPresent(this::release);
-            case Action.StartCopy(boolean partial) -> startCopy(partial);
+            case Action.InvalidatePeer() -> pair.lacking().invalidate();
+            case Action.StartCopy() -> startCopy();
             default -> {
                 return false;
             }
@@ -181,6 +209,7 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
     @Override
     public void close() {
         String reason = "this node is no longer the primary";
+        clearing.stop();
         pair.abort(new BlockException(Kind.GONE, reason));
         losePeer(reason).ifPresent(remote -> {
             nodes.unlink(remote);
@@ -256,9 +285,7 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
         lock.lock();
         try {
             if (session.equals(wanted) && device.failure() == null && device.size() >= pair.size()) {
-                Gate gate = nodes.attach(device);
-                attached = new Attachment(session, gate);
-                pair.attach(gate, false);
+                attached = new Attachment(session, pair.attach(nodes.attach(device), false));
                 return;
             }
         } finally {
@@ -304,18 +331,17 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
         }
     }
 
-    private void startCopy(boolean partial) {
-        ResyncTask sync = new ResyncTask(pair, partial);
+    private void startCopy() {
         lock.lock();
         try {
-            if (attached == null) {
-                return;
+            if (attached != null) {
+                ResyncTask sync = new ResyncTask(pair, attached.replica());
+                copy = sync;
+                Thread.ofVirtual().name("colo-copy").start(() -> runCopy(sync));
             }
-            copy = sync;
         } finally {
             lock.unlock();
         }
-        Thread.ofVirtual().name("colo-copy").start(() -> runCopy(sync));
     }
 
     private void runCopy(ResyncTask sync) {

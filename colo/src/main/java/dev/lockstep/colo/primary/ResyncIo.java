@@ -1,7 +1,6 @@
 package dev.lockstep.colo.primary;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.RangeLock;
@@ -15,30 +14,36 @@ import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
 
-/// Copies and compares ranges of the two disks. The guest's writes to a range wait meanwhile.
+/// Copies and compares ranges of the local disk and one peer's. The guest's writes to a range wait meanwhile.
 final class ResyncIo {
     private final Gate local;
     private final OutOfSyncTracker lacking;
     private final RangeLock ranges;
-    private final AckPolicy ackPolicy;
+    private final AttachedPeer replica;
     private final PairListener listener;
 
-    ResyncIo(Gate local, OutOfSyncTracker lacking, AckPolicy ackPolicy, PairListener listener) {
+    ResyncIo(Gate local, OutOfSyncTracker lacking, AttachedPeer replica, PairListener listener) {
         this.local = local;
         this.lacking = lacking;
         this.ranges = lacking.ranges;
-        this.ackPolicy = ackPolicy;
+        this.replica = replica;
         this.listener = listener;
+    }
+
+    /// Begins a resync, and returns the clusters that it must copy.
+    ClusterBitmap begin() {
+        // Wait for the writes that began before the peer was attached. Later ones reach both disks.
+        ranges.shared(0, local.size()).close();
+        ClusterBitmap uncopied = lacking.beginResync();
+        replica.hasRecentWrites = true;
+        return uncopied;
     }
 
     /// See [PairDevice#reconcile].
     void reconcile() throws BlockException {
-        if (ackPolicy.policy().replica() == null) {
-            return;
-        }
         // Wait for inline writes that timed out: they finish in the background, outside the guest's
         // gate.
-        ranges.exclusive(0, local.size()).close();
+        ranges.shared(0, local.size()).close();
         ClusterBitmap differing = lacking.differing;
         ByteBuffer buffer = CopyBuffers.allocate(OutOfSyncTracker.CLUSTER_BYTES);
         for (long cluster = differing.nextSet(0);
@@ -46,7 +51,7 @@ final class ResyncIo {
                 cluster = differing.nextSet(cluster + 1)) {
             long offset = cluster * OutOfSyncTracker.CLUSTER_BYTES;
             int length = (int) Math.min(OutOfSyncTracker.CLUSTER_BYTES, local.size() - offset);
-            try (var _ = ranges.exclusive(offset, length)) {
+            try (var _ = ranges.shared(offset, length)) {
                 copyHeld(offset, buffer.clear().limit(length));
                 lacking.add(offset, length);
                 differing.clear(cluster);
@@ -56,7 +61,7 @@ final class ResyncIo {
 
     /// Copies as many bytes as remain in the buffer from the local disk to the peer.
     void copy(long offset, ByteBuffer buffer) throws BlockException {
-        try (var _ = ranges.exclusive(offset, buffer.remaining())) {
+        try (var _ = ranges.shared(offset, buffer.remaining())) {
             copyHeld(offset, buffer);
         }
     }
@@ -68,7 +73,7 @@ final class ResyncIo {
         if (!readsAsZeroes(local, offset, length)) {
             return false;
         }
-        try (var _ = ranges.exclusive(offset, length)) {
+        try (var _ = ranges.shared(offset, length)) {
             if (!readsAsZeroes(local, offset, length)) {
                 return false;
             }
@@ -91,8 +96,8 @@ final class ResyncIo {
 
     /// Whether neither disk has data in a range.
     boolean areBothZeroes(long offset, long length) throws BlockException {
-        try (var _ = ranges.exclusive(offset, length)) {
-            return readsAsZeroes(local, offset, length) && readsAsZeroes(peer().gate, offset, length);
+        try (var _ = ranges.shared(offset, length)) {
+            return readsAsZeroes(local, offset, length) && readsAsZeroes(replica.gate, offset, length);
         }
     }
 
@@ -101,9 +106,9 @@ final class ResyncIo {
     /// @param repair whether to copy the range to the peer if it differs
     boolean areEqual(long offset, ByteBuffer ours, ByteBuffer theirs, boolean repair) throws BlockException {
         int length = ours.remaining();
-        try (var _ = ranges.exclusive(offset, length)) {
+        try (var _ = ranges.shared(offset, length)) {
             local.read(offset, ours.duplicate());
-            peer().gate.read(offset, theirs.duplicate());
+            replica.gate.read(offset, theirs.duplicate());
             boolean equal = ours.equals(theirs);
             if (!equal && repair) {
                 lacking.begin(offset, length);
@@ -147,16 +152,7 @@ final class ResyncIo {
         void run(Gate peer) throws BlockException;
     }
 
-    private AttachedPeer peer() throws BlockException {
-        AttachedPeer replica = ackPolicy.policy().replica();
-        if (replica == null) {
-            throw new BlockException(Kind.GONE, "the pair on %s has no peer".formatted(local.description()));
-        }
-        return replica;
-    }
-
     private void onPeer(long offset, long length, PeerRequest request) throws BlockException {
-        AttachedPeer replica = peer();
         try {
             request.run(replica.gate);
         } catch (BlockException e) {

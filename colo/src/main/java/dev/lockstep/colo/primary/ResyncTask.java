@@ -13,24 +13,25 @@ import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.Status;
 import java.nio.ByteBuffer;
+import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.Deque;
 import java.util.concurrent.atomic.LongAdder;
-import org.jspecify.annotations.Nullable;
 
-/// A full or partial resync: copies the local disk, or its out-of-sync ranges, to the attached peer
-/// while the guest runs.
+/// Copies the out-of-sync ranges to one peer while the guest runs. In a full resync they are the whole disk.
 ///
 /// A step locks its range from the local read to the peer's reply, and a guest's write locks its range
 /// until it is on both disks. Neither can therefore overwrite newer data. Holes are zeroed on the peer
 /// unless it has holes there too.
+///
+/// The copy ascends. Every second both disks are flushed, and what it has passed is cleared in the tracker and in the
+/// write-intent bitmap, so that an interrupted resync resumes there.
 final class ResyncTask {
     /// Large enough to saturate the link, and small enough to delay a guest's write by only 1 ms at 10
     /// Gbit/s.
     private static final int STEP_BYTES = 1 << 20;
 
-    /// Each step has a buffer, so a resync takes at most 16 MiB.
-    private static final int STEPS_IN_FLIGHT = 16;
+    private static final Duration SAVE_INTERVAL = Duration.ofSeconds(1);
 
     /// How much is zeroed in one request: a guest's write may wait for it.
     private static final int ZERO_BYTES = 16 << 20;
@@ -39,41 +40,86 @@ final class ResyncTask {
     private static final int QUERY_BYTES = 1 << 30;
 
     private static final CopyOptions OPTIONS =
-            new CopyOptions(STEP_BYTES, STEPS_IN_FLIGHT, 0, 1, true, false, false, true, true);
+            new CopyOptions(STEP_BYTES, ResyncThrottle.STEPS_MAX, 0, 1, true, false, false, true, true);
 
     private final PairDevice pair;
-    private final boolean onlyLacking;
+    private final AttachedPeer replica;
+    private final ResyncIo io;
+    private final ResyncThrottle throttle = new ResyncThrottle();
     private final DeviceCopy copy;
     private final LongAdder done = new LongAdder();
     private final Deque<Extent> peerExtents = new ArrayDeque<>();
     private final long begunNanos = System.nanoTime();
 
-    /// The clusters to copy; null for the whole disk.
-    private volatile @Nullable ClusterBitmap lacking;
+    /// The clusters to copy, from which [#save] removes those that the peer has.
+    private volatile ClusterBitmap uncopied = new ClusterBitmap(0);
+
+    /// The number of bytes to copy; negative until the resync has begun.
+    private volatile long totalBytes = -1;
+
+    /// The offset up to which the progress is saved.
+    private long savedBytes;
 
     /// Creates a resync, which may be run once.
-    ///
-    /// @param onlyLacking whether to copy only the out-of-sync clusters
-    ResyncTask(PairDevice pair, boolean onlyLacking) {
+    ResyncTask(PairDevice pair, AttachedPeer replica) {
         this.pair = pair;
-        this.onlyLacking = onlyLacking;
+        this.replica = replica;
+        io = pair.resyncIo(replica);
+        pair.throttle = throttle;
         Gate source = new Gate(new Selection(new Gate(new Steps()), this::part));
         copy = new DeviceCopy(source, new Zeroes(), pair.size(), OPTIONS);
     }
 
     /// Runs the resync. On return the peer is in sync.
     ///
-    /// @throws BlockException if a local read or the peer failed, or the resync was cancelled; the peer
+    /// @throws BlockException if the local disk or the peer failed, or the resync was cancelled; the peer
     ///     is then inconsistent
     void run() throws BlockException {
-        lacking = pair.beginCopy(onlyLacking);
-        copy.run();
-        pair.copied();
+        uncopied = io.begin();
+        totalBytes = OutOfSyncTracker.bytes(uncopied, pair.size());
+        Periodic saving = new Periodic("colo-copy-save", SAVE_INTERVAL, this::saveOrStop);
+        try {
+            copy.run();
+        } finally {
+            saving.stop();
+        }
+        saving.awaitStopped();
+        save(pair.size());
+    }
+
+    private void saveOrStop() {
+        try {
+            save(copy.doneBytes() / OutOfSyncTracker.CLUSTER_BYTES * OutOfSyncTracker.CLUSTER_BYTES);
+        } catch (BlockException e) {
+            stop(e);
+        }
+    }
+
+    /// Records that the copy is complete up to an offset, once that is durable on both disks.
+    private void save(long offset) throws BlockException {
+        if (offset > savedBytes) {
+            pair.flushWith(replica);
+            uncopied.clear(0, Math.ceilDiv(offset, OutOfSyncTracker.CLUSTER_BYTES));
+            pair.lacking().clearMarks(pair.lacking().marked(savedBytes, offset));
+            savedBytes = offset;
+        }
+    }
+
+    /// Limits the rate at which data is copied.
+    ///
+    /// @param bytesPerSecond 0 for no limit
+    void limitRate(long bytesPerSecond) {
+        throttle.limitRate(bytesPerSecond);
     }
 
     /// Cancels the resync. [#run] waits for the requests in flight.
     void cancel(String reason) {
-        copy.cancel(new BlockException(Kind.GONE, reason));
+        stop(new BlockException(Kind.GONE, reason));
+    }
+
+    private void stop(BlockException cause) {
+        copy.cancel(cause);
+        throttle.abort(cause);
     }
 
     /// Returns the progress.
@@ -92,8 +138,8 @@ final class ResyncTask {
 
     /// Returns the number of bytes to copy.
     long totalBytes() {
-        ClusterBitmap only = lacking;
-        return only == null ? pair.size() : OutOfSyncTracker.bytes(only, pair.size());
+        long total = totalBytes;
+        return total < 0 ? pair.lacking().bytes() : total;
     }
 
     /// Selects the out-of-sync ranges, except those that are holes on both disks. The copy calls this from
@@ -102,10 +148,7 @@ final class ResyncTask {
     /// Skipping needs no lock. A byte that the guest writes during the resync reaches both disks, and any
     /// other byte stays zero on both.
     private Selection.Part part(Extent extent) throws BlockException {
-        ClusterBitmap only = lacking;
-        Selection.Part part = only == null
-                ? new Selection.Part(extent.length(), true)
-                : Selection.marked(extent, only, OutOfSyncTracker.CLUSTER_BYTES);
+        Selection.Part part = Selection.marked(extent, uncopied, OutOfSyncTracker.CLUSTER_BYTES);
         if (!part.taken() || extent.kind() == Extent.Kind.DATA) {
             return part;
         }
@@ -124,7 +167,7 @@ final class ResyncTask {
         }
         if (peerExtents.isEmpty() || peerExtents.getFirst().offset() > offset) {
             peerExtents.clear();
-            peerExtents.addAll(pair.resyncIo().peerExtents(offset, Math.min(QUERY_BYTES, pair.size() - offset)));
+            peerExtents.addAll(io.peerExtents(offset, Math.min(QUERY_BYTES, pair.size() - offset)));
         }
         return peerExtents.getFirst();
     }
@@ -138,11 +181,11 @@ final class ResyncTask {
         @Override
         public void read(long offset, ByteBuffer target) throws BlockException {
             int length = target.remaining();
-            pair.throttle.enter();
+            long began = throttle.enter(length);
             try {
-                pair.resyncIo().copy(offset, target);
+                io.copy(offset, target);
             } finally {
-                pair.throttle.leave();
+                throttle.leave(began);
             }
             done.add(length);
         }
@@ -165,13 +208,13 @@ final class ResyncTask {
         public void zero(long offset, long length) throws BlockException {
             for (long at = offset; at < offset + length; at += ZERO_BYTES) {
                 long step = Math.min(ZERO_BYTES, offset + length - at);
-                pair.throttle.enter();
+                long began = throttle.enter(0);
                 try {
-                    if (!pair.resyncIo().copyZeroes(at, step)) {
+                    if (!io.copyZeroes(at, step)) {
                         copyData(at, at + step);
                     }
                 } finally {
-                    pair.throttle.leave();
+                    throttle.leave(began);
                 }
                 done.add(step);
             }
@@ -181,7 +224,7 @@ final class ResyncTask {
             ByteBuffer buffer = CopyBuffers.take();
             try {
                 for (long at = from; at < to; at += buffer.limit()) {
-                    pair.resyncIo().copy(at, buffer.clear().limit((int) Math.min(CopyBuffers.BYTES, to - at)));
+                    io.copy(at, buffer.clear().limit((int) Math.min(CopyBuffers.BYTES, to - at)));
                 }
             } finally {
                 CopyBuffers.giveBack(buffer);

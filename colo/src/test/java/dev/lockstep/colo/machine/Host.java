@@ -59,6 +59,9 @@ final class Host {
     Optional<DurableRecord> durablyStored = Optional.empty();
     boolean asPrimary;
 
+    /// Whether the last role change was a failover that an operator ordered.
+    boolean promotedByOperator;
+
     /// The generation in which the peer was last in sync. The write-intent bitmap is relative to it.
     Optional<Nonce> lastSynced = Optional.empty();
 
@@ -98,6 +101,7 @@ final class Host {
     final Map<Long, Order> orders = new HashMap<>();
     int copyAt = NOTHING;
     boolean copiesAll;
+    boolean resyncProgressSaved;
     boolean bitmapLoaded;
 
     /// The blocks that may be out of sync on the peer, and whether a flush on both nodes has covered them.

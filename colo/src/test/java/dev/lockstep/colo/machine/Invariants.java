@@ -217,6 +217,7 @@ final class Invariants {
 
     /// Called when a node has changed its role.
     void roleChanged(Host host, Action.RoleChanged change) {
+        host.promotedByOperator = change.cause() == RoleChange.OPERATOR;
         if (change.role() == Role.SECONDARY) {
             host.inSession = false;
             world.hit(change.cause() == RoleChange.SWITCHOVER ? Probe.SWITCHED_OVER : Probe.DEMOTED_WITHOUT_A_RESTART);
@@ -232,8 +233,11 @@ final class Invariants {
             require(
                     !latest || host.hadAllAcknowledgedWrites,
                     "an automatic failover to the latest write holds every acknowledged write");
+            // Without an arbiter, an operator can force a node back into the role while its handover is on its way.
+            boolean overruled =
+                    !world.arbitrated && change.cause() == RoleChange.HANDOVER && world.peer(host).promotedByOperator;
             require(
-                    !world.peer(host).hasUnreplicatedWrites,
+                    overruled || !world.peer(host).hasUnreplicatedWrites,
                     "no node is promoted automatically while its peer has writes of its own");
         }
         host.guestAttached = false;

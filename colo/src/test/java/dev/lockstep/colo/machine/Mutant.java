@@ -144,7 +144,8 @@ enum Mutant implements Mutation {
     ALWAYS_RESYNCS_PARTIALLY {
         @Override
         public Step after(ReplicaState before, Step step) {
-            return mapActions(step, action -> action instanceof Action.StartCopy ? new Action.StartCopy(true) : action);
+            return mapActions(
+                    step, action -> action instanceof Action.InvalidatePeer ? new Action.Warn("skipped") : action);
         }
     },
     SKIPS_WRITE_INTENT_BITMAP {

@@ -85,16 +85,24 @@ final class SimulatedRuntime {
                 world.hit(Probe.PRE_SYNC_SNAPSHOT_DROPPED);
             }
             case Action.DropBuffers it -> world.invariants.dropped(host);
-            case Action.StartCopy(boolean partial) -> {
+            case Action.InvalidatePeer it -> {
+                Arrays.fill(host.outOfSync, true);
+                host.copiesAll = true;
+            }
+            case Action.StartCopy it -> {
                 Invariants.require(!host.diskFailed, "a failed disk is no resync source");
                 host.copyAt = world.mutation.copies() ? 0 : Host.BLOCKS;
-                host.copiesAll = !partial;
-                if (partial) {
+                if (!host.copiesAll) {
                     world.hit(Probe.PARTIAL_RESYNC);
                     if (host.bitmapLoaded) {
                         world.hit(Probe.PARTIAL_RESYNC_AFTER_A_CRASH);
                     }
+                    if (host.resyncProgressSaved) {
+                        world.hit(Probe.RESYNC_RESUMED);
+                    }
                 }
+                host.copiesAll = false;
+                host.resyncProgressSaved = false;
             }
             case Action.Answer it -> {
                 world.invariants.answered(host, it);

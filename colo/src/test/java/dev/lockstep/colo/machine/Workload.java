@@ -104,13 +104,27 @@ record Workload(World world, SimulatedRuntime runtime) {
         }
     }
 
+    /// Flushes both disks, and clears the blocks that the resync has passed.
+    private void saveResyncProgress(Host host) {
+        host.flush();
+        world.peer(host).flush();
+        for (int block = 0; block < host.copyAt; block++) {
+            host.outOfSync[block] &= host.isBusy(block);
+            host.resyncProgressSaved = true;
+        }
+        host.clearSyncedMarks();
+    }
+
     void advanceResync(Host host) {
         if (host.copyAt == Host.NOTHING || host.remote == null || !host.isUp()) {
             return;
         }
+        if (world.linkUp && host.remote.equals(world.peer(host).target) && world.chance(40)) {
+            saveResyncProgress(host);
+        }
         if (host.copyAt < Host.BLOCKS) {
             if (!host.isBusy(host.copyAt)) {
-                if (host.copiesAll || host.outOfSync[host.copyAt]) {
+                if (host.outOfSync[host.copyAt]) {
                     send(host, host.copyAt, host.disk[host.copyAt], true);
                 }
                 host.copyAt++;
@@ -118,6 +132,7 @@ record Workload(World world, SimulatedRuntime runtime) {
         } else if (host.writes.stream().noneMatch(write -> write.copy)) {
             host.copyAt = Host.NOTHING;
             host.copied = true;
+            host.resyncProgressSaved = false;
             host.peerInSync = true;
             world.post(host, new Event.Copied());
         }

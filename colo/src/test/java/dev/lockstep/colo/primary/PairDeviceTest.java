@@ -4,7 +4,6 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
-import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -89,6 +88,11 @@ class PairDeviceTest {
     private void pairUp() {
         pair.attach(new Gate(far), true);
         pair.permit(Acknowledgement.BOTH);
+    }
+
+    private static ResyncTask fullResync(PairDevice device, AttachedPeer replica) {
+        device.lacking().invalidate();
+        return new ResyncTask(device, replica);
     }
 
     private static ByteBuffer bytes(int length, int value) {
@@ -208,9 +212,9 @@ class PairDeviceTest {
         assertEquals(List.of(new MetaContext.Status(size, 0)), context.statuses(0, size));
         pair.detach();
         pair.attach(new Gate(new MemoryDevice("fresh", size)), false);
-        assertNull(pair.beginCopy(false));
+        pair.lacking().invalidate();
         assertEquals(List.of(new MetaContext.Status(size, 1)), context.statuses(0, size));
-        pair.copied();
+        pair.peerInSync();
         assertEquals(List.of(new MetaContext.Status(size, 0)), context.statuses(0, size));
     }
 
@@ -232,7 +236,7 @@ class PairDeviceTest {
             @Override
             public void flush() throws BlockException {
                 super.flush();
-                pair.copied();
+                pair.peerInSync();
             }
         };
         pair.attach(new Gate(peer), false);
@@ -270,22 +274,22 @@ class PairDeviceTest {
                 super.write(offset, source, flags);
             }
         };
-        pair.attach(new Gate(peer), true);
+        ResyncIo io = pair.resyncIo(pair.attach(new Gate(peer), true));
         pair.permit(Acknowledgement.BOTH);
         far.fill((byte) 3);
         far.badByte = 5000;
-        assertThrows(BlockException.class, this::repair);
+        assertThrows(BlockException.class, () -> repair(io));
         assertEquals(0, notifications.peerFailures.size());
         far.badByte = -1;
-        assertFalse(repair());
-        assertTrue(repair());
+        assertFalse(repair(io));
+        assertTrue(repair(io));
         assertEquals(OutOfSyncTracker.CLUSTER_BYTES, pair.lacking().bytes());
     }
 
     /// Repairs the first cluster, and returns whether it was already equal on both nodes.
-    private boolean repair() throws BlockException {
+    private static boolean repair(ResyncIo io) throws BlockException {
         ByteBuffer ours = ByteBuffer.allocate(OutOfSyncTracker.CLUSTER_BYTES);
-        return pair.resyncIo().areEqual(0, ours, ByteBuffer.allocate(ours.capacity()), true);
+        return io.areEqual(0, ours, ByteBuffer.allocate(ours.capacity()), true);
     }
 
     @Test
@@ -311,11 +315,11 @@ class PairDeviceTest {
         guest.read(0, ByteBuffer.allocate(4096));
         FaultyDisk next = new FaultyDisk("next", SIZE, 3);
         next.fill((byte) 0x55);
-        pair.attach(new Gate(next), false);
+        AttachedPeer replica = pair.attach(new Gate(next), false);
         pair.permit(Acknowledgement.BOTH);
         inFlight.succeeds();
         later.succeeds();
-        new ResyncTask(pair, false).run();
+        fullResync(pair, replica).run();
         assertArrayEquals(near.bytes(), next.bytes());
     }
 
@@ -342,7 +346,7 @@ class PairDeviceTest {
         for (int i = 0; i < 50; i++) {
             device.write(random.nextInt(18 << 20), bytes(5000, random.nextInt()), WriteFlag.NONE);
         }
-        device.attach(new Gate(copy), false);
+        AttachedPeer replica = device.attach(new Gate(copy), false);
         device.permit(Acknowledgement.BOTH);
         List<Request> writers = new ArrayList<>();
         for (int i = 0; i < 4; i++) {
@@ -353,7 +357,7 @@ class PairDeviceTest {
                 }
             }));
         }
-        ResyncTask sync = new ResyncTask(device, false);
+        ResyncTask sync = fullResync(device, replica);
         sync.run();
         writers.forEach(Request::succeeds);
         assertArrayEquals(big.bytes(), copy.bytes());
@@ -362,14 +366,14 @@ class PairDeviceTest {
 
     @Test
     void a_resync_stops_on_the_first_failure_or_on_cancellation() {
-        pair.attach(new Gate(far), false);
+        AttachedPeer replica = pair.attach(new Gate(far), false);
         pair.permit(Acknowledgement.BOTH);
-        ResyncTask cancelled = new ResyncTask(pair, false);
+        ResyncTask cancelled = fullResync(pair, replica);
         cancelled.cancel("the server stops");
         assertThrows(BlockException.class, cancelled::run);
         assertEquals(0, notifications.peerFailures.size());
         far.failure = new BlockException(Kind.IO, "disk full");
-        assertThrows(BlockException.class, () -> new ResyncTask(pair, false).run());
+        assertThrows(BlockException.class, () -> fullResync(pair, replica).run());
         assertEquals(1, notifications.peerFailures.size());
     }
 }

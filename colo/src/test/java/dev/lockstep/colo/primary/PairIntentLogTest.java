@@ -6,7 +6,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.bitmap.RegionLog;
 import dev.lockstep.block.filter.fault.Fault;
 import dev.lockstep.block.filter.fault.Fault.Operation;
@@ -39,8 +38,8 @@ class PairIntentLogTest {
         file = Files.createFile(directory.resolve("disk.regions"));
         log = new PairIntentLog(file, RegionLog.open(device, DISK_BYTES), IoGuard.NONE, DISK_BYTES);
         assertTrue(log.rebase(LAST_SYNCED));
-        RangeLock ranges = new RangeLock();
-        log.clearMarks(true, region -> ranges.tryExclusive(region, 1));
+        log.marked(0, DISK_BYTES / RegionLog.REGION_BYTES).stream().forEach(log::clear);
+        log.flush();
         FaultDevice.Rule _ = device.add(Fault.error(Kind.IO).on(Operation.FLUSH));
     }
 

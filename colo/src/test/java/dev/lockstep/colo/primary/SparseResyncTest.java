@@ -45,7 +45,7 @@ class SparseResyncTest implements PairListener {
                 pair.write(offset, ByteBuffer.wrap(BlockDeviceContract.randomBytes(random, BLOCK)), WriteFlag.NONE);
             }
             remote.write(0, ByteBuffer.wrap(BlockDeviceContract.randomBytes(random, BLOCK)), WriteFlag.NONE);
-            pair.attach(
+            AttachedPeer replica = pair.attach(
                     new Gate(new FilterDevice(remote) {
                         @Override
                         public List<Extent> extents(long offset, long length) throws BlockException {
@@ -54,7 +54,7 @@ class SparseResyncTest implements PairListener {
                         }
                     }),
                     false);
-            ResyncTask resync = new ResyncTask(pair, true);
+            ResyncTask resync = new ResyncTask(pair, replica);
             resync.run();
 
             assertEquals(2, queries.get(), "one for the map, one before the stale block is zeroed");

@@ -1,0 +1,38 @@
+package dev.lockstep.colo.primary;
+
+import java.time.Duration;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
+
+/// Repeats a blocking task on a virtual thread, with a pause before each run. The task is never interrupted.
+final class Periodic {
+    private final CountDownLatch stopping = new CountDownLatch(1);
+    private final Semaphore stopped = new Semaphore(0);
+
+    Periodic(String name, Duration pause, Runnable task) {
+        Thread.ofVirtual().name(name).start(() -> repeat(pause, task));
+    }
+
+    private void repeat(Duration pause, Runnable task) {
+        try {
+            while (!stopping.await(pause.toNanos(), TimeUnit.NANOSECONDS)) {
+                task.run();
+            }
+        } catch (InterruptedException _) {
+            Thread.currentThread().interrupt();
+        } finally {
+            stopped.release();
+        }
+    }
+
+    /// Prevents further runs. It does not block.
+    void stop() {
+        stopping.countDown();
+    }
+
+    /// Waits for the end of the last run. Call it once, after [#stop].
+    void awaitStopped() {
+        stopped.acquireUninterruptibly();
+    }
+}
