@@ -190,14 +190,16 @@ final class NodeExports {
                 current = new PrimaryVolume(options.name, disks, actor.get(), targetServer());
                 primary = current;
             }
-            current.update();
             volume.useRoute(current, node.durableIdentity().get(), node.owner(), System.nanoTime());
+            current.update();
             protocol.stateChanged();
         }
     }
 
     private static boolean isServing(ReplicaState node) {
-        return node.state() != State.WAITING && (node.isIdle() || node.state() != State.DEGRADED);
+        return node.isLossRecorded()
+                && node.state() != State.WAITING
+                && (node.isIdle() || node.state() != State.DEGRADED);
     }
 
     boolean hasClients() {

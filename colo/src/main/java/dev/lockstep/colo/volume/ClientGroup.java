@@ -7,7 +7,6 @@ import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Ownership;
 import java.util.Optional;
-import java.util.Set;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicReference;
@@ -44,17 +43,16 @@ final class ClientGroup {
         return term > 0 && !revoked.get();
     }
 
-    /// Takes note of the primary's owner. While that is this group, the connections that are open join it,
-    /// so that one which has not written yet cannot take the volume back later.
-    void observe(Optional<Ownership> owner, long observedNanos, Set<VolumeClient> clients) {
+    /// Takes note of the primary's owner, and returns whether that is this group.
+    boolean observe(Optional<Ownership> owner) {
         if (owner.isEmpty() || term == 0) {
-            return;
+            return false;
         }
-        if (owner.get().group().equals(id)) {
-            clients.forEach(client -> client.joinIfOpenAt(this, observedNanos));
-        } else if (owner.get().term() > term) {
+        boolean ours = owner.get().group().equals(id);
+        if (!ours && owner.get().term() > term) {
             revoked.set(true);
         }
+        return ours;
     }
 
     /// Returns the device for writes to a disk if a channel is open on a route; otherwise null. It does not block.

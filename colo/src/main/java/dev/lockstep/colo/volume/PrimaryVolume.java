@@ -9,6 +9,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.Actor;
+import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Order;
@@ -17,7 +18,6 @@ import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.server.NbdServer;
-import java.io.Writer;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
@@ -25,6 +25,7 @@ import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.RejectedExecutionException;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -46,6 +47,9 @@ public final class PrimaryVolume implements Route, AutoCloseable {
     ///
     /// @param remote its exports; null if it belongs to this host
     private record OpenWriter(List<Gate> gates, @Nullable Channel remote) {}
+
+    /// How long a flush waits for the state machine to record a loss.
+    private static final long LOSS_RECORD_NANOS = TimeUnit.SECONDS.toNanos(10);
 
     private final String pair;
     private final List<VolumeDisk> disks;
@@ -85,7 +89,8 @@ public final class PrimaryVolume implements Route, AutoCloseable {
         return readers.token();
     }
 
-    /// Follows the state machine into a new generation. Only the actor's thread calls this.
+    /// Follows the state machine into a new generation. Only the actor's thread calls this, after it has
+    /// passed the generation to this host's [Volume].
     public void update() {
         Channel before = readers;
         if (!before.generation().equals(generation())) {
@@ -208,6 +213,26 @@ public final class PrimaryVolume implements Route, AutoCloseable {
         });
     }
 
+    /// Keeps a flush from succeeding after a failed one until the hosts can learn of the loss.
+    private void awaitLossRecorded() throws BlockException {
+        if (!actor.node().isLossRecorded()) {
+            boolean _ = actor.await(
+                    node -> node.isLossRecorded()
+                            || node.role() != Role.PRIMARY
+                            || node.diskState() == DiskState.FAILED,
+                    LOSS_RECORD_NANOS);
+            if (!actor.node().isLossRecorded()) {
+                actor.awaitHandled();
+                throw new BlockException(
+                        Kind.IO, "%s: an earlier flush has failed, so acknowledged writes may be lost".formatted(pair));
+            }
+        }
+        if (!generation().equals(readers.generation())) {
+            // This host's volume learns of the generation in the step that is under way.
+            actor.awaitHandled();
+        }
+    }
+
     private void requireGeneration(Nonce known) throws BlockException {
         if (closed || !generation().equals(known)) {
             throw new BlockException(Kind.GONE, "the primary has begun another generation");
@@ -295,6 +320,7 @@ public final class PrimaryVolume implements Route, AutoCloseable {
         @Override
         public void flush() throws BlockException {
             run(child::flush);
+            awaitLossRecorded();
         }
 
         @Override
@@ -321,7 +347,7 @@ public final class PrimaryVolume implements Route, AutoCloseable {
         }
     }
 
-    /// A disk as another host uses it. A write that completes in a generation which that host does not know
+    /// A disk as another host uses it. A write or flush that completes in a generation which that host does not know
     /// is reported as failed, and the host sends it again after it has learned of the generation.
     private final class RemoteAccess extends FilterDevice {
         private final Nonce generation;
@@ -355,6 +381,12 @@ public final class PrimaryVolume implements Route, AutoCloseable {
         @Override
         public void discard(long offset, long length) throws BlockException {
             change(() -> child.discard(offset, length));
+        }
+
+        @Override
+        public void flush() throws BlockException {
+            child.flush();
+            requireGeneration(generation);
         }
 
         private void change(Request request) throws BlockException {

@@ -14,7 +14,6 @@ import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
 import java.io.IOException;
-import java.io.Writer;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collection;

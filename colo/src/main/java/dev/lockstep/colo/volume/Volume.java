@@ -28,7 +28,8 @@ import org.slf4j.LoggerFactory;
 ///
 /// A request that finds no route, or whose route ends, waits for the next route and is sent again. It fails
 /// when the time-out expires, or when the new primary lacks writes that this host's clients were told are
-/// complete. All methods are thread-safe.
+/// complete. If it may lack only unflushed writes, they are [read back][UnflushedWrites] first. All methods are
+/// thread-safe.
 ///
 /// @hidden
 public final class Volume implements AutoCloseable {
@@ -39,8 +40,22 @@ public final class Volume implements AutoCloseable {
 
     /// A request on a route.
     interface Request {
-        void run(BlockDevice device) throws BlockException;
+        /// Sends the request to a device.
+        ///
+        /// @param route the number of the route
+        /// @return false if the request must be sent again
+        boolean run(BlockDevice device, long route) throws BlockException;
     }
+
+    /// A route in use.
+    ///
+    /// @param number increases with each route, and when the primary of a route may have lost writes
+    record Binding(Route route, long number) {}
+
+    /// What the connections of this host to one disk share.
+    ///
+    /// @param writeOrder orders their overlapping writes
+    record SharedDisk(RangeLock writeOrder, UnflushedWrites unflushed) {}
 
     private final long timeoutNanos;
     private final ClientServer server;
@@ -49,12 +64,16 @@ public final class Volume implements AutoCloseable {
     private final Signal routeChanged = new Signal();
     private final AtomicInteger waiting = new AtomicInteger();
     private final Set<VolumeClient> clients = ConcurrentHashMap.newKeySet();
-    private final Map<String, RangeLock> writeOrder = new ConcurrentHashMap<>();
+    private final Map<String, SharedDisk> sharedDisks = new ConcurrentHashMap<>();
 
-    /// Guards: changes of route, history, disks and group. It is never held across I/O.
+    /// Guards: changes of binding, routeNumber, history, disks and group. It is never held across I/O.
     private final ReentrantLock lock = new ReentrantLock();
 
-    private volatile @Nullable Route route;
+    private volatile @Nullable Binding binding;
+
+    /// The number of the current binding, or of the next one if there is none.
+    private volatile long routeNumber = 1;
+
     private volatile List<VolumeDisk.Description> disks = List.of();
 
     /// The history of the last primary that a route led to.
@@ -123,22 +142,45 @@ public final class Volume implements AutoCloseable {
     public void useRoute(Route next, Identity identity, Optional<Ownership> owner, long observedNanos) {
         lock.lock();
         try {
-            if (history != null && identity.lossSince(history) == WriteLoss.ANY) {
+            WriteLoss loss = history == null ? WriteLoss.NONE : identity.lossSince(history);
+            if (loss == WriteLoss.ANY) {
                 disconnectClients("the new primary may lack writes that were acknowledged");
             }
             history = identity;
             ClientGroup current = group;
-            if (current != null) {
-                current.observe(owner, observedNanos, clients);
+            if (current != null && current.observe(owner)) {
+                addMembers(current, observedNanos);
             }
-            if (next.equals(route)) {
+            if (loss == WriteLoss.NONE && isCurrent(next)) {
                 return;
             }
-            route = next;
+            unbind();
+            if (loss != WriteLoss.NONE) {
+                sharedDisks.values().forEach(disk -> disk.unflushed().suspect(routeNumber));
+            }
+            binding = new Binding(next, routeNumber);
         } finally {
             lock.unlock();
         }
         routeChanged.signal();
+    }
+
+    private boolean isCurrent(Route route) {
+        Binding current = binding;
+        return current != null && current.route().equals(route);
+    }
+
+    private void unbind() {
+        Binding current = binding;
+        if (current != null) {
+            binding = null;
+            routeNumber = current.number() + 1;
+        }
+    }
+
+    /// Returns the number of the current route, or of the next one if there is none.
+    long routeNumber() {
+        return routeNumber;
     }
 
     /// Whether a primary's history is older than that of the last route, so that it has been replaced.
@@ -155,8 +197,8 @@ public final class Volume implements AutoCloseable {
     public void endRoute(Route ended) {
         lock.lock();
         try {
-            if (ended.equals(route)) {
-                route = null;
+            if (isCurrent(ended)) {
+                unbind();
             }
         } finally {
             lock.unlock();
@@ -165,7 +207,7 @@ public final class Volume implements AutoCloseable {
     }
 
     /// Closes the connections of all clients, and fails their requests.
-    void disconnectClients(String reason) {
+    private void disconnectClients(String reason) {
         if (!clients.isEmpty()) {
             LOG.warn("disconnecting the clients of the volume: {}", reason);
             server.disconnectAll();
@@ -194,16 +236,20 @@ public final class Volume implements AutoCloseable {
         return current != null && current.isOwner();
     }
 
-    /// Returns the lock that orders the writes of this host to a disk.
-    RangeLock writeOrder(String disk) {
-        return writeOrder.computeIfAbsent(disk, _ -> new RangeLock());
+    SharedDisk sharedDisk(String disk) {
+        return sharedDisks.computeIfAbsent(disk, _ -> new SharedDisk(new RangeLock(), new UnflushedWrites(disk)));
     }
 
-    /// Returns the route if it leads to this host's disks; otherwise null.
+    /// Returns the binding if it leads to this host's disks; otherwise null.
     @Nullable
-    Route localRoute() {
-        Route current = route;
-        return current != null && current.isLocal() ? current : null;
+    Binding localBinding() {
+        Binding current = binding;
+        return current != null && current.route().isLocal() ? current : null;
+    }
+
+    /// Makes the connections that were open at a time members of the group that owned the volume then.
+    void addMembers(ClientGroup owner, long nanos) {
+        clients.forEach(client -> client.joinIfOpenAt(owner, nanos));
     }
 
     /// Returns the group for a connection's first write: the one that is writing, or a new one.
@@ -227,35 +273,51 @@ public final class Volume implements AutoCloseable {
     void execute(VolumeClient client, boolean write, Request request) throws BlockException {
         long begin = System.nanoTime();
         while (true) {
-            Route current = awaitRoute(client, begin);
-            BlockDevice device = null;
-            try {
-                device = write ? client.writer(current) : current.reader(client.disk());
-                request.run(device);
+            Binding current = awaitRoute(client, begin);
+            boolean verifies = client.unflushed().needsVerification();
+            client.requireNoLoss();
+            if (verifies) {
+                boolean _ = attempt(client, current, false, (device, route) -> {
+                    client.unflushed().verify(device, route);
+                    return true;
+                });
+            } else if (attempt(client, current, write, request)) {
                 return;
-            } catch (BlockException e) {
-                if (device == null ? e.kind() == Kind.DENIED : current.confirmsFailure(device)) {
-                    throw e;
-                }
-                if (write && device != null) {
-                    client.dropWriter(device);
-                }
-                LOG.debug("{}: a request is sent again: {}", client.description(), e.getMessage());
-                pause(current);
             }
+        }
+    }
+
+    /// Sends a request on one route, and returns whether it is complete.
+    private boolean attempt(VolumeClient client, Binding current, boolean write, Request request)
+            throws BlockException {
+        Route route = current.route();
+        BlockDevice device = null;
+        try {
+            device = write ? client.writer(route) : route.reader(client.disk());
+            return request.run(device, current.number());
+        } catch (BlockException e) {
+            if (device == null ? e.kind() == Kind.DENIED : route.confirmsFailure(device)) {
+                throw e;
+            }
+            if (write && device != null) {
+                client.dropWriter(device);
+            }
+            LOG.debug("{}: a request is sent again: {}", client.description(), e.getMessage());
+            pause(route);
+            return false;
         }
     }
 
     private void pause(Route failed) {
         waiting.incrementAndGet();
         demand.run();
-        boolean _ = routeChanged.await(() -> !failed.equals(route), RETRY_NANOS);
+        boolean _ = routeChanged.await(() -> !isCurrent(failed), RETRY_NANOS);
         waiting.decrementAndGet();
     }
 
-    private Route awaitRoute(VolumeClient client, long beginNanos) throws BlockException {
+    private Binding awaitRoute(VolumeClient client, long beginNanos) throws BlockException {
         while (true) {
-            Route current = route;
+            Binding current = binding;
             if (closed || client.isClosed()) {
                 throw new BlockException(Kind.GONE, "%s: the client was disconnected".formatted(client.description()));
             }
@@ -274,7 +336,7 @@ public final class Volume implements AutoCloseable {
             }
             waiting.incrementAndGet();
             demand.run();
-            boolean _ = routeChanged.await(() -> route != null || closed || client.isClosed(), left);
+            boolean _ = routeChanged.await(() -> binding != null || closed || client.isClosed(), left);
             waiting.decrementAndGet();
         }
     }

@@ -8,6 +8,7 @@ import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.colo.volume.UnflushedWrites.Write;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
@@ -22,7 +23,11 @@ final class VolumeClient implements BlockDevice {
     private final int disk;
     private final VolumeDisk.Description described;
     private final RangeLock writeOrder;
+    private final UnflushedWrites unflushed;
     private final long openedNanos = System.nanoTime();
+
+    /// The number of the first route that this connection could use.
+    private final long firstRoute;
 
     /// The group that this connection belongs to. It is null until the connection has written, or has been
     /// open while a group of its host owned the volume.
@@ -34,7 +39,10 @@ final class VolumeClient implements BlockDevice {
         this.volume = volume;
         this.disk = disk;
         this.described = described;
-        writeOrder = volume.writeOrder(described.name());
+        Volume.SharedDisk shared = volume.sharedDisk(described.name());
+        writeOrder = shared.writeOrder();
+        unflushed = shared.unflushed();
+        firstRoute = volume.routeNumber();
     }
 
     /// Returns the device for a new connection to the same disk.
@@ -46,6 +54,20 @@ final class VolumeClient implements BlockDevice {
         return disk;
     }
 
+    UnflushedWrites unflushed() {
+        return unflushed;
+    }
+
+    /// Fails if unflushed writes of this host were lost while this connection was open. The connection is not
+    /// closed, because a client that reconnects automatically would not notice the loss.
+    void requireNoLoss() throws BlockException {
+        if (unflushed.areLostSince(firstRoute)) {
+            throw new BlockException(Kind.IO, "%s: %s".formatted(description(), UnflushedWrites.LOST));
+        }
+    }
+
+    /// Joins a group if this connection was open while that owned the volume, so that a connection which has not
+    /// written yet cannot take the volume back later.
     void joinIfOpenAt(ClientGroup owner, long nanos) {
         if (nanos - openedNanos > 0) {
             group.compareAndSet(null, owner);
@@ -74,8 +96,12 @@ final class VolumeClient implements BlockDevice {
     /// ownership unnoticed is replaced at the next attempt.
     private void join(Route route) throws BlockException {
         ClientGroup candidate = volume.join();
+        long begin = System.nanoTime();
         try {
             candidate.acquireFor(route, group);
+            if (candidate.isOwner()) {
+                volume.addMembers(candidate, begin);
+            }
         } catch (BlockException e) {
             throw e.kind() == Kind.DENIED ? new BlockException(Kind.GONE, e.getMessage(), e) : e;
         }
@@ -109,61 +135,94 @@ final class VolumeClient implements BlockDevice {
 
     @Override
     public void read(long offset, ByteBuffer target) throws BlockException {
-        volume.execute(this, false, device -> device.read(offset, target.duplicate()));
+        volume.execute(this, false, (device, _) -> {
+            device.read(offset, target.duplicate());
+            return true;
+        });
         target.position(target.limit());
+    }
+
+    /// Returns the binding on which a request may be tried without blocking, or null.
+    private Volume.@Nullable Binding inlineBinding() {
+        Volume.Binding local = volume.localBinding();
+        return closed || unflushed.needsVerification() || unflushed.areLostSince(firstRoute) ? null : local;
     }
 
     @Override
     public boolean readNow(long offset, ByteBuffer target) throws BlockException {
-        Route route = volume.localRoute();
-        return route != null && !closed && route.reader(disk).readNow(offset, target);
+        Volume.Binding local = inlineBinding();
+        return local != null && local.route().reader(disk).readNow(offset, target);
     }
 
     @Override
     public List<Extent> extents(long offset, long length) throws BlockException {
         List<Extent> extents = new ArrayList<>();
-        volume.execute(this, false, device -> extents.addAll(device.extents(offset, length)));
+        volume.execute(this, false, (device, _) -> {
+            extents.addAll(device.extents(offset, length));
+            return true;
+        });
         return extents;
     }
 
     @Override
     public void flush() throws BlockException {
-        volume.execute(this, false, BlockDevice::flush);
+        volume.execute(this, false, unflushed::flush);
     }
 
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-        change(offset, source.remaining(), device -> device.write(offset, source.duplicate(), flags));
+        change(
+                new Write(offset, source.remaining(), source, flags.contains(WriteFlag.FUA)),
+                device -> device.write(offset, source.duplicate(), flags));
         source.position(source.limit());
     }
 
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-        Route route = volume.localRoute();
+        Volume.Binding local = inlineBinding();
         ClientGroup member = group.get();
-        BlockDevice device = route == null || member == null || closed ? null : member.openWriter(route, disk);
-        if (device == null) {
+        BlockDevice device = local == null || member == null ? null : member.openWriter(local.route(), disk);
+        if (local == null || device == null) {
             return false;
         }
         try (RangeLock.Hold hold = writeOrder.tryExclusive(offset, source.remaining())) {
-            return hold != null && device.writeNow(offset, source);
+            if (hold == null || !device.writeNow(offset, source.duplicate())) {
+                return false;
+            }
+            // The checksums are computed afterwards, because a write that would block computes them itself.
+            Write write = new Write(offset, source.remaining(), source, false);
+            if (!unflushed.complete(write, unflushed.begin(write), local.number())) {
+                return false;
+            }
+            source.position(source.limit());
+            return true;
         }
     }
 
     @Override
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
-        change(offset, length, device -> device.zero(offset, length, flags));
+        change(
+                new Write(offset, length, null, flags.contains(WriteFlag.FUA)),
+                device -> device.zero(offset, length, flags));
     }
 
     @Override
     public void discard(long offset, long length) throws BlockException {
-        change(offset, length, device -> device.discard(offset, length));
+        change(new Write(offset, length, null, false), device -> device.discard(offset, length));
+    }
+
+    private interface Sender {
+        void send(BlockDevice device) throws BlockException;
     }
 
     /// Holds the range until the write has completed, on however many routes, so that no later write overtakes it.
-    private void change(long offset, long length, Volume.Request request) throws BlockException {
-        try (var _ = writeOrder.exclusive(offset, length)) {
-            volume.execute(this, true, request);
+    private void change(Write write, Sender sender) throws BlockException {
+        try (var _ = writeOrder.exclusive(write.offset(), write.length())) {
+            volume.execute(this, true, (device, route) -> {
+                int[] checksums = unflushed.begin(write);
+                sender.send(device);
+                return unflushed.complete(write, checksums, route);
+            });
         }
     }
 
