@@ -115,7 +115,8 @@ final class Arbitration implements AutoCloseable {
         if (node.record().isEmpty()) {
             arbiter.ping();
         } else if (node.keepsLease()) {
-            arbiter.renew(node.record().get().identity().pair());
+            arbiter.renew(node.record().get().identity().pair())
+                    .ifPresent(grant -> actor.post(new Event.GrantRead(grant)));
         } else if (arbiter.watch(node.record().get().identity().pair()) || !inSync) {
             pollsWithoutLease = 0;
         } else if (++pollsWithoutLease >= POLLS_WITHOUT_LEASE_MAX) {

@@ -110,6 +110,11 @@ public final class LinkProtocol {
         /// Returns how full the buffers are, if the node has any.
         Optional<BufferUse> buffers();
 
+        /// Returns why this node cannot connect to its primary.
+        default Optional<String> returnPathFault() {
+            return Optional.empty();
+        }
+
         Common common();
     }
 
@@ -255,7 +260,7 @@ public final class LinkProtocol {
                                         Nonce.parse(it.session()), new Ownership(it.term(), Nonce.parse(it.group()))))),
                 new Command<>(
                         TICK,
-                        "Between nodes: the heartbeat. Returns how full the buffers are.",
+                        "Between nodes: the heartbeat. Returns how full the buffers are, and whether the secondary can connect back.",
                         Tick.class,
                         (it, caller) -> {
                             ObjectNode reply =
@@ -263,6 +268,7 @@ public final class LinkProtocol {
                             node.buffers()
                                     .ifPresent(use -> reply.put("buffered-bytes", use.bytes())
                                             .put("limit-bytes", use.limitBytes()));
+                            node.returnPathFault().ifPresent(fault -> reply.put("cannot-connect", fault));
                             return reply;
                         }));
     }
@@ -327,6 +333,11 @@ public final class LinkProtocol {
         return reply.has("limit-bytes")
                 ? Optional.of(new BufferUse(integer(reply, "buffered-bytes"), integer(reply, "limit-bytes")))
                 : Optional.empty();
+    }
+
+    /// Reads from the reply to a heartbeat why the secondary cannot connect to this node.
+    public static Optional<String> returnPathFault(JsonNode reply) {
+        return Optional.ofNullable(reply.path("cannot-connect").textValue());
     }
 
     /// Whether the reply to a heartbeat confirms the session. Releases that do not tell count as confirming.

@@ -58,7 +58,12 @@ final class FailoverCommand implements Callable<Integer> {
         if (to != null) {
             arguments.put("to", to.name().toLowerCase(Locale.ROOT));
         }
+        boolean isNew = !monitor.execute("colo-status", Json.object()).hasNonNull("generation");
         JsonNode outcome = monitor.execute("colo-failover", arguments);
+        if (isNew) {
+            System.out.println("promoted to primary; its disk is copied to the peer");
+            return 0;
+        }
         boolean latest = to == FailoverTo.LATEST || outcome.path("to").asText().equals("latest");
         System.out.printf(
                 "failed over to the %s: %d bytes of the primary's writes are dropped%n",

@@ -4,6 +4,7 @@ import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.Event.FailureSource;
 import dev.lockstep.colo.machine.Nonce;
 import java.io.IOException;
+import java.util.Optional;
 
 /// Allows at most one node of a pair to continue without its peer.
 ///
@@ -33,7 +34,7 @@ public interface Arbiter extends AutoCloseable {
     /// Grants a claim. Repeating a claim is harmless.
     ///
     /// @throws Refusal if the claim is rejected
-    /// @throws IOException if the arbiter is unreachable or its response was lost
+    /// @throws IOException if the arbiter is unreachable or the outcome is unknown
     void grant(Claim claim) throws IOException, InterruptedException;
 
     /// Throws what [#grant] would throw, without changing anything.
@@ -41,8 +42,9 @@ public interface Arbiter extends AutoCloseable {
 
     /// Renews the lease of a pair's primary. The primary calls this several times in [#LEASE_SECONDS].
     ///
+    /// @return the last grant
     /// @throws IOException if the arbiter could not grant a claim now
-    void renew(Nonce pair) throws IOException, InterruptedException;
+    Optional<Claim.Grant> renew(Nonce pair) throws IOException, InterruptedException;
 
     /// Reads the state of a pair, so that a later loss of it is detected. A node that is not the primary
     /// calls this as often as the primary calls [#renew].

@@ -55,7 +55,7 @@ public final class EtcdArbiter implements Arbiter {
             View view = read(pair);
             require(claim, view);
             boolean needsNoLease = claim.terms().yieldsToLease() && !view.keys().isLeased();
-            if (store(pair, claim.grant(), view.keys(), needsNoLease)) {
+            if (storeOrReadBack(pair, claim.grant(), view.keys(), needsNoLease)) {
                 history.granted(claim.grant());
                 return;
             }
@@ -85,6 +85,19 @@ public final class EtcdArbiter implements Arbiter {
         if (loss != null && claim.terms() != Terms.IN_ANY_CASE) {
             throw new Refusal(
                     FailureSource.ARBITER, loss + ", so the peer may have continued alone without a record of it");
+        }
+    }
+
+    /// Writes a grant like [#store]. If the reply is lost, the stored grant shows the outcome.
+    private boolean storeOrReadBack(Nonce pair, Grant grant, PairKeys read, boolean needsNoLease)
+            throws IOException, InterruptedException {
+        try {
+            return store(pair, grant, read, needsNoLease);
+        } catch (IOException e) {
+            if (read(pair).keys().grant().equals(Optional.of(grant))) {
+                return true;
+            }
+            throw e;
         }
     }
 
@@ -139,7 +152,7 @@ public final class EtcdArbiter implements Arbiter {
     }
 
     @Override
-    public void renew(Nonce pair) throws IOException, InterruptedException {
+    public Optional<Grant> renew(Nonce pair) throws IOException, InterruptedException {
         boolean expired = lease == 0 || keepAlive() <= 0;
         View view = read(pair);
         repair(pair, view);
@@ -158,6 +171,7 @@ public final class EtcdArbiter implements Arbiter {
         }
         lease = held;
         requireNoLoss();
+        return view.newestGrant();
     }
 
     /// Renews the lease and returns its remaining seconds; 0 if it has expired.

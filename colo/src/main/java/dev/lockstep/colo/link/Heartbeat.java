@@ -11,6 +11,7 @@ import java.io.IOException;
 import java.net.SocketTimeoutException;
 import java.time.Duration;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
@@ -29,6 +30,9 @@ final class Heartbeat implements AutoCloseable {
     private final Thread thread;
     private volatile @Nullable Nonce session;
     private volatile boolean closed;
+
+    /// What the last reply reported. Used only by the heartbeat's thread.
+    private Optional<String> returnPathFault = Optional.empty();
 
     /// Connects. Nothing is sent before [#begin].
     Heartbeat(Peer peer, Duration timeout, Consumer<Event> post) throws IOException, InterruptedException {
@@ -91,6 +95,11 @@ final class Heartbeat implements AutoCloseable {
             post.accept(new Event.Heard(ticking));
             if (LinkProtocol.confirms(reply)) {
                 post.accept(new Event.Confirmed(ticking, sentNanos));
+            }
+            Optional<String> fault = LinkProtocol.returnPathFault(reply);
+            if (!fault.equals(returnPathFault)) {
+                returnPathFault = fault;
+                post.accept(new Event.ReturnPathTested(ticking, fault));
             }
             LinkProtocol.bufferUse(reply).ifPresent(use -> post.accept(new Event.Buffered(ticking, use)));
         } catch (QmpException e) {

@@ -4,6 +4,7 @@ import dev.lockstep.colo.LinkProtocol;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.time.Duration;
@@ -11,8 +12,6 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 
 /// Carries a node's requests to its peer, and sends the heartbeat while the node is the primary of a session.
 ///
@@ -33,12 +32,11 @@ public final class PeerConnection implements AutoCloseable {
         void markOutOfSync(String disk, long offset) throws IOException;
     }
 
-    private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
-
     private final Duration ioTimeout;
     private final Host host;
     private final AtomicReference<@Nullable PeerLink> link = new AtomicReference<>();
     private volatile @Nullable Heartbeat heartbeat;
+    private volatile @Nullable ReturnPathProbe probe;
 
     public PeerConnection(Duration ioTimeout, Host host) {
         this.ioTimeout = ioTimeout;
@@ -73,13 +71,19 @@ public final class PeerConnection implements AutoCloseable {
         }
     }
 
-    /// Lets the peer connect to this node before a switchover, so that the clients do not wait for that. A failure
-    /// is ignored, because the switchover itself detects and handles it.
-    public void announceSwitchover() throws InterruptedException {
+    /// Lets the peer connect to this node before a switchover, so that the clients do not wait for that.
+    ///
+    /// @throws QmpException if the peer cannot connect, so that it could not replicate to this node
+    public void announceSwitchover() throws QmpException, InterruptedException {
         try {
             link().announceSwitchover();
         } catch (IOException e) {
-            LOG.debug("the peer has not prepared for the switchover: {}", e.getMessage());
+            // Earlier releases lack the command.
+            if (!(e instanceof QmpException refusal && refusal.errorClass() == ErrorClass.COMMAND_NOT_FOUND)) {
+                throw new QmpException(
+                        "cannot switch over: the secondary did not connect to this node (%s); allow connections in both directions"
+                                .formatted(e.getMessage()));
+            }
         }
     }
 
@@ -119,10 +123,25 @@ public final class PeerConnection implements AutoCloseable {
         }
     }
 
+    /// Tests from now on whether the primary of a session can be reached, or ends the tests. It does nothing on a node
+    /// that has no peer address. Only the actor's thread calls this.
+    public void watchPrimary(@Nullable Nonce session) {
+        ReturnPathProbe current = probe;
+        if (current != null && !current.session().equals(session)) {
+            current.close();
+            probe = null;
+        }
+        PeerLink toPrimary = link.get();
+        if (probe == null && session != null && toPrimary != null) {
+            probe = new ReturnPathProbe(toPrimary, session, host::post);
+        }
+    }
+
     /// Closes the connections. The actor has stopped.
     @Override
     public void close() {
         beat(null);
+        watchPrimary(null);
         PeerLink current = link.get();
         if (current != null) {
             current.close();

@@ -26,7 +26,8 @@ final class PeerLink implements AutoCloseable {
     /// A peer that has just started on a busy host needs seconds to answer, above all with TLS.
     private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(8);
 
-    private static final Duration PREPARE_TIMEOUT = Duration.ofSeconds(2);
+    /// The peer opens three connections before it replies.
+    private static final Duration PREPARE_TIMEOUT = CONNECT_TIMEOUT.multipliedBy(3);
 
     private static final long GROW_POLL_NANOS = TimeUnit.MILLISECONDS.toNanos(20);
 
@@ -99,6 +100,12 @@ final class PeerLink implements AutoCloseable {
     private void openHeartbeat() throws IOException, InterruptedException {
         peer.requireTarget(ioTimeout);
         replaceHeartbeat(new Heartbeat(peer, CONNECT_TIMEOUT, host::post));
+    }
+
+    /// Opens and closes a connection to each of the peer's addresses.
+    void testAddresses() throws IOException, InterruptedException {
+        peer.connect(CONNECT_TIMEOUT, new QmpClient.Listener() {}).close();
+        peer.requireTarget(CONNECT_TIMEOUT);
     }
 
     /// Checks the peer's target and opens both connections, so that the next join need not.
@@ -209,7 +216,7 @@ final class PeerLink implements AutoCloseable {
         } catch (IOException e) {
             // Only a refused connection has a cause. A peer that answers need not be started.
             String advice = e.getCause() == null ? "" : "; start the peer, or correct the address";
-            throw new IOException("the secondary's monitor is unreachable: " + e.getMessage() + advice, e);
+            throw new IOException("the peer's monitor is unreachable: " + e.getMessage() + advice, e);
         } finally {
             connecting.release();
         }

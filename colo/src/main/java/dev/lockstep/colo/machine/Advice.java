@@ -26,7 +26,8 @@ public record Advice(String text, Optional<Order> order, boolean warnsOfLoss) {
         if (node.diskFailure.isPresent()) {
             return failedDisk(node);
         }
-        return node.role == Role.PRIMARY ? ofPrimary(node) : ofSecondary(node);
+        return (node.role == Role.PRIMARY ? ofPrimary(node) : ofSecondary(node))
+                .or(() -> ReturnPath.fault(node).flatMap(_ -> plain(ReturnPath.REMEDY)));
     }
 
     private static Optional<Advice> plain(String text) {

@@ -68,7 +68,7 @@ final class Checkpoint {
         }
     }
 
-    private static void begin(Transition t, Requester requester) {
+    static void begin(Transition t, Requester requester) {
         t.node.checkpointNanos = t.nanos;
         Checkpointing operation = new Checkpointing(Stage.DOUBTING, 0, requester, false, t.nanos, t.nanos);
         t.node.operation = t.record().standing() == Standing.ALONE

@@ -52,11 +52,16 @@ public record Claim(Identity history, Role role, Terms terms) {
         if (terms == Terms.IN_ANY_CASE || last.filter(this::isOurs).isPresent()) {
             return Optional.empty();
         }
-        if (last.filter(grant -> grant.epoch() >= history.epoch() || isOfSameHistory(grant))
-                .isPresent()) {
+        if (last.filter(this::isPreventedBy).isPresent()) {
             return Optional.of(FailureSource.PEER_PROMOTED);
         }
         return leased && terms.yieldsToLease() ? Optional.of(FailureSource.ARBITER) : Optional.empty();
+    }
+
+    /// Within a generation, a primary's epoch passes that of its secondary's grant only if the secondary has accepted a
+    /// session or a checkpoint instead of using the grant. The reverse does not hold: a secondary can be ahead.
+    private boolean isPreventedBy(Grant grant) {
+        return grant.epoch() >= history.epoch() || (isOfSameHistory(grant) && grant.role() == Role.PRIMARY);
     }
 
     private boolean isOfSameHistory(Grant grant) {

@@ -1,8 +1,10 @@
 package dev.lockstep.colo.machine;
 
+import java.util.Optional;
 /// An input of the state machine. A node handles one event at a time.
 ///
 /// @hidden
+
 public sealed interface Event {
     /// The node's own clock, every [Timing#TICK_NANOS].
     record Clock() implements Event {}
@@ -15,6 +17,14 @@ public sealed interface Event {
 
     /// Primary: the secondary reported how full its buffers are.
     record Buffered(Nonce session, BufferUse use) implements Event {}
+
+    /// The secondary of a session has tested whether it can connect to its primary.
+    ///
+    /// @param fault why it cannot; empty if it can
+    record ReturnPathTested(Nonce session, Optional<String> fault) implements Event {}
+
+    /// Primary: the last grant, as it was read from the arbiter.
+    record GrantRead(Claim.Grant grant) implements Event {}
 
     /// The heartbeat's connection broke.
     record LinkLost(String reason) implements Event {}

@@ -88,6 +88,8 @@ public final class Machine {
         if (event instanceof Event.Clients(boolean present)) {
             t.node.hasClients = present;
             t.node.hadGuest |= present && t.node.role == Role.SECONDARY;
+        } else if (event instanceof Event.ReturnPathTested test) {
+            ReturnPath.tested(t, test);
         } else if (t.node.state == State.FAILED) {
             rejectAsFailed(t, event);
         } else if (event instanceof Event.Failed failed && failed.source() == Event.FailureSource.STATE_FILE) {

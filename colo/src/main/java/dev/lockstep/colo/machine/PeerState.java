@@ -33,6 +33,9 @@ final class PeerState implements Cloneable {
     /// Whether the peer is in the session and was heard within the heartbeat time-out.
     boolean connected;
 
+    /// The last test of the connections from the secondary to the primary. It may belong to an earlier session.
+    Optional<Event.ReturnPathTested> returnPath = Optional.empty();
+
     /// Whether this process has ever heard the peer.
     boolean everHeard;
 

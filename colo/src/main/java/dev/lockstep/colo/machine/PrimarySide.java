@@ -27,6 +27,7 @@ final class PrimarySide {
             case Event.LinkLost(String reason) -> lost(t, reason);
             // A secondary closes the target's connection before it answers the request to leave.
             case Event.RemoteFailed(String reason) when !isLeaving(t) -> lost(t, reason);
+            case Event.GrantRead(Claim.Grant grant) -> UnusedGrant.settle(t, grant);
             case Event.Copied _ -> Checkpoint.endResync(t);
             case Event.PeerRequest request -> answer(t, new Requester.Peer(request.call()), request);
             case Event.OperatorCommand command -> execute(t, command);

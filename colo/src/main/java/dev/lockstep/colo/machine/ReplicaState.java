@@ -199,7 +199,13 @@ public final class ReplicaState implements Cloneable {
         return diskFailure
                 .map(failure -> "the local disk has failed: " + failure.reason())
                 .filter(_ -> state != State.FAILED)
-                .or(() -> error);
+                .or(() -> error)
+                .or(() -> ReturnPath.error(this));
+    }
+
+    /// Returns why the secondary of a connected pair cannot connect to its primary.
+    public Optional<String> returnPathFault() {
+        return ReturnPath.fault(this);
     }
 
     /// Whether the peer is in the session and was heard within the heartbeat time-out.

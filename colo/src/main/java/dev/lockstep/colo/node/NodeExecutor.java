@@ -161,6 +161,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
             path.installed(node);
         }
         peer.beat(node.role() == Role.PRIMARY ? node.session().orElse(null) : null);
+        peer.watchPrimary(node.role() == Role.SECONDARY ? node.session().orElse(null) : null);
     }
 
     @Override

@@ -81,6 +81,11 @@ final class PeerRequests implements LinkProtocol.Receiver {
     }
 
     @Override
+    public Optional<String> returnPathFault() {
+        return actor.node().returnPathFault();
+    }
+
+    @Override
     public LinkProtocol.Common common() {
         return executor.common(options.name);
     }

@@ -1,6 +1,7 @@
 package dev.lockstep.colo.machine;
 
 import dev.lockstep.colo.machine.Host.Write;
+import dev.lockstep.colo.machine.Operation.Promoting.Plan;
 import java.util.Arrays;
 import java.util.HashMap;
 import java.util.HashSet;
@@ -192,6 +193,7 @@ final class Invariants {
         if (request instanceof Message.Checkpoint) {
             host.snapshotDisk();
             boolean wanted = host.copied
+                    || (world.arbitrated && world.mode != Mode.COLO)
                     || world.supervised
                     || host.orders.containsValue(new Order.Checkpoint())
                     || !world.checkpoints.equals(Checkpoints.WHEN_ASKED);
@@ -216,16 +218,18 @@ final class Invariants {
     }
 
     /// Called when a node has changed its role.
-    void roleChanged(Host host, Action.RoleChanged change) {
+    void roleChanged(Host host, ReplicaState before, Action.RoleChanged change) {
         host.promotedByOperator = change.cause() == RoleChange.OPERATOR;
         if (change.role() == Role.SECONDARY) {
             host.inSession = false;
             world.hit(change.cause() == RoleChange.SWITCHOVER ? Probe.SWITCHED_OVER : Probe.DEMOTED_WITHOUT_A_RESTART);
             return;
         }
-        boolean automatic = change.reason().contains("because");
-        boolean latest = change.reason().contains("latest");
-        if (automatic) {
+        Optional<Plan> automatic = before.operation instanceof Operation.Promoting promoting
+                ? Optional.of(promoting.plan()).filter(Invariants::isAutomaticFailover)
+                : Optional.empty();
+        if (automatic.isPresent()) {
+            boolean latest = automatic.get().to() == FailoverTo.LATEST;
             world.hit(Probe.AUTO_PROMOTED);
             require(
                     !latest || !host.guestAttached || world.mode != Mode.COLO || !host.inSession,
@@ -241,6 +245,13 @@ final class Invariants {
                     "no node is promoted automatically while its peer has writes of its own");
         }
         host.guestAttached = false;
+    }
+
+    private static boolean isAutomaticFailover(Plan plan) {
+        return switch (plan.trigger()) {
+            case SILENCE, HANDOVER, STOP -> true;
+            case OPERATOR, NEGOTIATION, SWITCHOVER -> false;
+        };
     }
 
     /// Called when a secondary has entered a session.
@@ -270,18 +281,18 @@ final class Invariants {
     }
 
     /// Called when a state machine has changed its state.
-    void changed(Host host, Action.Changed change) {
+    void changed(Host host, ReplicaState before, Action.Changed change) {
         if (change.to() == State.RUNNING && host.is(Role.PRIMARY)) {
             startedRunning(host, change.from() == State.SYNCING);
         } else if (change.from() == State.SYNCING && host.is(Role.SECONDARY)) {
             if (change.to() == State.INCONSISTENT) {
                 world.hit(Probe.SYNC_ABORTED);
             }
-        } else if (change.from() == State.DEGRADED
-                && change.to() == State.RUNNING
-                && change.reason().contains("is back")) {
+        } else if (change.from() == State.DEGRADED && change.to() == State.RUNNING && before.isIdle()) {
             world.hit(Probe.CONTACT_LOST_AND_REGAINED);
-        } else if (change.reason().startsWith("serving alone")) {
+        } else if (change.to() == State.DEGRADED
+                && before.operation instanceof Operation.Joining join
+                && join.plan().purpose() == Operation.Joining.Purpose.START) {
             world.hit(Probe.STARTED_WITHOUT_A_PEER);
         } else if (change.to() == State.FAILED) {
             world.hit(Probe.PRIMARY_FAILED);
@@ -323,7 +334,7 @@ final class Invariants {
     }
 
     /// Called when an operator receives the reply to a command.
-    void answered(Host host, Action.Answer answer) {
+    void answered(Host host, ReplicaState before, Action.Answer answer) {
         Order order = host.orders.remove(answer.request());
         if (order != null && order.equals(host.advised)) {
             host.advised = null;
@@ -338,8 +349,8 @@ final class Invariants {
             return;
         }
         switch (order) {
-            case Order.Failover failover -> failedOver(host, failover, answer);
-            case Order.Checkpoint checkpoint -> checkpointed(host, answer);
+            case Order.Failover failover -> failedOver(host, before, failover, answer);
+            case Order.Checkpoint checkpoint -> checkpointed(host, before, answer);
             case Order.GoAlone alone -> world.hit(Probe.DEGRADED_BY_COMMAND);
             case Order.Switchover _ ->
                 require(
@@ -351,10 +362,10 @@ final class Invariants {
         }
     }
 
-    private void checkpointed(Host host, Action.Answer answer) {
+    private void checkpointed(Host host, ReplicaState before, Action.Answer answer) {
         if (answer.refusal().isPresent()) {
-            String reason = answer.refusal().get();
-            if (reason.contains("only the secondary knows")) {
+            if (before.operation instanceof Operation.Checkpointing operation
+                    && operation.stage() == Operation.Checkpointing.Stage.SENT) {
                 world.hit(Probe.CHECKPOINT_IN_DOUBT_WHEN_THE_PEER_WAS_LOST);
                 DurableRecord known = host.stored.orElseThrow();
                 if (world.peer(host).stored.map(DurableRecord::epoch).orElse(0L) == known.epoch() + 1) {
@@ -378,10 +389,12 @@ final class Invariants {
         world.hit(Probe.CHECKPOINT_ANSWERED);
     }
 
-    private void failedOver(Host host, Order.Failover order, Action.Answer answer) {
+    private void failedOver(Host host, ReplicaState before, Order.Failover order, Action.Answer answer) {
         if (answer.refusal().isPresent()) {
             world.hit(
-                    answer.refusal().get().contains("guest has written")
+                    before.guestWrote
+                                    && before.operation instanceof Operation.Promoting operation
+                                    && operation.stage() == Operation.Promoting.Stage.DRAINING
                             ? Probe.FAILOVER_TO_LATEST_REFUSED_AS_THE_GUEST_WROTE
                             : Probe.FAILOVER_REFUSED);
             return;

@@ -134,6 +134,9 @@ final class Scheduler {
             if (host.isUp() && world.chance(90)) {
                 runtime.step(host, new Event.Clock());
             }
+            if (world.chance(20)) {
+                world.readGrant(host);
+            }
         }
     }
 

@@ -38,11 +38,11 @@ final class SimulatedRuntime {
                 return;
             }
             world.trace(() -> "   " + host.name + " -> " + action);
-            execute(host, action);
+            execute(host, before, action);
         }
     }
 
-    private void execute(Host host, Action action) {
+    private void execute(Host host, ReplicaState before, Action action) {
         switch (action) {
             case Action.Store it -> host.pending.add(it);
             case Action.Flush it -> host.pending.add(it);
@@ -62,7 +62,7 @@ final class SimulatedRuntime {
             case Action.Demote it -> retirePath(host, it);
             case Action.Grow it -> retirePath(host, it);
             case Action.DisconnectClients it -> host.guestAttached = false;
-            case Action.RoleChanged it -> world.invariants.roleChanged(host, it);
+            case Action.RoleChanged it -> world.invariants.roleChanged(host, before, it);
             case Action.Fence it -> {
                 if (world.mutation.fences()) {
                     host.target = null;
@@ -105,18 +105,18 @@ final class SimulatedRuntime {
                 host.resyncProgressSaved = false;
             }
             case Action.Answer it -> {
-                world.invariants.answered(host, it);
+                world.invariants.answered(host, before, it);
                 world.clients.answered(host, it);
                 world.supervisor(host).answered(it);
             }
             case Action.Ready it -> {}
-            case Action.Changed it -> world.invariants.changed(host, it);
+            case Action.Changed it -> world.invariants.changed(host, before, it);
             case Action.Warn it -> {}
             case Action.Exit it -> {
-                if (it.failure().orElse("").contains("--sync none")) {
+                if (it.failure().isPresent() && before.operation instanceof Operation.Joining) {
                     world.hit(Probe.JOIN_REFUSED);
                 }
-                if (it.failure().equals(Optional.of("not granted"))) {
+                if (it.failure().isPresent() && before.operation instanceof Operation.Claiming) {
                     world.hit(Probe.SUPERSEDED_BY_ITS_SECONDARY);
                 }
                 world.crash(host, false);
@@ -183,7 +183,7 @@ final class SimulatedRuntime {
     }
 
     private void refuse(long call, Refusal refusal) {
-        String reason = refusal.reason();
+
         World.Caller caller = world.callers.get(call);
         if (caller == null) {
             return;
@@ -193,12 +193,12 @@ final class SimulatedRuntime {
         }
         switch (caller.request()) {
             case Message.Join join
-            when reason.contains("through this session already") -> world.hit(Probe.LATE_JOIN_REFUSED);
+            when refusal.code() == Refusal.Code.SESSION_OVER -> world.hit(Probe.LATE_JOIN_REFUSED);
             case Message.Checkpoint checkpoint -> world.hit(Probe.LATE_CHECKPOINT_REFUSED);
             case Message.Leave leave -> world.hit(Probe.LATE_LEAVE_REFUSED);
             case Message.Query query -> world.hit(Probe.PRIMARY_REFUSED_PEER_REQUEST);
             case Message.PeerStale stale
-            when reason.contains("a primary itself") -> world.hit(Probe.PROMOTED_NODE_REFUSED_STALE_NOTICE);
+            when refusal.isFromPrimary() -> world.hit(Probe.PROMOTED_NODE_REFUSED_STALE_NOTICE);
             default -> {}
         }
     }

@@ -96,6 +96,9 @@ record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler
             inSync = running && (guarded || !world.supervised) ? inSync + 1 : 0;
         }
         Invariants.require(Arrays.equals(world.a.disk, world.b.disk), "the disks of a running pair are equal");
+        Invariants.require(
+                world.wouldGrant(world.a) && world.wouldGrant(world.b),
+                "either node of a running pair can continue without the other");
     }
 
     /// Does what an operator must do when the primary's disk failed and the secondary had a fault too.
@@ -129,6 +132,7 @@ record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler
                 runtime.step(host, new Event.RemoteFailed("no answer in time"));
             }
             scheduler.heartbeat(host, world.peer(host));
+            world.readGrant(host);
             if (host.isUp()) {
                 runtime.step(host, new Event.Clock());
             }

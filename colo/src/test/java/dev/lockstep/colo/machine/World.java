@@ -335,6 +335,21 @@ final class World {
                         .orElseGet(() -> new Event.Done(ticket)));
     }
 
+    /// Lets a primary read the last grant, as it does when it renews its lease.
+    void readGrant(Host host) {
+        if (host.is(Role.PRIMARY)) {
+            granted.ifPresent(grant -> post(host, new Event.GrantRead(grant)));
+        }
+    }
+
+    /// Whether the arbiter would let a node continue without its peer.
+    boolean wouldGrant(Host host) {
+        DurableRecord record = host.up().record().orElseThrow();
+        return new Claim(record.identity(), record.role(), Claim.Terms.UNLESS_TAKEN)
+                .obstacle(granted, false)
+                .isEmpty();
+    }
+
     /// Breaks the connection: replies are lost, requests are lost or delayed, and calls get no reply.
     void breakConnection() {
         trace(() -> "  the connection breaks");

@@ -9,6 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.fault.Fault;
 import dev.lockstep.block.filter.fault.Fault.Operation;
@@ -240,6 +241,27 @@ class ReplicaNodeTest {
             assertTrue(status.contains("--mode"), status);
         });
         assertEquals(State.DEGRADED, node("a").status().state());
+    }
+
+    @Slow
+    @ParameterizedTest
+    @ValueSource(strings = {"target", "monitor"})
+    void both_nodes_report_a_secondary_that_cannot_connect_to_its_primary(String address) throws Exception {
+        startPair(it -> it);
+        Path socket = directory.resolve("a." + address);
+        Path blocked = Files.move(socket, directory.resolve("blocked"));
+        String refusal = assertThrows(IOException.class, node("a")::switchover).toString();
+        assertTrue(refusal.contains("both directions"), refusal);
+        for (String host : List.of("a", "b")) {
+            await().atMost(TIMEOUT)
+                    .until(() -> String.valueOf(node(host).status().error()).contains("cannot connect"));
+            assertNotNull(node(host).status().advice());
+        }
+        awaitPair("a", "b");
+
+        Files.move(blocked, socket);
+        await().atMost(TIMEOUT).until(() -> node("a").status().error() == null);
+        switchOver("a", "b");
     }
 
     private void startPair(UnaryOperator<NodeOptions.Builder> options) throws Exception {
