@@ -1,27 +1,17 @@
 package dev.lockstep.cli.backup;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import dev.lockstep.cli.common.Converters;
-import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.cli.common.UsageError;
-import dev.lockstep.cli.img.Sizes;
-import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.ZoneId;
 import java.util.ArrayList;
-import java.util.HashMap;
 import java.util.List;
-import java.util.Map;
-import java.util.Optional;
 import java.util.concurrent.Callable;
 import java.util.stream.IntStream;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
-import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Parameters;
 
@@ -30,11 +20,15 @@ import picocli.CommandLine.Parameters;
         name = "backup",
         description = "Back up running disks, in full and then incrementally, and restore them.",
         subcommands = {
-            BackupCommand.Run.class,
+            BackupCommand.Init.class,
+            RunCommand.class,
             BackupCommand.ListBackups.class,
             BackupCommand.Verify.class,
             BackupCommand.Prune.class,
-            BackupCommand.Restore.class
+            BackupCommand.Pin.class,
+            BackupCommand.Unpin.class,
+            BackupCommand.Restore.class,
+            ServeCommand.class
         },
         footer = {
             "",
@@ -47,101 +41,21 @@ import picocli.CommandLine.Parameters;
 public final class BackupCommand implements Callable<Integer> {
     @Override
     public Integer call() {
-        throw new UsageError("a subcommand is required: run, list, verify, prune or restore");
-    }
-
-    /// The option that all subcommands have.
-    abstract static class Subcommand implements Callable<Integer> {
-        @Option(names = "--repo", required = true, paramLabel = "DIR", description = "The directory of the backups.")
-        @SuppressWarnings("NullAway.Init")
-        Path directory;
-
-        Repository open(Repository.Access access) throws IOException {
-            return new Repository(directory, access, new RepositoryFiles());
-        }
+        throw new UsageError("a subcommand is required: init, run, list, verify, prune, pin, unpin, restore or serve");
     }
 
     @Command(
-            name = "run",
-            footer = {"", "Example:", "  lockstep backup run --monitor unix:qmp.sock --repo /backups/vm1"},
-            description = {
-                "Back up all disks of a server at one point in time, while they are in use.",
-                "",
-                "The first backup is full. Later ones copy only what a dirty bitmap has recorded. If the bitmap cannot be used, the backup is full and the reason is printed."
-            })
-    static final class Run extends Subcommand {
-        @Mixin
-        private MonitorOption monitor = new MonitorOption();
-
-        @Option(
-                names = "--disk",
-                paramLabel = "NAME",
-                description = "Back up this export ID or node; repeatable. Default: every export.")
-        private List<String> disks = new ArrayList<>();
-
-        @Option(names = "--full", description = "Take a full backup even if an incremental one is possible.")
-        private boolean full;
-
-        @Option(
-                names = "--speed",
-                paramLabel = "BYTES",
-                description =
-                        "Copy at most this many bytes per second from each disk, or from a pair. Default: no limit.")
-        private Converters.Bytes speed = new Converters.Bytes(0);
-
-        @Option(
-                names = "--skip-secondary",
-                description =
-                        "On the secondary of a pair, do nothing and exit with status 0, so that both hosts can have the same timer.")
-        private boolean skipSecondary;
-
-        @Option(
-                names = "--listen",
-                paramLabel = "ADDRESS",
-                description =
-                        "Where the server connects to deliver the data: HOST:PORT or unix:PATH. Default: a free port on 127.0.0.1.")
-        private Address listen = Address.parse("127.0.0.1:0");
-
-        @Option(
-                names = "--insecure",
-                description = "Allow a --listen address that other hosts can reach. The data is not encrypted.")
-        private boolean insecure;
-
+            name = "init",
+            footer = {"", "Example:", "  lockstep backup init --repo /backups/vm1"},
+            description = "Create an empty repository, for `run --no-create`. An existing one is left unchanged.")
+    static final class Init extends RepositoryCommand {
         @Override
-        public Integer call() throws IOException, InterruptedException {
-            if (!listen.isLoopback() && !insecure) {
-                throw new UsageError(
-                        "--listen %s would receive disk data unencrypted; use a loopback address, or pass --insecure"
-                                .formatted(listen));
+        void execute() throws IOException {
+            try (Repository repository = open(Repository.Access.CREATE)) {
+                System.out.printf(
+                        "%s is a repository with %s backups%n",
+                        directory, repository.manifest().backups().size());
             }
-            try (Server server = new QmpConnection(
-                    monitor.address(),
-                    (address, listener) -> monitor.connect(address, MonitorOption.CONNECT_TIMEOUT, listener))) {
-                JsonNode pair = BackupRun.pairStatus(server);
-                if (skipSecondary && pair != null && pair.path("role").asText().equals("secondary")) {
-                    System.out.println("skipped: this node is the secondary");
-                    return 0;
-                }
-                try (Repository repository = open(Repository.Access.ADD)) {
-                    Manifest.Backup backup = new BackupRun(
-                                    repository,
-                                    server,
-                                    new BackupRun.Request(disks, full, listen, speed.count()),
-                                    System.out::println)
-                            .run();
-                    for (Manifest.Disk disk : backup.disks()) {
-                        Manifest.Image image = repository.manifest().image(disk.file());
-                        System.out.printf(
-                                "backup %s of %s is complete: %s, %s in %s%n",
-                                backup.id(),
-                                disk.name(),
-                                BackupList.type(image),
-                                Sizes.human(image.bytes()),
-                                directory.resolve(disk.file()));
-                    }
-                }
-            }
-            return 0;
         }
     }
 
@@ -149,41 +63,42 @@ public final class BackupCommand implements Callable<Integer> {
             name = "list",
             footer = {"", "Example:", "  lockstep backup list --repo /backups/vm1 --json"},
             description = "List the backups, oldest first.")
-    static final class ListBackups extends Subcommand {
+    static final class ListBackups extends RepositoryCommand {
         @Option(names = "--json", description = "Print a JSON array with one object for each backup.")
         private boolean json;
 
         @Override
-        public Integer call() throws IOException {
+        void execute() throws IOException {
             Manifest manifest = Repository.readManifest(directory);
             System.out.print(json ? Json.text(BackupList.json(manifest)) + "\n" : BackupList.table(manifest));
-            return 0;
         }
     }
 
     @Command(
             name = "verify",
             footer = {"", "Example:", "  lockstep backup verify --repo /backups/vm1"},
-            description = "Read every image, compare its checksum, and report which backups can be restored.")
-    static final class Verify extends Subcommand {
+            description = {
+                "Read every image, compare its checksum, and report which backups can be restored.",
+                "",
+                "Encrypted images are verified without the key. With --key-file, the key is checked too."
+            })
+    static final class Verify extends RepositoryCommand.WithKey {
         @Override
-        public Integer call() throws IOException {
+        void execute() throws IOException, InterruptedException {
             try (Repository repository = open(Repository.Access.READ)) {
                 Manifest manifest = repository.manifest();
-                Map<String, @Nullable String> damage = new HashMap<>();
-                manifest.images().keySet().forEach(file -> damage.put(file, repository.damage(file, true)));
+                Verifier verifier = new Verifier(repository, Verifier.Depth.CHECKSUM);
                 boolean intact = true;
                 for (Manifest.Backup backup : manifest.backups()) {
                     for (Manifest.Disk disk : backup.disks()) {
-                        Optional<String> found = manifest.chain(disk.file()).stream()
-                                .flatMap(file -> Stream.ofNullable(damage.get(file)))
-                                .findFirst();
+                        String damage = verifier.damage(disk.file());
+                        if (damage == null && repository.hasKey()) {
+                            repository.checkKey(disk.file());
+                        }
                         System.out.printf(
                                 "backup %s of %s: %s%n",
-                                backup.id(),
-                                disk.name(),
-                                found.map("DAMAGED, "::concat).orElse("ok"));
-                        intact &= found.isEmpty();
+                                backup.id(), disk.name(), damage == null ? "ok" : "DAMAGED, " + damage);
+                        intact &= damage == null;
                     }
                 }
                 if (!intact) {
@@ -191,7 +106,6 @@ public final class BackupCommand implements Callable<Integer> {
                             .formatted(directory));
                 }
             }
-            return 0;
         }
     }
 
@@ -201,9 +115,10 @@ public final class BackupCommand implements Callable<Integer> {
             description = {
                 "Remove the backups that no --keep option selects.",
                 "",
+                "Pinned backups are kept. The kept backups are verified first, and a damaged one does not count.",
                 "Data that a kept backup needs is merged into its image. This temporarily takes as much free space as the merged image."
             })
-    static final class Prune extends Subcommand {
+    static final class Prune extends RepositoryCommand.WithKey {
         @Option(names = "--keep-last", paramLabel = "N", description = "Keep the N newest backups.")
         private int last;
 
@@ -225,11 +140,17 @@ public final class BackupCommand implements Callable<Integer> {
                 description = "Keep the newest backup of each of the last N months that have one.")
         private int monthly;
 
+        @Option(
+                names = "--forget-disk",
+                paramLabel = "NAME",
+                description = "Keep no backup for the sake of this disk, which no longer exists; repeatable.")
+        private List<String> forgotten = new ArrayList<>();
+
         @Option(names = "--dry-run", description = "Print what would be removed, and change nothing.")
         private boolean dryRun;
 
         @Override
-        public Integer call() throws IOException {
+        void execute() throws IOException, InterruptedException {
             if (IntStream.of(last, daily, weekly, monthly).anyMatch(count -> count < 0)) {
                 throw new UsageError("the --keep options take a number of 0 or more");
             }
@@ -238,20 +159,65 @@ public final class BackupCommand implements Callable<Integer> {
                         "this would remove every backup; pass --keep-last, --keep-daily, --keep-weekly or --keep-monthly with 1 or more");
             }
             try (Repository repository = open(dryRun ? Repository.Access.READ : Repository.Access.PRUNE)) {
-                List<Manifest.Backup> all = repository.manifest().backups();
-                List<Manifest.Backup> kept =
-                        new Retention(last, daily, weekly, monthly, ZoneId.systemDefault()).select(all);
-                all.stream()
-                        .filter(backup -> !kept.contains(backup))
-                        .forEach(backup -> System.out.printf(
-                                "%s backup %s of %s%n",
-                                dryRun ? "would remove" : "removing", backup.id(), BackupList.localTime(backup)));
-                if (!dryRun) {
-                    Pruner.prune(repository, kept, System.out::println);
+                for (String name : forgotten) {
+                    if (repository.manifest().heads().stream()
+                            .noneMatch(head -> head.name().equals(name))) {
+                        throw new IOException(
+                                "--forget-disk: no disk is currently named '%s'; `lockstep backup list` lists the disks"
+                                        .formatted(name));
+                    }
                 }
-                System.out.printf("%s %s of %s backups%n", dryRun ? "would keep" : "kept", kept.size(), all.size());
+                Retention retention = new Retention(last, daily, weekly, monthly, ZoneId.systemDefault(), forgotten);
+                Pruner pruner = new Pruner(repository, System.out::println);
+                if (dryRun) {
+                    pruner.preview(retention);
+                } else {
+                    pruner.prune(retention);
+                }
             }
-            return 0;
+        }
+    }
+
+    /// The common part of `pin` and `unpin`.
+    abstract static class PinCommand extends RepositoryCommand {
+        @Parameters(paramLabel = "ID|TIME", description = "A backup's ID, or the newest backup up to a time.")
+        @SuppressWarnings("NullAway.Init")
+        private String at;
+
+        final void setPinned(boolean pinned) throws IOException, InterruptedException {
+            try (Repository repository = open(Repository.Access.WRITE)) {
+                Manifest.Backup chosen = BackupList.select(repository.manifest(), at, null);
+                repository.commit(
+                        repository.manifest().backups().stream()
+                                .map(backup -> backup.equals(chosen) ? backup.withPinned(pinned) : backup)
+                                .toList(),
+                        List.of());
+                System.out.printf(
+                        "%s backup %s of %s%n",
+                        pinned ? "pinned" : "unpinned", chosen.id(), BackupList.localTime(chosen));
+            }
+        }
+    }
+
+    @Command(
+            name = "pin",
+            footer = {"", "Example:", "  lockstep backup pin --repo /backups/vm1 12"},
+            description = "Protect a backup from prune.")
+    static final class Pin extends PinCommand {
+        @Override
+        void execute() throws IOException, InterruptedException {
+            setPinned(true);
+        }
+    }
+
+    @Command(
+            name = "unpin",
+            footer = {"", "Example:", "  lockstep backup unpin --repo /backups/vm1 12"},
+            description = "Allow prune to remove a pinned backup again.")
+    static final class Unpin extends PinCommand {
+        @Override
+        void execute() throws IOException, InterruptedException {
+            setPinned(false);
         }
     }
 
@@ -263,12 +229,8 @@ public final class BackupCommand implements Callable<Integer> {
                 "  lockstep backup restore --repo /backups/vm1 --at 2026-03-01T14:30 --disk vda vda.raw"
             },
             description = "Check a backup's checksums, and write one of its disks to a file or a block device.")
-    static final class Restore extends Subcommand {
-        @Option(
-                names = "--at",
-                paramLabel = "ID|TIME",
-                description =
-                        "A backup's ID, or the newest backup up to a time: 2026-03-01 (the end of that day), 2026-03-01T14:30 or 2026-03-01T13:30:00Z. Default: the newest backup.")
+    static final class Restore extends RepositoryCommand.WithKey {
+        @Option(names = "--at", paramLabel = "ID|TIME", description = BackupList.AT_HELP)
         private @Nullable String at;
 
         @Option(names = "--disk", paramLabel = "NAME", description = "The disk to restore, if the backup has several.")
@@ -288,7 +250,7 @@ public final class BackupCommand implements Callable<Integer> {
         private Path target;
 
         @Override
-        public Integer call() throws IOException {
+        void execute() throws IOException, InterruptedException {
             if (Files.exists(target) && !force) {
                 throw new IOException(
                         "cannot restore to %s: it exists. Pass --force to overwrite it".formatted(target));
@@ -303,7 +265,6 @@ public final class BackupCommand implements Callable<Integer> {
                         "restored %s from backup %s of %s to %s%n",
                         disk.name(), backup.id(), BackupList.localTime(backup), target);
             }
-            return 0;
         }
     }
 }

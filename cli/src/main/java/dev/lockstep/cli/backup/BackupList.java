@@ -8,17 +8,21 @@ import java.io.IOException;
 import java.time.Instant;
 import java.time.LocalDate;
 import java.time.LocalDateTime;
-import java.time.LocalTime;
 import java.time.OffsetDateTime;
 import java.time.ZoneId;
 import java.time.format.DateTimeFormatter;
 import java.time.format.DateTimeParseException;
+import java.time.zone.ZoneOffsetTransition;
+import java.util.Comparator;
 import java.util.List;
 import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 
 /// Prints a repository's backups, and finds the one that `--at` and `--disk` select.
 final class BackupList {
+    static final String AT_HELP =
+            "A backup's ID, or the newest backup up to a time: 2026-03-01 (the end of that day), 2026-03-01T14:30 or 2026-03-01T13:30:00Z. Default: the latest backup.";
+
     private BackupList() {}
 
     static String type(Manifest.Image image) {
@@ -42,7 +46,7 @@ final class BackupList {
                         type(image),
                         Sizes.human(disk.sizeBytes()),
                         Sizes.human(image.bytes()),
-                        disk.name()));
+                        disk.name() + (backup.pinned() ? " (pinned)" : "")));
             }
         }
         return table.toString();
@@ -54,6 +58,7 @@ final class BackupList {
             ArrayNode disks = all.addObject()
                     .put("id", backup.id())
                     .put("time", backup.time())
+                    .put("pinned", backup.pinned())
                     .putArray("disks");
             for (Manifest.Disk disk : backup.disks()) {
                 Manifest.Image image = manifest.image(disk.file());
@@ -64,7 +69,10 @@ final class BackupList {
                         .put("storedBytes", image.bytes())
                         .put("file", disk.file())
                         .put("backingFile", image.backing())
-                        .put("sha256", image.sha256());
+                        .put("sha256", image.sha256())
+                        .put("source", disk.source())
+                        .put("compressed", image.compressed())
+                        .put("encrypted", image.encrypted());
             }
         }
         return all;
@@ -75,14 +83,19 @@ final class BackupList {
     /// @param at an ID or a time; null for any
     /// @param disk the name of a disk that it must contain; null for any
     static Manifest.Backup select(Manifest manifest, @Nullable String at, @Nullable String disk) throws IOException {
-        return manifest.backups().reversed().stream()
+        // The order of the times differs from that of the IDs if the clock has stepped back.
+        Comparator<Manifest.Backup> byId = Comparator.comparingInt(Manifest.Backup::id);
+        return manifest.backups().stream()
                 .filter(matcher(at))
                 .filter(backup -> disk == null || names(backup).contains(disk))
-                .findFirst()
+                .max(
+                        at == null
+                                ? byId
+                                : Comparator.comparing(Manifest.Backup::instant).thenComparing(byId))
                 .orElseThrow(() -> new IOException("there is no backup%s%s; `lockstep backup list` lists the backups"
                         .formatted(
                                 disk == null ? "" : " of the disk '%s'".formatted(disk),
-                                at == null ? "" : " for --at " + at)));
+                                at == null ? "" : " for '%s'".formatted(at))));
     }
 
     static Manifest.Disk disk(Manifest.Backup backup, @Nullable String name) {
@@ -104,22 +117,34 @@ final class BackupList {
         if (at.matches("[0-9]{1,9}")) {
             return backup -> backup.id() == Integer.parseInt(at);
         }
-        Instant limit = parseTime(at.replace(' ', 'T'));
+        Instant limit = parseTime(at.replace(' ', 'T'), ZoneId.systemDefault());
         return backup -> !backup.instant().isAfter(limit);
     }
 
-    private static Instant parseTime(String text) {
+    /// Returns the last instant that `--at` includes.
+    static Instant parseTime(String text, ZoneId zone) {
         try {
             if (text.matches(".*T.*[Z+-].*")) {
                 return OffsetDateTime.parse(text).toInstant();
             }
-            LocalDateTime local = text.contains("T")
-                    ? LocalDateTime.parse(text)
-                    : LocalDate.parse(text).atTime(LocalTime.MAX);
-            return local.atZone(ZoneId.systemDefault()).toInstant();
+            if (!text.contains("T")) {
+                return LocalDate.parse(text)
+                        .plusDays(1)
+                        .atStartOfDay(zone)
+                        .toInstant()
+                        .minusNanos(1);
+            }
+            LocalDateTime local = LocalDateTime.parse(text);
+            ZoneOffsetTransition change = zone.getRules().getTransition(local);
+            if (change != null && change.isOverlap()) {
+                throw new UsageError("the time %1$s occurs twice in %2$s; write %1$s%3$s or %1$s%4$s"
+                        .formatted(text, zone, change.getOffsetBefore(), change.getOffsetAfter()));
+            }
+            return change == null
+                    ? local.atZone(zone).toInstant()
+                    : change.getInstant().minusNanos(1);
         } catch (DateTimeParseException _) {
-            throw new UsageError(
-                    "--at takes a backup's ID or a time such as 2026-03-01T14:30, not '%s'".formatted(text));
+            throw new UsageError("'%s' is neither a backup's ID nor a time such as 2026-03-01T14:30".formatted(text));
         }
     }
 }

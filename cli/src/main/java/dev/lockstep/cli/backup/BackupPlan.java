@@ -1,10 +1,8 @@
 package dev.lockstep.cli.backup;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import dev.lockstep.qmp.Json;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
 /// Whether a source is backed up in full or incrementally.
@@ -15,20 +13,22 @@ record BackupPlan(Source source, List<Base> bases, @Nullable String fullReason) 
     /// The longest backing chain. It bounds the open files and the memory of a restore.
     static final int CHAIN_MAX = 100;
 
-    /// The image of a disk's previous backup, and the bitmap of the writes since then.
-    record Base(String file, String bitmap) {}
+    /// The image of a disk's previous backup, and the bitmaps whose marks the increment copies.
+    record Base(String file, List<String> bitmaps) {}
 
     static BackupPlan full(Source source, String reason) {
         return new BackupPlan(source, List.of(), reason);
     }
 
     /// Plans an incremental backup if every part of the source allows one.
-    static BackupPlan of(Source source, Repository repository, Map<String, JsonNode> nodes) {
+    ///
+    /// @param encrypted whether the new images are encrypted
+    static BackupPlan of(Source source, Repository repository, Histories histories, boolean encrypted)
+            throws InterruptedException {
         List<Base> bases = new ArrayList<>();
         for (Source.Part part : source.parts()) {
-            Manifest.Disk previous = repository.manifest().newest(part.name());
-            JsonNode bitmaps = nodes.getOrDefault(part.node(), Json.object()).path("dirty-bitmaps");
-            boolean foreign = bitmaps.findValuesAsText("name").stream()
+            Manifest.Disk previous = histories.previous(part);
+            boolean foreign = part.bitmaps().keySet().stream()
                     .anyMatch(name -> name.startsWith(ServerObjects.PREFIX)
                             && !name.contains(repository.manifest().repository()));
             String otherRepository = foreign ? ", and its dirty bitmap belongs to another repository" : "";
@@ -37,11 +37,7 @@ record BackupPlan(Source source, List<Base> bases, @Nullable String fullReason) 
                         source,
                         "this is the first backup of %s in this repository%s".formatted(part.name(), otherRepository));
             }
-            JsonNode bitmap = bitmaps.valueStream()
-                    .filter(each ->
-                            previous.bitmaps().contains(each.path("name").asText()))
-                    .findFirst()
-                    .orElse(null);
+            JsonNode bitmap = part.bitmapOf(previous);
             if (bitmap == null) {
                 return full(
                         source,
@@ -49,38 +45,58 @@ record BackupPlan(Source source, List<Base> bases, @Nullable String fullReason) 
                                 .formatted(
                                         part.name(), foreign ? "; the one it has belongs to another repository" : ""));
             }
-            String obstacle = obstacle(part, previous, bitmap, repository);
+            String obstacle = bitmapObstacle(part, previous, bitmap);
+            obstacle = obstacle == null ? chainObstacle(part, previous, repository, encrypted) : obstacle;
             if (obstacle != null) {
                 return full(source, obstacle);
             }
-            bases.add(new Base(previous.file(), bitmap.path("name").asText()));
+            String name = bitmap.path("name").asText();
+            // A shrink within the last cluster leaves the end marker set, so that cluster is always copied.
+            bases.add(new Base(
+                    previous.file(),
+                    previous.isFormat1() ? List.of(name) : List.of(name, ServerObjects.endMarker(name))));
         }
         return new BackupPlan(source, bases, null);
     }
 
-    private static @Nullable String obstacle(
-            Source.Part part, Manifest.Disk previous, JsonNode bitmap, Repository repository) {
-        List<String> chain = repository.manifest().chain(previous.file());
+    private static @Nullable String bitmapObstacle(Source.Part part, Manifest.Disk previous, JsonNode bitmap) {
         if (previous.sizeBytes() != part.sizeBytes()) {
             return "the size of %s has changed".formatted(part.name());
         }
-        if (bitmap.path("inconsistent").asBoolean()) {
+        JsonNode marker =
+                part.bitmaps().get(ServerObjects.endMarker(bitmap.path("name").asText()));
+        if (bitmap.path("inconsistent").asBoolean()
+                || (marker != null && marker.path("inconsistent").asBoolean())) {
             return "the dirty bitmap of %s is inconsistent: the server crashed, or another program wrote to the disk"
                     .formatted(part.name());
         }
         if (!bitmap.path("recording").asBoolean()) {
             return "the dirty bitmap of %s is disabled".formatted(part.name());
         }
-        if (chain.size() >= CHAIN_MAX) {
-            return "the chain of %s has %d images; `lockstep backup prune` keeps it shorter"
-                    .formatted(part.name(), chain.size());
+        if (previous.isFormat1() || (marker != null && marker.path("count").asLong() > 0)) {
+            return null;
         }
-        return repository.damage(chain, false);
+        return (marker == null ? "a dirty bitmap of the last backup of %s is missing" : "%s was shrunk and grown again")
+                .formatted(part.name());
+    }
+
+    private static @Nullable String chainObstacle(
+            Source.Part part, Manifest.Disk previous, Repository repository, boolean encrypted)
+            throws InterruptedException {
+        int length = repository.manifest().chain(previous.file()).size();
+        if (length >= CHAIN_MAX) {
+            return "the chain of %s has %d images; `lockstep backup prune` keeps it shorter"
+                    .formatted(part.name(), length);
+        }
+        if (repository.manifest().image(previous.file()).encrypted() != encrypted) {
+            return "the last backup of %s is not encrypted".formatted(part.name());
+        }
+        return new Verifier(repository, Verifier.Depth.LENGTH).damage(previous.file());
     }
 
     /// Returns the backing file for the image of a part, or null.
     @Nullable
-    String backing(int part) {
-        return bases.isEmpty() ? null : bases.get(part).file();
+    String backing(Source.Part part) {
+        return bases.isEmpty() ? null : bases.get(source.parts().indexOf(part)).file();
     }
 }

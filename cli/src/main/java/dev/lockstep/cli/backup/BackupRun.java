@@ -12,9 +12,10 @@ import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.time.Instant;
+import java.time.InstantSource;
 import java.time.temporal.ChronoUnit;
 import java.util.ArrayList;
-import java.util.HashMap;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -34,17 +35,31 @@ final class BackupRun {
     /// What the user asked for.
     ///
     /// @param disks the exports or nodes to back up; empty for all exports
-    /// @param listen where the server connects to deliver the data
+    /// @param sameDisk whether a disk is the one that was backed up under its name, wherever it is now
     /// @param speed the limit for each job in bytes per second, or 0
-    record Request(List<String> disks, boolean full, Address listen, long speed) {}
+    record Request(
+            List<String> disks,
+            boolean full,
+            boolean sameDisk,
+            boolean compress,
+            DataListener listener,
+            long speed,
+            @Nullable FreezeHooks hooks,
+            InstantSource clock) {}
 
     private final Repository repository;
     private final Server server;
     private final ServerObjects objects;
     private final Request request;
     private final Consumer<String> report;
-    private final String bitmap;
 
+    /// The name of each disk's new bitmap. The names differ, so that a bitmap identifies its disk.
+    private final Map<Source.Part, String> bitmaps = new LinkedHashMap<>();
+
+    private Instant time = Instant.EPOCH;
+    private @Nullable String thawFailure;
+
+    /// @param repository if it has a key, the backup is encrypted
     /// @param report receives progress, and the reason for a full backup
     BackupRun(Repository repository, Server server, Request request, Consumer<String> report) {
         this.repository = repository;
@@ -52,8 +67,6 @@ final class BackupRun {
         this.request = request;
         this.report = report;
         objects = new ServerObjects(server, repository.manifest());
-        bitmap = objects.prefix() + repository.manifest().nextId() + "-"
-                + UUID.randomUUID().toString().substring(0, 8);
     }
 
     /// Returns the status of the server's pair, or null if the server is not a node of a pair.
@@ -72,32 +85,74 @@ final class BackupRun {
         if (pair != null && !request.disks().isEmpty()) {
             throw new IOException("all disks of a pair are backed up together; leave out --disk");
         }
-        repository.deleteUnlisted();
+        repository.cleanUp();
+        checkKey();
         objects.removeJobs();
         Map<String, JsonNode> nodes = server.nodes();
-        List<Source> sources = pair == null
-                ? Source.ofExports(server.query("query-block-exports"), nodes, request.disks())
-                : List.of(Source.ofPair(pair, nodes));
-        List<BackupPlan> plans = sources.stream()
-                .map(source -> request.full()
-                        ? BackupPlan.full(source, "--full was given")
-                        : BackupPlan.of(source, repository, nodes))
-                .toList();
-        plans.stream()
-                .map(BackupPlan::fullReason)
-                .filter(Objects::nonNull)
-                .forEach(reason -> report.accept("full backup: " + reason));
-        try (Server peer = pair == null ? null : preparePeer(pair, sources.getFirst())) {
+        List<Source> sources =
+                pair == null ? Source.ofExports(server, nodes, request.disks()) : List.of(Source.ofPair(pair, nodes));
+        List<Source.Part> parts =
+                sources.stream().flatMap(source -> source.parts().stream()).toList();
+        Histories histories = new Histories(repository.manifest(), parts, request.sameDisk());
+        for (String file : repository.unlistedImages()) {
+            report.accept("warning: the manifest does not list %s; the file is left alone".formatted(file));
+        }
+        List<BackupPlan> plans = new ArrayList<>();
+        for (Source source : sources) {
+            BackupPlan plan = request.full()
+                    ? BackupPlan.full(source, "--full was given")
+                    : BackupPlan.of(source, repository, histories, repository.hasKey());
+            plans.add(plan);
+            if (plan.fullReason() != null) {
+                report.accept("full backup: " + plan.fullReason());
+            }
+        }
+        int id = repository.nextId();
+        for (Source.Part part : parts) {
+            bitmaps.put(
+                    part,
+                    objects.prefix() + id + "-" + UUID.randomUUID().toString().substring(0, 8));
+        }
+        try (Server peer = pair == null ? null : preparePeer(pair)) {
             try {
-                return copyAndCommit(plans, peer == null ? null : pair);
+                return commit(id, plans, histories, copy(id, plans, peer == null ? null : pair));
             } finally {
                 cleanUp(peer);
             }
         }
     }
 
+    /// Returns the message of a thaw hook that failed during [#run], or null.
+    @Nullable
+    String thawFailure() {
+        return thawFailure;
+    }
+
+    /// Ensures that a repository with encrypted images gets no backup in plain text or under another key.
+    private void checkKey() throws IOException, InterruptedException {
+        Manifest manifest = repository.manifest();
+        List<String> encrypted = manifest.images().keySet().stream()
+                .filter(file -> manifest.image(file).encrypted())
+                .toList();
+        if (!encrypted.isEmpty() && !repository.hasKey()) {
+            throw new IOException("the repository is encrypted; pass --encrypt and --key-file, or use another one");
+        }
+        Verifier verifier = new Verifier(repository, Verifier.Depth.CHECKSUM);
+        for (String file : encrypted.reversed()) {
+            try {
+                repository.checkKey(file);
+                return;
+            } catch (IOException e) {
+                // A damaged image must not prevent the backup that replaces it.
+                if (verifier.damage(file) == null) {
+                    throw e;
+                }
+            }
+        }
+    }
+
     /// Adds the new bitmap on the secondary. Returns its monitor, or null if that was not possible.
-    private @Nullable Server preparePeer(JsonNode pair, Source source) throws InterruptedException {
+    private @Nullable Server preparePeer(JsonNode pair) throws InterruptedException {
         Server peer = null;
         try {
             if (!isInSync(pair, pair)) {
@@ -108,8 +163,10 @@ final class BackupRun {
                 throw new IOException(
                         "another node answers at " + pair.at("/peer/address").asText());
             }
-            for (Source.Part part : source.parts()) {
-                new ServerObjects(peer, objects.prefix()).addBitmap(part.peerNode(), peerBitmap());
+            ServerObjects peerObjects = new ServerObjects(peer, objects.prefix());
+            peerObjects.removeJobs();
+            for (Source.Part part : bitmaps.keySet()) {
+                peerObjects.addBitmap(part.peerNode(), peerBitmap(part), part.sizeBytes());
             }
             return peer;
         } catch (IOException | IllegalArgumentException e) {
@@ -122,8 +179,12 @@ final class BackupRun {
         }
     }
 
-    private String peerBitmap() {
-        return bitmap + "-peer";
+    private String peerBitmap(Source.Part part) {
+        return bitmap(part) + "-peer";
+    }
+
+    private String bitmap(Source.Part part) {
+        return Objects.requireNonNull(bitmaps.get(part));
     }
 
     private static boolean isInSync(JsonNode before, JsonNode now) {
@@ -132,54 +193,96 @@ final class BackupRun {
                 && now.path("generation").equals(before.path("generation"));
     }
 
-    /// @param pair the pair's earlier status if its secondary has the new bitmap, else null
-    private Manifest.Backup copyAndCommit(List<BackupPlan> plans, @Nullable JsonNode pair)
+    /// Writes the images, and returns whether the secondary's new bitmaps cover every write since the backup.
+    ///
+    /// @param pair the pair's earlier status if its secondary has the new bitmaps, else null
+    private boolean copy(int id, List<BackupPlan> plans, @Nullable JsonNode pair)
             throws IOException, InterruptedException {
-        int id = repository.manifest().nextId();
-        List<String> bitmaps = new ArrayList<>(List.of(bitmap));
-        Instant time;
         try (Closing images = new Closing();
-                TargetServer targets = new TargetServer(request.listen())) {
+                TargetServer targets = new TargetServer(request.listener())) {
             ArrayNode actions = Json.array();
             for (BackupPlan plan : plans) {
                 String name = objects.prefix() + plans.indexOf(plan);
                 addTarget(name, targets.export(plan.source(), createImages(id, plan, images)));
                 addActions(actions, name, plan);
             }
-            server.execute("transaction", Json.object().set("actions", actions));
-            time = Instant.now().truncatedTo(ChronoUnit.SECONDS);
-            if (pair != null && isInSync(pair, server.query("colo-status"))) {
-                bitmaps.add(peerBitmap());
-            }
+            startJobs(actions);
+            boolean peerCovered = pair != null && isInSync(pair, server.query("colo-status"));
             awaitJobs(plans.size());
             objects.removeJobs();
+            return peerCovered;
         }
+    }
+
+    /// Fixes the backup's point in time.
+    private void startJobs(ArrayNode actions) throws IOException, InterruptedException {
+        Interruption.Task start = () -> {
+            server.execute("transaction", Json.object().set("actions", actions));
+            time = request.clock().instant().truncatedTo(ChronoUnit.SECONDS);
+        };
+        FreezeHooks hooks = request.hooks();
+        if (hooks == null) {
+            start.run();
+            return;
+        }
+        hooks.whileFrozen(start, failure -> {
+            thawFailure = failure;
+            report.accept("warning: " + failure);
+        });
+    }
+
+    private Manifest.Backup commit(int id, List<BackupPlan> plans, Histories histories, boolean peerCovered)
+            throws IOException, InterruptedException {
         List<Manifest.Disk> disks = new ArrayList<>();
-        Map<String, Manifest.Image> written = new HashMap<>();
+        List<NewImage> written = new ArrayList<>();
         for (BackupPlan plan : plans) {
             for (Source.Part part : plan.source().parts()) {
-                String file = Manifest.fileName(id, part.name());
-                disks.add(new Manifest.Disk(part.name(), part.sizeBytes(), file, bitmaps));
-                written.put(
-                        file,
-                        repository.describe(
-                                file, plan.backing(plan.source().parts().indexOf(part))));
+                NewImage image = image(id, plan, part);
+                Manifest.Disk previous = histories.previous(part);
+                written.add(image);
+                disks.add(new Manifest.Disk(
+                        part.name(),
+                        part.sizeBytes(),
+                        image.file(),
+                        peerCovered ? List.of(bitmap(part), peerBitmap(part)) : List.of(bitmap(part)),
+                        previous == null ? image.file() : previous.history(),
+                        part.identity()));
             }
         }
-        List<Manifest.Backup> backups = new ArrayList<>(repository.manifest().backups());
-        backups.add(new Manifest.Backup(id, time.toString(), disks));
-        repository.commit(repository.manifest().with(backups, written));
+        List<Manifest.Backup> backups = new ArrayList<>();
+        for (Manifest.Backup backup : repository.manifest().backups()) {
+            boolean unconfirmed = histories.isUnconfirmed(backup);
+            backups.add(unconfirmed ? backup.withPinned(true) : backup);
+            if (unconfirmed) {
+                report.accept(
+                        "warning: pinning backup %s, which does not record its source and may be of another disk. If it is of the same disk, run `lockstep backup unpin`"
+                                .formatted(backup.id()));
+            }
+        }
+        if (!backups.isEmpty() && time.isBefore(backups.getLast().instant())) {
+            report.accept("warning: the clock is behind the time of backup %s, %s"
+                    .formatted(backups.getLast().id(), BackupList.localTime(backups.getLast())));
+        }
+        backups.add(new Manifest.Backup(id, time.toString(), false, disks));
+        repository.commit(backups, written);
         return backups.getLast();
+    }
+
+    private NewImage image(int id, BackupPlan plan, Source.Part part) {
+        return new NewImage(
+                Manifest.fileName(id, part.name()),
+                part.sizeBytes(),
+                plan.backing(part),
+                request.compress(),
+                repository.hasKey());
     }
 
     /// Creates the image and the new bitmap of each part.
     private List<Gate> createImages(int id, BackupPlan plan, Closing images) throws IOException, InterruptedException {
         List<Gate> gates = new ArrayList<>();
         for (Source.Part part : plan.source().parts()) {
-            gates.add(images.add(repository.createImage(
-                            Manifest.fileName(id, part.name()), part.sizeBytes(), plan.backing(gates.size())))
-                    .disk());
-            String notPersistent = objects.addBitmap(part.node(), bitmap);
+            gates.add(image(id, plan, part).create(repository, images));
+            String notPersistent = objects.addBitmap(part.node(), bitmap(part), part.sizeBytes());
             if (notPersistent != null) {
                 report.accept("warning: the first backup of %s after a restart of the server will be full: %s"
                         .formatted(part.name(), notPersistent));
@@ -192,10 +295,19 @@ final class BackupRun {
         try {
             server.execute("blockdev-add", options.put("node-name", name));
         } catch (QmpException e) {
-            throw new IOException(
-                    "the server cannot connect to this command: %s. If it runs on another host or in a container, pass --listen with an address that it can reach"
-                            .formatted(e.description()),
-                    e);
+            if (!options.has(TargetServer.KEY_OPTION) || !e.description().contains(TargetServer.KEY_OPTION)) {
+                throw new IOException(
+                        "the server cannot connect to this command: %s. If it runs on another host or in a container, pass --listen with an address that it can reach"
+                                .formatted(e.description()),
+                        e);
+            }
+            if (request.listener().tls() == DataListener.Tls.REQUIRED) {
+                throw new IOException(
+                        "the server is too old to encrypt the data connection; upgrade and restart it, or pass --insecure",
+                        e);
+            }
+            report.accept("warning: the server is too old to encrypt the data connection");
+            addTarget(name, options.without(TargetServer.KEY_OPTION));
         }
     }
 
@@ -210,7 +322,7 @@ final class BackupRun {
                 .put("sync", "full");
         if (!plan.bases().isEmpty()) {
             // The job reads a temporary copy, which also joins the bitmaps of a pair's disks.
-            String joined = bitmap + "-job";
+            String joined = bitmap(source.parts().getFirst()) + "-job";
             addAction(
                     actions,
                     "block-dirty-bitmap-add",
@@ -218,9 +330,11 @@ final class BackupRun {
             ObjectNode merge = Json.object().put("node", source.node()).put("target", joined);
             ArrayNode sources = merge.putArray("bitmaps");
             for (Source.Part part : source.parts()) {
-                ObjectNode marks = ServerObjects.bitmap(
-                        part.node(), plan.bases().get(sources.size()).bitmap());
-                sources.add(part.sizeBytes() == source.sizeBytes() ? marks : marks.put("offset", part.offset()));
+                for (String bitmap :
+                        plan.bases().get(source.parts().indexOf(part)).bitmaps()) {
+                    ObjectNode marks = ServerObjects.bitmap(part.node(), bitmap);
+                    sources.add(part.sizeBytes() == source.sizeBytes() ? marks : marks.put("offset", part.offset()));
+                }
             }
             addAction(actions, "block-dirty-bitmap-merge", merge);
             job.put("sync", "bitmap").put("bitmap", joined).put("bitmap-mode", "never");
@@ -279,15 +393,17 @@ final class BackupRun {
     }
 
     /// Removes what is no longer needed, after success or failure. The next run repeats a step that fails.
-    private void cleanUp(@Nullable Server peer) throws InterruptedException {
+    private void cleanUp(@Nullable Server peer) {
         try {
-            // This also rereads the manifest, which decides which bitmaps stay.
-            repository.deleteUnlisted();
-            objects.removeJobs();
-            objects.removeUnusedBitmaps(repository.manifest());
-            if (peer != null) {
-                new ServerObjects(peer, objects.prefix()).removeUnusedBitmaps(repository.manifest());
-            }
+            Interruption.shield(() -> {
+                // This also rereads the manifest, which decides which bitmaps stay.
+                repository.cleanUp();
+                objects.removeJobs();
+                objects.removeUnusedBitmaps(repository.manifest());
+                if (peer != null) {
+                    new ServerObjects(peer, objects.prefix()).removeUnusedBitmaps(repository.manifest());
+                }
+            });
         } catch (IOException e) {
             report.accept("warning: cannot clean up (%s); the next run will".formatted(Failure.sentence(e)));
         }

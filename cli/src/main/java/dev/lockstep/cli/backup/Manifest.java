@@ -1,5 +1,6 @@
 package dev.lockstep.cli.backup;
 
+import com.fasterxml.jackson.annotation.JsonIgnore;
 import com.fasterxml.jackson.core.JacksonException;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
@@ -9,6 +10,7 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 import java.time.Instant;
 import java.util.ArrayList;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
@@ -25,9 +27,12 @@ import org.jspecify.annotations.Nullable;
 /// @param backups oldest first
 /// @param images by file name; includes backing images of pruned backups until they are merged
 record Manifest(int version, String repository, List<Backup> backups, Map<String, Image> images) {
-    static final int VERSION = 1;
+    static final String FILE = "manifest.json";
 
-    /// The names of image files, and with a further suffix those of their temporary files.
+    /// Version 2 added `pinned`, `history`, `source`, `compressed` and `encrypted`.
+    static final int VERSION = 2;
+
+    /// The names of image files.
     static final String IMAGE_NAME = "[0-9]{6,9}-[\\w.%+*-]+\\.qcow2";
 
     private static final ObjectMapper JSON = new ObjectMapper();
@@ -35,7 +40,8 @@ record Manifest(int version, String repository, List<Backup> backups, Map<String
     /// A set of disks at one point in time.
     ///
     /// @param time when the backup started, in ISO 8601 and UTC
-    record Backup(int id, String time, List<Disk> disks) {
+    /// @param pinned whether `prune` keeps it regardless of the retention options
+    record Backup(int id, String time, boolean pinned, List<Disk> disks) {
         Backup {
             Instant _ = Instant.parse(time);
             disks = List.copyOf(disks);
@@ -44,15 +50,32 @@ record Manifest(int version, String repository, List<Backup> backups, Map<String
         Instant instant() {
             return Instant.parse(time);
         }
+
+        Backup withPinned(boolean wanted) {
+            return new Backup(id, time, wanted, disks);
+        }
     }
 
     /// A disk in a backup.
     ///
     /// @param bitmaps the dirty bitmaps that record the writes since this backup; a pair has one on each node
-    record Disk(String name, long sizeBytes, String file, List<String> bitmaps) {
+    /// @param history the same in all backups of one disk: its first image's name, or in format 1 the disk's name
+    /// @param source the disk's identity (see [Source.Part]); null if the backup was written in format 1
+    record Disk(
+            String name,
+            long sizeBytes,
+            String file,
+            List<String> bitmaps,
+            String history,
+            @Nullable String source) {
         Disk {
-            Objects.requireNonNull(name);
+            history = Objects.requireNonNullElse(history, Objects.requireNonNull(name));
             bitmaps = List.copyOf(bitmaps);
+        }
+
+        @JsonIgnore
+        boolean isFormat1() {
+            return source == null;
         }
     }
 
@@ -60,7 +83,7 @@ record Manifest(int version, String repository, List<Backup> backups, Map<String
     ///
     /// @param backing its backing file, or null for a full image
     /// @param bytes the length of the file
-    record Image(@Nullable String backing, long bytes, String sha256) {
+    record Image(@Nullable String backing, long bytes, String sha256, boolean compressed, boolean encrypted) {
         Image {
             require(sha256.matches("[0-9a-f]{64}"), "invalid checksum " + sha256);
         }
@@ -103,7 +126,7 @@ record Manifest(int version, String repository, List<Backup> backups, Map<String
                 throw new IOException(
                         "cannot read %s: it has version %d, so upgrade Lockstep".formatted(file, version));
             }
-            if (version != VERSION) {
+            if (version < 1) {
                 throw damaged(file, "it has no version");
             }
             return JSON.treeToValue(json, Manifest.class);
@@ -129,7 +152,11 @@ record Manifest(int version, String repository, List<Backup> backups, Map<String
     }
 
     static String fileName(int id, String disk) {
-        return String.format(Locale.ROOT, "%06d-%s.qcow2", id, URLEncoder.encode(disk, StandardCharsets.UTF_8));
+        return filePrefix(id) + URLEncoder.encode(disk, StandardCharsets.UTF_8) + ".qcow2";
+    }
+
+    static String filePrefix(int id) {
+        return String.format(Locale.ROOT, "%06d-", id);
     }
 
     int nextId() {
@@ -145,13 +172,11 @@ record Manifest(int version, String repository, List<Backup> backups, Map<String
         return backups.stream().flatMap(backup -> backup.disks().stream());
     }
 
-    /// Returns the newest backup of a disk, or null.
-    @Nullable
-    Disk newest(String name) {
-        return allDisks()
-                .filter(disk -> disk.name().equals(name))
-                .reduce((_, newer) -> newer)
-                .orElse(null);
+    /// Returns the newest backup of each history, newest first.
+    List<Disk> heads() {
+        Map<String, Disk> heads = new LinkedHashMap<>();
+        allDisks().toList().reversed().forEach(disk -> heads.putIfAbsent(disk.history(), disk));
+        return List.copyOf(heads.values());
     }
 
     /// Lists a file and its backing files, from the top down.
@@ -172,6 +197,6 @@ record Manifest(int version, String repository, List<Backup> backups, Map<String
                 .retainAll(whole.allDisks()
                         .flatMap(disk -> whole.chain(disk.file()).stream())
                         .collect(Collectors.toSet()));
-        return new Manifest(version, repository, listed, all);
+        return new Manifest(VERSION, repository, listed, all);
     }
 }

@@ -3,55 +3,57 @@ package dev.lockstep.cli.backup;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.filter.compress.CompressDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.Qcow2Options;
 import dev.lockstep.block.qcow2.create.CreateOptions;
+import dev.lockstep.block.qcow2.create.Preallocation;
 import dev.lockstep.block.qcow2.create.Qcow2Creator;
+import dev.lockstep.block.qcow2.layout.CompressionType;
 import dev.lockstep.colo.Closing;
 import java.io.IOException;
-import java.nio.file.Path;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
-/// A qcow2 image that is being written. Closing it closes its file and its backing chain.
-final class NewImage implements AutoCloseable {
-    private static final int SECTOR_BYTES = 512;
+/// A qcow2 image that is to be added to a repository, or to replace one of its images.
+///
+/// @param file the name that it gets once it is committed
+/// @param sizeBytes the size of the disk; qcow2 rounds it up to whole sectors
+/// @param backing the name of its backing file, or null
+record NewImage(String file, long sizeBytes, @Nullable String backing, boolean compressed, boolean encrypted) {
+    static final int CLUSTER_BYTES = CreateOptions.CLUSTER_SIZE_DEFAULT;
 
-    private final Closing resources = new Closing();
-    private final Gate disk;
-
-    /// Creates the image.
+    /// Creates the image under a temporary name, and returns its disk. The caller writes each range at most once,
+    /// and flushes at the end.
     ///
-    /// @param sizeBytes the size of the disk; qcow2 rounds it up to whole sectors
-    /// @param backing the name of the backing file in the same directory, or null
-    NewImage(RepositoryFiles files, Path path, long sizeBytes, @Nullable String backing) throws IOException {
-        try {
-            Gate below = backing == null
-                    ? null
-                    : resources
-                            .add(Repository.openImage(path.resolveSibling(backing)))
-                            .connect(true);
-            Gate file = new Gate(resources.add(files.create(path)));
-            CreateOptions options = CreateOptions.of(Math.ceilDiv(sizeBytes, SECTOR_BYTES) * SECTOR_BYTES);
-            Qcow2Creator.create(file, null, backing == null ? options : options.withBacking(backing, "qcow2"));
-            BlockDevice image = resources.add(Qcow2Device.open(file, below, null, Qcow2Options.DEFAULTS, false));
-            disk = new Gate(backing == null ? new SkipZeroes(image) : image);
-        } catch (IOException | RuntimeException e) {
-            try (resources) {
-                throw e;
-            }
-        }
+    /// @param resources receives the image and its backing chain, for closing
+    Gate create(Repository repository, Closing resources) throws IOException {
+        Gate below = backing == null ? null : repository.openChain(backing, resources);
+        EncryptionKey key = encrypted ? repository.key(file) : null;
+        Gate storage = new Gate(resources.add(repository.createTemporary(file)));
+        Qcow2Creator.create(storage, null, options(key));
+        BlockDevice image = resources.add(Qcow2Device.open(
+                storage, below, null, key == null ? Qcow2Options.DEFAULTS : key.unlock(storage), false));
+        BlockDevice target = compressed ? new CompressDevice(new Gate(image)) : image;
+        return new Gate(backing == null ? new SkipZeroes(target) : target);
     }
 
-    /// Returns the disk. Each range is written at most once, and the writer flushes at the end.
-    Gate disk() {
-        return disk;
-    }
-
-    @Override
-    public void close() throws IOException {
-        resources.close();
+    private CreateOptions options(@Nullable EncryptionKey key) {
+        return new CreateOptions(
+                sizeBytes,
+                3,
+                CLUSTER_BYTES,
+                CreateOptions.REFCOUNT_BITS_DEFAULT,
+                backing,
+                backing == null ? null : "qcow2",
+                false,
+                false,
+                compressed ? CompressionType.ZSTD : CompressionType.DEFLATE,
+                null,
+                false,
+                Preallocation.OFF,
+                key == null ? null : key.slot());
     }
 
     /// Keeps holes from taking space in the tables of an image that already reads as zeroes.

@@ -1,66 +1,238 @@
 package dev.lockstep.cli.backup;
 
-import dev.lockstep.block.job.CommitJob;
+import dev.lockstep.block.copy.CopyOptions;
+import dev.lockstep.block.copy.DeviceCopy;
+import dev.lockstep.block.copy.Selection;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.cli.common.Failure;
-import dev.lockstep.image.OpenImage;
-import java.io.Closeable;
+import dev.lockstep.cli.img.Sizes;
+import dev.lockstep.colo.Closing;
 import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.Comparator;
+import java.util.HashSet;
 import java.util.List;
-import java.util.Map;
 import java.util.Set;
 import java.util.function.Consumer;
+import java.util.function.Predicate;
 import java.util.stream.Collectors;
+import java.util.stream.Stream;
 
-/// Removes backups, and merges their images into those of the backups that depend on them.
+/// Removes backups, and merges their images into those of the backups that depend on them. Used once.
 ///
+/// The kept backups are verified before anything is removed. A backup stays listed until removing it frees an image.
 /// An image is never changed in place: a merge writes a new file, which then replaces the old one.
 final class Pruner {
-    private Pruner() {}
+    /// Copies whole clusters, because only those can be compressed.
+    private static final CopyOptions MERGE_OPTIONS = new CopyOptions(
+            CopyOptions.REQUEST_BYTES_DEFAULT,
+            CopyOptions.WORKERS_DEFAULT,
+            NewImage.CLUSTER_BYTES,
+            NewImage.CLUSTER_BYTES,
+            true,
+            false,
+            false,
+            true,
+            false);
 
-    /// Keeps only the given backups. Also completes a prune that was interrupted.
-    static void prune(Repository repository, List<Manifest.Backup> kept, Consumer<String> progress) throws IOException {
-        repository.deleteUnlisted();
-        if (!kept.equals(repository.manifest().backups())) {
-            repository.commit(repository.manifest().with(kept, Map.of()));
-            repository.deleteUnlisted();
-        }
-        List<Manifest.Disk> disks = repository.manifest().allDisks().toList();
-        Set<String> listed = disks.stream().map(Manifest.Disk::file).collect(Collectors.toSet());
-        for (Manifest.Disk disk : disks) {
-            List<String> layers = new ArrayList<>(List.of(disk.file()));
-            repository.manifest().chain(disk.file()).stream()
-                    .skip(1)
-                    .takeWhile(file -> !listed.contains(file))
-                    .forEach(layers::add);
-            if (layers.size() > 1) {
-                progress.accept("merging %s into %s"
-                        .formatted(String.join(", ", layers.subList(1, layers.size())), disk.file()));
-                try (Closeable _ = repository::deleteUnlisted) {
-                    merge(repository, disk, layers);
-                } catch (IOException e) {
-                    throw new IOException(
-                            "cannot merge into %s: %s. The listed backups are unchanged; correct this and run prune again"
-                                    .formatted(disk.file(), Failure.sentence(e)),
-                            e);
+    /// The rules for keeping backups.
+    interface Policy {
+        /// Returns the backups to keep, counting only the disks that the predicate accepts.
+        List<Manifest.Backup> select(Manifest manifest, Predicate<Manifest.Disk> counted);
+    }
+
+    /// A kept disk, and its image followed by the backing files of removed backups directly below it.
+    ///
+    /// @param bytes the sum of the files' lengths
+    private record Merge(Manifest.Disk disk, List<String> layers, long bytes) {}
+
+    private final Repository repository;
+    private final Verifier verifier;
+    private final Consumer<String> report;
+    private final Set<Manifest.Backup> kept = new HashSet<>();
+    private final List<String> problems = new ArrayList<>();
+
+    Pruner(Repository repository, Consumer<String> report) {
+        this.repository = repository;
+        this.report = report;
+        verifier = new Verifier(repository, Verifier.Depth.CHECKSUM);
+    }
+
+    /// Reports what [#prune] would remove, and changes nothing.
+    void preview(Policy policy) throws IOException, InterruptedException {
+        select(policy);
+        List<Manifest.Backup> all = repository.manifest().backups();
+        all.stream().filter(backup -> !kept.contains(backup)).forEach(backup -> report("would remove", backup));
+        finish("would keep %s of %s backups".formatted(kept.size(), all.size()));
+    }
+
+    /// Removes the backups that the policy does not select. Also completes a prune that was interrupted.
+    ///
+    /// @throws IOException if a kept backup is damaged or a merge fails, after everything else has been done
+    void prune(Policy policy) throws IOException, InterruptedException {
+        repository.cleanUp();
+        int before = repository.manifest().backups().size();
+        select(policy);
+        try {
+            removeUnneeded();
+            for (Merge merge : merges()) {
+                if (verifier.damage(merge.disk().file()) == null) {
+                    merge(merge);
+                    removeUnneeded();
                 }
             }
+        } finally {
+            Interruption.shield(repository::cleanUp);
+        }
+        finish("kept %s of %s backups".formatted(repository.manifest().backups().size(), before));
+    }
+
+    private void finish(String summary) throws IOException {
+        report.accept(summary);
+        problems.stream().skip(1).forEach(problem -> report.accept("warning: " + problem));
+        if (!problems.isEmpty()) {
+            throw new IOException(problems.getFirst());
         }
     }
 
-    /// Replaces the top image of `layers` by one that has the data of all of them.
-    private static void merge(Repository repository, Manifest.Disk disk, List<String> layers) throws IOException {
-        // The new checksum must not certify damaged data.
-        String damage = repository.damage(layers, true);
-        if (damage != null) {
-            throw new IOException(damage);
+    private void select(Policy policy) throws IOException, InterruptedException {
+        Manifest manifest = repository.manifest();
+        kept.addAll(policy.select(manifest, _ -> true));
+        if (kept.isEmpty() && !manifest.backups().isEmpty()) {
+            throw new IOException("this would remove every backup; to do that, delete the repository's directory");
         }
-        String backing = repository.manifest().image(layers.getLast()).backing();
-        String temporary = disk.file() + ".new";
-        try (OpenImage top = Repository.openImage(repository.path(disk.file()));
-                NewImage merged = repository.createImage(temporary, disk.sizeBytes(), backing)) {
-            new CommitJob(top.connect(true), layers.size(), merged.disk()).run();
+        for (String file : repository.unlistedImages()) {
+            if (keepOwners(backingFile(repository.path(file)))) {
+                report.accept("keeping the backing file of %s, which the manifest does not list".formatted(file));
+            }
         }
-        repository.replace(disk.file(), temporary, backing);
+        if (kept.size() == manifest.backups().size() && merges().isEmpty()) {
+            return;
+        }
+        List<Manifest.Disk> damaged = damaged(keptDisks().toList());
+        if (!damaged.isEmpty()) {
+            Manifest.Disk newest = damaged.getLast();
+            problems.add(
+                    "a backup of %s is damaged (%s), so intact older backups are kept as well. See `lockstep backup verify`"
+                            .formatted(newest.name(), verifier.damage(newest.file())));
+            List<Manifest.Disk> unusable = damaged(manifest.allDisks().toList());
+            kept.addAll(policy.select(manifest, disk -> !unusable.contains(disk)));
+            // A merge would certify damaged data with a new checksum.
+            damaged.forEach(disk -> keepOwners(manifest.chain(disk.file())));
+        }
+    }
+
+    private List<Manifest.Disk> damaged(List<Manifest.Disk> disks) throws InterruptedException {
+        List<Manifest.Disk> damaged = new ArrayList<>();
+        for (Manifest.Disk disk : disks) {
+            if (verifier.damage(disk.file()) != null) {
+                damaged.add(disk);
+            }
+        }
+        return damaged;
+    }
+
+    /// Keeps the backups that these images belong to, and returns whether one of them was not kept yet.
+    private boolean keepOwners(List<String> files) {
+        return kept.addAll(repository.manifest().backups().stream()
+                .filter(backup -> backup.disks().stream().anyMatch(disk -> files.contains(disk.file())))
+                .toList());
+    }
+
+    /// Returns the last component of an image's backing file name; nothing if it has none or is not a qcow2 image.
+    private static List<String> backingFile(Path image) {
+        try (Closing resources = new Closing()) {
+            String backing = Files.isRegularFile(image)
+                    ? Qcow2Device.header(Repository.openFile(image, resources)).backingFile()
+                    : null;
+            return backing == null ? List.of() : List.of(backing.substring(backing.lastIndexOf('/') + 1));
+        } catch (IOException _) {
+            return List.of();
+        }
+    }
+
+    /// Returns the disks of the kept backups, oldest first.
+    private Stream<Manifest.Disk> keptDisks() {
+        return repository.manifest().backups().stream()
+                .filter(kept::contains)
+                .flatMap(backup -> backup.disks().stream());
+    }
+
+    /// Removes the unselected backups that have an image which no kept backup depends on.
+    private void removeUnneeded() throws IOException, InterruptedException {
+        Manifest manifest = repository.manifest();
+        Set<String> needed = keptDisks()
+                .flatMap(disk -> manifest.chain(disk.file()).stream())
+                .collect(Collectors.toSet());
+        List<Manifest.Backup> remaining = new ArrayList<>();
+        for (Manifest.Backup backup : manifest.backups()) {
+            if (backup.disks().stream().allMatch(disk -> needed.contains(disk.file()))) {
+                remaining.add(backup);
+            } else {
+                report("removing", backup);
+            }
+        }
+        if (remaining.size() < manifest.backups().size()) {
+            repository.retain(remaining);
+        }
+    }
+
+    private void report(String verb, Manifest.Backup backup) {
+        report.accept("%s backup %s of %s".formatted(verb, backup.id(), BackupList.localTime(backup)));
+    }
+
+    /// Returns the merges, smallest first, so that each one frees space for the next.
+    private List<Merge> merges() {
+        Manifest manifest = repository.manifest();
+        Set<String> tops = keptDisks().map(Manifest.Disk::file).collect(Collectors.toSet());
+        return keptDisks()
+                .map(disk -> {
+                    List<String> layers = manifest.chain(disk.file()).stream()
+                            .takeWhile(file -> file.equals(disk.file()) || !tops.contains(file))
+                            .toList();
+                    long bytes = layers.stream()
+                            .mapToLong(file -> manifest.image(file).bytes())
+                            .sum();
+                    return new Merge(disk, layers, bytes);
+                })
+                .filter(merge -> merge.layers().size() > 1)
+                .sorted(Comparator.comparingLong(Merge::bytes))
+                .toList();
+    }
+
+    /// Replaces the top image of a merge by one that has the data of all its layers, or records why that failed.
+    private void merge(Merge merge) throws IOException, InterruptedException {
+        String file = merge.disk().file();
+        List<String> layers = merge.layers();
+        List<Manifest.Image> images =
+                layers.stream().map(repository.manifest()::image).toList();
+        NewImage merged = new NewImage(
+                file,
+                merge.disk().sizeBytes(),
+                images.getLast().backing(),
+                images.stream().anyMatch(Manifest.Image::compressed),
+                images.getFirst().encrypted());
+        report.accept("merging %s into %s".formatted(String.join(", ", layers.subList(1, layers.size())), file));
+        try {
+            try (Closing resources = new Closing()) {
+                Gate source = new Gate(new Selection(
+                        repository.openChain(file, resources),
+                        extent -> new Selection.Part(
+                                extent.length(), extent.depth() != 0 && extent.depth() <= layers.size())));
+                Gate target = merged.create(repository, resources);
+                Interruption.copy(new DeviceCopy(source, target, source.size(), MERGE_OPTIONS));
+                target.flush();
+            }
+            repository.commit(repository.manifest().backups(), List.of(merged));
+        } catch (IOException e) {
+            Interruption.check();
+            problems.add(
+                    "cannot merge into %s, which takes up to %s of free space: %s. The listed backups can be restored; correct this and run prune again"
+                            .formatted(file, Sizes.human(merge.bytes()), Failure.sentence(e)));
+            repository.cleanUp();
+        }
     }
 }

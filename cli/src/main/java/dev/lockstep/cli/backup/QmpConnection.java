@@ -23,10 +23,12 @@ final class QmpConnection implements Server {
     }
 
     private final Semaphore changes = new Semaphore(0);
+    private final Address monitor;
     private final Connector connector;
     private final QmpClient client;
 
     QmpConnection(Address monitor, Connector connector) throws IOException, InterruptedException {
+        this.monitor = monitor;
         this.connector = connector;
         client = connector.connect(monitor, new QmpClient.Listener() {
             @Override
@@ -36,6 +38,11 @@ final class QmpConnection implements Server {
                 }
             }
         });
+    }
+
+    @Override
+    public Address address() {
+        return monitor;
     }
 
     @Override
@@ -50,8 +57,8 @@ final class QmpConnection implements Server {
     }
 
     @Override
-    public Server connectPeer(Address monitor) throws IOException, InterruptedException {
-        return new QmpConnection(monitor, connector);
+    public Server connectPeer(Address peer) throws IOException, InterruptedException {
+        return new QmpConnection(peer, connector);
     }
 
     @Override

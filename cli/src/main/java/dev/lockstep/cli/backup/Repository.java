@@ -1,70 +1,74 @@
 package dev.lockstep.cli.backup;
 
-import dev.lockstep.block.open.Inherited;
-import dev.lockstep.block.open.Options;
-import dev.lockstep.cli.common.Failure;
-import dev.lockstep.image.Drivers;
-import dev.lockstep.image.OpenImage;
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.file.FileDevice;
+import dev.lockstep.block.file.FileOptions;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.qcow2.Qcow2Device;
+import dev.lockstep.block.qcow2.Qcow2Options;
+import dev.lockstep.colo.Closing;
 import java.io.IOException;
-import java.io.InputStream;
 import java.nio.channels.FileChannel;
 import java.nio.channels.FileLock;
 import java.nio.channels.OverlappingFileLockException;
 import java.nio.file.Files;
-import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
 import java.nio.file.attribute.PosixFilePermissions;
-import java.security.MessageDigest;
-import java.security.NoSuchAlgorithmException;
-import java.util.HexFormat;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/// A locked backup directory: its manifest and its images. Used by one thread.
+/// A locked backup directory: its manifest and its images. Used by one thread at a time.
+///
+/// An image is written as `FILE.REPOSITORY.new`. While a commit adds, replaces or removes it, it is staged as
+/// `FILE.REPOSITORY.CHECKSUM`. The manifest on disk decides whether a staged file becomes `FILE` or is garbage. Garbage
+/// therefore always has the repository's random ID in its name, and no other file is ever cleaned up.
 final class Repository implements AutoCloseable {
-    private static final String MANIFEST = "manifest.json";
+    private static final String NEW_MANIFEST = Manifest.FILE + ".new";
+
+    /// With less free space than this, a failed commit is attributed to a full file system.
+    private static final long FULL_BYTES = 1 << 20;
 
     /// What a command does with the repository, which decides what may run beside it.
     enum Access {
-        /// Reads images. Excludes `PRUNE`.
+        /// Reads images, and changes nothing. Excludes `PRUNE`.
         READ,
-        /// Adds a backup, and creates the repository if needed. Excludes another `ADD` and `PRUNE`.
-        ADD,
+        /// Adds a backup or edits the manifest. Excludes other writers.
+        WRITE,
+        /// Has the rights of `WRITE`, and creates the repository if needed.
+        CREATE,
         /// Replaces and deletes images. Excludes everything else.
         PRUNE
     }
 
     private final Path directory;
     private final RepositoryFiles files;
-    private final FileChannel lock;
+    private final @Nullable EncryptionKey key;
+    private final Closing locks = new Closing();
     private Manifest manifest;
 
-    Repository(Path directory, Access access, RepositoryFiles files) throws IOException {
+    /// @param key unlocks encrypted images; null if the user gave none
+    Repository(Path directory, Access access, RepositoryFiles files, @Nullable EncryptionKey key) throws IOException {
         this.directory = directory.toAbsolutePath();
         this.files = files;
-        if (access == Access.ADD) {
+        this.key = key;
+        if (access == Access.CREATE) {
             prepareDirectory();
         } else {
             Manifest _ = readManifest(directory);
         }
-        Path lockFile = directory.resolve("lock");
-        lock = access == Access.READ && Files.exists(lockFile)
-                ? FileChannel.open(lockFile)
-                : FileChannel.open(
-                        lockFile, StandardOpenOption.CREATE, StandardOpenOption.READ, StandardOpenOption.WRITE);
         try {
             lock(access);
-            if (!Files.exists(path(MANIFEST))) {
+            if (access == Access.CREATE && !Files.exists(path(Manifest.FILE))) {
                 store(Manifest.empty());
             }
             manifest = readManifest(directory);
-            finishReplacements();
         } catch (IOException e) {
-            try (lock) {
+            try (locks) {
                 throw e;
             }
         }
@@ -72,14 +76,17 @@ final class Repository implements AutoCloseable {
 
     /// Reads the manifest, which needs no lock.
     static Manifest readManifest(Path directory) throws IOException {
-        if (!Files.exists(directory.resolve(MANIFEST))) {
+        Path file = directory.resolve(Manifest.FILE);
+        if (Files.notExists(file) || Files.isRegularFile(directory)) {
             throw new IOException(
-                    Files.isDirectory(directory) && !Files.isExecutable(directory)
-                            ? "cannot read the repository %s: permission denied".formatted(directory)
-                            : "%s is not a backup repository: it has no %s. `lockstep backup run` creates one"
-                                    .formatted(directory, MANIFEST));
+                    "%s is not a backup repository: it has no %s. Mount its file system, or create it with `lockstep backup init`"
+                            .formatted(directory, Manifest.FILE));
         }
-        return Manifest.read(directory.resolve(MANIFEST));
+        if (!Files.isReadable(file)) {
+            throw new IOException("cannot read the repository %s: permission denied. Run the command as its owner"
+                    .formatted(directory));
+        }
+        return Manifest.read(file);
     }
 
     private void prepareDirectory() throws IOException {
@@ -87,21 +94,32 @@ final class Repository implements AutoCloseable {
             Files.createDirectories(
                     directory, PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rwx------")));
             files.syncDirectory(directory);
-        } else if (!Files.exists(path(MANIFEST)) && !imageFiles().isEmpty()) {
+        } else if (!Files.exists(path(Manifest.FILE))
+                && fileNames().stream().anyMatch(name -> name.matches(Manifest.IMAGE_NAME))) {
             throw new IOException(
                     "cannot create a repository in %s: it has backup images but no %s. Put the manifest back, or use another directory"
-                            .formatted(directory, MANIFEST));
+                            .formatted(directory, Manifest.FILE));
         }
     }
 
     /// Byte 0 of the lock file is held by writers, byte 1 is shared by readers.
     private void lock(Access access) throws IOException {
+        Path file = path("lock");
+        if (!Files.exists(file)) {
+            if (access == Access.READ) {
+                // A copy without the lock file, which may be on read-only storage.
+                return;
+            }
+            Path _ = RepositoryFiles.createOwned(file);
+        }
+        FileChannel channel = locks.add(
+                FileChannel.open(file, access == Access.READ ? StandardOpenOption.READ : StandardOpenOption.WRITE));
         FileLock held;
         try {
             held = switch (access) {
-                case READ -> lock.tryLock(1, 1, true);
-                case ADD -> lock.tryLock(0, 1, false);
-                case PRUNE -> lock.tryLock(0, 2, false);
+                case READ -> channel.tryLock(1, 1, true);
+                case WRITE, CREATE -> channel.tryLock(0, 1, false);
+                case PRUNE -> channel.tryLock(0, 2, false);
             };
         } catch (OverlappingFileLockException _) {
             held = null;
@@ -121,133 +139,179 @@ final class Repository implements AutoCloseable {
         return directory.resolve(file);
     }
 
-    /// Replaces the manifest atomically and durably. The files that it names must be flushed.
-    void commit(Manifest next) throws IOException {
+    /// Returns the ID for a new backup. It skips the IDs of files that the manifest does not list.
+    int nextId() throws IOException {
+        List<String> names = fileNames();
+        int id = manifest.nextId();
+        while (isTaken(id, names)) {
+            id++;
+        }
+        return id;
+    }
+
+    private static boolean isTaken(int id, List<String> names) {
+        return names.stream().anyMatch(name -> name.startsWith(Manifest.filePrefix(id)));
+    }
+
+    /// Creates the empty file of a new image.
+    BlockDevice createTemporary(String file) throws IOException {
+        return files.create(temporary(file));
+    }
+
+    /// Atomically and durably replaces the list of backups, adds or replaces images, and deletes the images that no
+    /// backup needs.
+    ///
+    /// @param written images that are flushed and closed
+    void commit(List<Manifest.Backup> backups, List<NewImage> written) throws IOException, InterruptedException {
+        Map<String, Manifest.Image> added = new HashMap<>();
+        for (NewImage image : written) {
+            Path file = temporary(image.file());
+            Manifest.Image entry = new Manifest.Image(
+                    image.backing(), Files.size(file), Verifier.sha256(file), image.compressed(), image.encrypted());
+            files.rename(file, staged(image.file(), entry));
+            added.put(image.file(), entry);
+        }
+        Manifest next = manifest.with(backups, added);
+        for (String file : droppedBy(next)) {
+            if (Files.exists(path(file))) {
+                files.rename(path(file), staged(file, manifest.image(file)));
+            }
+        }
         store(next);
-        manifest = next;
-        finishReplacements();
+        cleanUp();
+    }
+
+    /// Removes all other backups. If the file system has no space even for the new manifest, their images are deleted
+    /// first.
+    void retain(List<Manifest.Backup> backups) throws IOException, InterruptedException {
+        try {
+            commit(backups, List.of());
+        } catch (IOException e) {
+            if (!isFull(e)) {
+                throw e;
+            }
+            for (String file : droppedBy(manifest.with(backups, Map.of()))) {
+                files.delete(locate(file));
+            }
+            // Some file systems release the space only with their next commit.
+            files.syncDirectory(path(Manifest.FILE));
+            commit(backups, List.of());
+        }
+    }
+
+    private boolean isFull(IOException failure) throws IOException {
+        return String.valueOf(failure.getMessage()).matches(".*(No space left|quota exceeded).*")
+                || Files.getFileStore(directory).getUsableSpace() < FULL_BYTES;
+    }
+
+    private List<String> droppedBy(Manifest next) {
+        return manifest.images().keySet().stream()
+                .filter(file -> !next.images().containsKey(file))
+                .toList();
     }
 
     private void store(Manifest next) throws IOException {
-        Path temporary = path(MANIFEST + ".new");
+        Path temporary = path(NEW_MANIFEST);
         files.write(temporary, next.toBytes());
         files.syncDirectory(temporary);
-        files.rename(temporary, path(MANIFEST));
+        files.rename(temporary, path(Manifest.FILE));
         files.syncDirectory(temporary);
     }
 
-    /// Replaces an image, under the same name, by a finished file with the same disk contents.
-    ///
-    /// The new file is first named after its checksum. Once the manifest has that checksum, any
-    /// later command can complete the replacement.
-    void replace(String file, String finished, @Nullable String backing) throws IOException {
-        Manifest.Image image = describe(finished, backing);
-        files.rename(path(finished), replacement(file, image));
-        commit(manifest.with(manifest.backups(), Map.of(file, image)));
-    }
-
-    private Path replacement(String file, Manifest.Image image) {
-        return path(file + "." + image.sha256().substring(0, 16));
-    }
-
-    private void finishReplacements() throws IOException {
-        for (Map.Entry<String, Manifest.Image> image : manifest.images().entrySet()) {
-            Path pending = replacement(image.getKey(), image.getValue());
-            if (Files.exists(pending)) {
-                try {
-                    files.rename(pending, path(image.getKey()));
-                } catch (NoSuchFileException _) {
-                    // Another reader has just renamed it.
-                }
-                files.syncDirectory(pending);
-            }
-        }
-    }
-
-    /// Deletes the image files that the manifest on disk does not name.
-    void deleteUnlisted() throws IOException {
+    /// Completes or undoes an unfinished commit, and deletes this repository's temporary files. Requires write access.
+    void cleanUp() throws IOException {
         // A commit that reported an error may still have replaced the manifest.
         manifest = readManifest(directory);
-        files.syncDirectory(path(MANIFEST));
-        finishReplacements();
-        for (String file : imageFiles()) {
-            if (!manifest.images().containsKey(file)) {
-                files.delete(path(file));
+        files.syncDirectory(path(Manifest.FILE));
+        for (String file : manifest.images().keySet()) {
+            Path current = locate(file);
+            if (!current.equals(path(file))) {
+                files.rename(current, path(file));
+                files.syncDirectory(current);
+            }
+        }
+        String garbage = "%s\\.%s\\.(new|[0-9a-f]{16})".formatted(Manifest.IMAGE_NAME, manifest.repository());
+        for (String name : fileNames()) {
+            if (name.equals(NEW_MANIFEST) || name.matches(garbage)) {
+                files.delete(path(name));
             }
         }
     }
 
-    private List<String> imageFiles() throws IOException {
-        try (Stream<Path> all = Files.list(directory)) {
-            return all.map(file -> file.getFileName().toString())
-                    .filter(name -> name.matches(Manifest.IMAGE_NAME + "(\\.new|\\.[0-9a-f]{16})?"))
-                    .sorted()
-                    .toList();
-        }
+    private Path temporary(String file) {
+        return path("%s.%s.new".formatted(file, manifest.repository()));
     }
 
-    NewImage createImage(String file, long sizeBytes, @Nullable String backing) throws IOException {
-        return new NewImage(files, path(file), sizeBytes, backing);
+    private Path staged(String file, Manifest.Image image) {
+        return path(
+                "%s.%s.%s".formatted(file, manifest.repository(), image.sha256().substring(0, 16)));
     }
 
-    /// Opens an image with its backing chain, read-only.
-    static OpenImage openImage(Path file) throws IOException {
-        Options tree = Options.EMPTY
-                .with("driver", "qcow2")
-                .with("file.driver", "file")
-                .with("file.filename", file.toString());
-        return OpenImage.open(tree, Inherited.NOTHING.withReadOnly(true), Drivers.all());
-    }
-
-    /// Reads a whole file to compute its manifest entry.
-    Manifest.Image describe(String file, @Nullable String backing) throws IOException {
-        try (InputStream bytes = Files.newInputStream(path(file))) {
-            MessageDigest digest = MessageDigest.getInstance("SHA-256");
-            byte[] buffer = new byte[1 << 20];
-            long length = 0;
-            for (int count = bytes.read(buffer); count >= 0; count = bytes.read(buffer)) {
-                digest.update(buffer, 0, count);
-                length += count;
-            }
-            return new Manifest.Image(backing, length, HexFormat.of().formatHex(digest.digest()));
-        } catch (NoSuchAlgorithmException e) {
-            throw new IllegalStateException(e);
-        }
-    }
-
-    /// Returns what is wrong with an image, or null.
-    ///
-    /// @param thorough whether to compare the checksum, rather than only the length
-    @Nullable
-    String damage(String file, boolean thorough) {
-        Manifest.Image expected = manifest.image(file);
-        try {
-            long bytes = Files.size(path(file));
-            if (bytes != expected.bytes()) {
-                return "%s has %d bytes instead of %d".formatted(file, bytes, expected.bytes());
-            }
-            return !thorough || describe(file, expected.backing()).equals(expected)
-                    ? null
-                    : file + " does not match its checksum";
-        } catch (NoSuchFileException _) {
-            return file + " is missing";
-        } catch (IOException e) {
-            return "%s cannot be read (%s)".formatted(file, Failure.sentence(e));
-        }
-    }
-
-    /// Returns the first damage among some images, or null.
-    @Nullable
-    String damage(List<String> chain, boolean thorough) {
-        return chain.stream()
-                .map(file -> damage(file, thorough))
-                .filter(Objects::nonNull)
+    /// Returns where a listed image is, which after an unfinished commit is its staged name.
+    Path locate(String file) {
+        Manifest.Image image = manifest.image(file);
+        // Format 1 staged files without the repository's ID.
+        return Stream.of(staged(file, image), path(file + "." + image.sha256().substring(0, 16)))
+                .filter(Files::exists)
                 .findFirst()
-                .orElse(null);
+                .orElse(path(file));
     }
 
+    private List<String> fileNames() throws IOException {
+        try (Stream<Path> all = Files.list(directory)) {
+            return all.map(file -> file.getFileName().toString()).sorted().toList();
+        }
+    }
+
+    /// Returns the qcow2 files that the manifest does not list, such as those of a newer manifest.
+    List<String> unlistedImages() throws IOException {
+        return fileNames().stream()
+                .filter(name -> name.endsWith(".qcow2") && !manifest.images().containsKey(name))
+                .toList();
+    }
+
+    boolean hasKey() {
+        return key != null;
+    }
+
+    /// Returns the key for an encrypted image, or throws if the user gave none.
+    EncryptionKey key(String file) throws IOException {
+        if (key == null) {
+            throw new IOException("%s is encrypted; pass --key-file".formatted(file));
+        }
+        return key;
+    }
+
+    /// Checks that the key unlocks a listed image, if that is encrypted.
+    void checkKey(String file) throws IOException {
+        try (Closing resources = new Closing()) {
+            Qcow2Options _ = options(file, openFile(locate(file), resources));
+        }
+    }
+
+    /// Opens a listed image read-only, with the backing files that the manifest lists for it.
+    ///
+    /// @param resources receives the images, for closing
+    Gate openChain(String top, Closing resources) throws IOException {
+        Gate below = null;
+        for (String file : manifest.chain(top).reversed()) {
+            Gate storage = openFile(locate(file), resources);
+            below = Gate.readOnly(resources.add(Qcow2Device.open(storage, below, null, options(file, storage), true)));
+        }
+        return Objects.requireNonNull(below);
+    }
+
+    static Gate openFile(Path file, Closing resources) throws IOException {
+        return Gate.readOnly(resources.add(FileDevice.open(FileOptions.of(file).asReadOnly())));
+    }
+
+    private Qcow2Options options(String file, Gate storage) throws IOException {
+        return manifest.image(file).encrypted() ? key(file).unlock(storage) : Qcow2Options.DEFAULTS;
+    }
+
+    /// Releases the lock. Images that are open stay readable.
     @Override
     public void close() throws IOException {
-        lock.close();
+        locks.close();
     }
 }

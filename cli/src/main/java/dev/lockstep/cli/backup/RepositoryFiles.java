@@ -7,27 +7,43 @@ import dev.lockstep.block.file.FolderSync;
 import dev.lockstep.cli.common.Failure;
 import java.io.IOException;
 import java.nio.file.Files;
+import java.nio.file.LinkOption;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
 import java.nio.file.StandardOpenOption;
+import java.nio.file.attribute.PosixFilePermissions;
 
 /// Every file operation that changes a repository. Tests override them to inject faults.
 class RepositoryFiles {
-    /// Creates an empty file, which must not exist, for an image.
-    BlockDevice create(Path file) throws IOException {
-        return FileDevice.create(FileOptions.of(file), 0);
+    /// Creates an empty file, which must not exist, with mode 0600.
+    static Path createPrivate(Path file) throws IOException {
+        return Files.createFile(
+                file, PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rw-------")));
     }
 
-    /// Writes a file durably, replacing its contents.
+    /// Creates a private file that belongs to the manifest's owner, so that a command run by root does not lock the
+    /// repository's user out.
+    static Path createOwned(Path file) throws IOException {
+        Path created = createPrivate(file);
+        try {
+            Object owner = Files.getAttribute(file.resolveSibling(Manifest.FILE), "unix:uid");
+            return Files.setAttribute(file, "unix:uid", owner, LinkOption.NOFOLLOW_LINKS);
+        } catch (IOException _) {
+            // The repository is new, or this user cannot change owners.
+            return created;
+        }
+    }
+
+    /// Creates an empty file, which must not exist, for an image.
+    BlockDevice create(Path file) throws IOException {
+        return FileDevice.open(FileOptions.of(createOwned(file)));
+    }
+
+    /// Writes a file durably, replacing any file of that name.
     void write(Path file, byte[] bytes) throws IOException {
         try {
-            Files.write(
-                    file,
-                    bytes,
-                    StandardOpenOption.CREATE,
-                    StandardOpenOption.TRUNCATE_EXISTING,
-                    StandardOpenOption.WRITE,
-                    StandardOpenOption.SYNC);
+            Files.deleteIfExists(file);
+            Files.write(createOwned(file), bytes, StandardOpenOption.WRITE, StandardOpenOption.SYNC);
         } catch (IOException e) {
             throw new IOException("cannot write %s: %s".formatted(file, Failure.sentence(e)), e);
         }

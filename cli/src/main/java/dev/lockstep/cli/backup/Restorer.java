@@ -11,7 +11,6 @@ import dev.lockstep.block.qcow2.Qcow2Options;
 import dev.lockstep.block.qcow2.create.CreateOptions;
 import dev.lockstep.block.qcow2.create.Qcow2Creator;
 import dev.lockstep.colo.Closing;
-import dev.lockstep.image.OpenImage;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -28,14 +27,11 @@ final class Restorer {
 
     /// Checks the backup's checksums, and then restores it.
     ///
-    /// A new file gets its name only when it is complete. An existing target is overwritten in place,
-    /// under the image lock, so that a disk which a server has open is rejected.
-    static void restore(Repository repository, Manifest.Disk disk, Path target, Format format) throws IOException {
-        String damage = repository.damage(repository.manifest().chain(disk.file()), true);
-        if (damage != null) {
-            throw new IOException("cannot restore %s: %s. `lockstep backup verify` lists the intact backups"
-                    .formatted(disk.name(), damage));
-        }
+    /// A new file has mode 0600, and gets its name only when it is complete. An existing target is overwritten in
+    /// place, under the image lock, so that a disk which a server has open is rejected.
+    static void restore(Repository repository, Manifest.Disk disk, Path target, Format format)
+            throws IOException, InterruptedException {
+        new Verifier(repository, Verifier.Depth.CHECKSUM).require(disk, "restore");
         if (Files.exists(target)) {
             if (target.toRealPath().startsWith(repository.path("").toRealPath())) {
                 throw new IOException(
@@ -48,7 +44,7 @@ final class Restorer {
         }
         Path partial = target.resolveSibling(
                 target.getFileName() + ".partial-" + ProcessHandle.current().pid());
-        try (FileDevice file = FileDevice.create(FileOptions.of(partial), 0)) {
+        try (FileDevice file = FileDevice.open(FileOptions.of(RepositoryFiles.createPrivate(partial)))) {
             copy(repository, disk, file, true, format);
             Files.move(partial, target);
             FolderSync.around(target);
@@ -59,9 +55,8 @@ final class Restorer {
 
     private static void copy(Repository repository, Manifest.Disk disk, FileDevice file, boolean regular, Format format)
             throws IOException {
-        try (OpenImage image = Repository.openImage(repository.path(disk.file()));
-                Closing resources = new Closing()) {
-            Gate source = image.connect(true);
+        try (Closing resources = new Closing()) {
+            Gate source = repository.openChain(disk.file(), resources);
             Gate target = new Gate(file);
             if (regular) {
                 target.resize(0);
@@ -74,12 +69,11 @@ final class Restorer {
                 Qcow2Creator.create(target, null, CreateOptions.of(source.size()));
                 target = new Gate(resources.add(Qcow2Device.open(target, null, null, Qcow2Options.DEFAULTS, false)));
             }
-            new DeviceCopy(
-                            source,
-                            target,
-                            disk.sizeBytes(),
-                            CopyOptions.DEFAULT.with(regular || format == Format.QCOW2, false))
-                    .run();
+            Interruption.copy(new DeviceCopy(
+                    source,
+                    target,
+                    disk.sizeBytes(),
+                    CopyOptions.DEFAULT.with(regular || format == Format.QCOW2, false)));
             target.flush();
         }
     }

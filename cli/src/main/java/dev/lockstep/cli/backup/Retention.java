@@ -11,6 +11,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.function.Function;
+import java.util.function.Predicate;
 
 /// Which backups `prune` keeps: those that any rule selects.
 ///
@@ -18,16 +19,25 @@ import java.util.function.Function;
 /// @param daily for how many of the latest days that have a backup the newest one is kept; likewise `weekly` and
 /// `monthly`
 /// @param zone the time zone of days, weeks (from Monday) and months
-record Retention(int last, int daily, int weekly, int monthly, ZoneId zone) {
-    /// Returns the backups to keep, oldest first. Each disk is counted separately, so that frequent
-    /// backups of one disk do not displace those of another.
-    List<Manifest.Backup> select(List<Manifest.Backup> backups) {
+/// @param forgotten the current names of the disks for which no backup is kept
+record Retention(int last, int daily, int weekly, int monthly, ZoneId zone, List<String> forgotten)
+        implements Pruner.Policy {
+    /// Returns the backups to keep, oldest first, including the pinned ones. Each disk is counted separately, so that
+    /// frequent backups of one disk do not displace those of another. Backups are ordered by ID, not by time,
+    /// so the latest one is kept even if the clock has stepped back.
+    @Override
+    public List<Manifest.Backup> select(Manifest manifest, Predicate<Manifest.Disk> counted) {
+        List<Manifest.Backup> backups = manifest.backups();
         Map<String, List<Manifest.Backup>> byDisk = new HashMap<>();
         for (Manifest.Backup backup : backups.reversed()) {
-            backup.disks()
-                    .forEach(disk -> byDisk.computeIfAbsent(disk.name(), _ -> new ArrayList<>())
+            backup.disks().stream()
+                    .filter(counted)
+                    .forEach(disk -> byDisk.computeIfAbsent(disk.history(), _ -> new ArrayList<>())
                             .add(backup));
         }
+        manifest.heads().stream()
+                .filter(head -> forgotten.contains(head.name()))
+                .forEach(head -> byDisk.remove(head.history()));
         Set<Manifest.Backup> kept = new HashSet<>();
         for (List<Manifest.Backup> newestFirst : byDisk.values()) {
             keep(newestFirst, last, Manifest.Backup::id, kept);
@@ -35,7 +45,9 @@ record Retention(int last, int daily, int weekly, int monthly, ZoneId zone) {
             keep(newestFirst, weekly, backup -> day(backup).with(DayOfWeek.MONDAY), kept);
             keep(newestFirst, monthly, backup -> YearMonth.from(day(backup)), kept);
         }
-        return backups.stream().filter(kept::contains).toList();
+        return backups.stream()
+                .filter(backup -> backup.pinned() || kept.contains(backup))
+                .toList();
     }
 
     private LocalDate day(Manifest.Backup backup) {

@@ -10,6 +10,9 @@ import java.util.Map;
 
 /// The monitor of the server whose disks are backed up.
 interface Server extends AutoCloseable {
+    /// Returns the monitor's address.
+    Address address();
+
     JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException;
 
     /// Waits until a job's status may have changed, or for a fraction of a second.

@@ -5,9 +5,9 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
-import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The jobs, target nodes and dirty bitmaps that belong to one repository on one server.
@@ -22,18 +22,52 @@ record ServerObjects(Server server, String prefix) {
         this(server, PREFIX + manifest.repository() + "-");
     }
 
-    /// Adds a bitmap, which is persistent if the node can store it.
+    /// Returns the name of a bitmap's end marker: a disabled bitmap in which only the disk's last cluster is set.
     ///
-    /// @return why it is not persistent, or null if it is
+    /// Neither Lockstep nor QEMU marks the range that a disk loses when it is shrunk and grown again. But both
+    /// drop the bits beyond the end, so a clear end marker reveals the shrink.
+    static String endMarker(String bitmap) {
+        return bitmap + "-end";
+    }
+
+    /// Adds a bitmap and its end marker, which are persistent if the node can store them.
+    ///
+    /// @return why they are not persistent, or null if they are
     @Nullable
-    String addBitmap(String node, String name) throws IOException, InterruptedException {
+    String addBitmap(String node, String name, long sizeBytes) throws IOException, InterruptedException {
+        String notPersistent = null;
         try {
             server.execute("block-dirty-bitmap-add", bitmap(node, name).put("persistent", true));
-            return null;
         } catch (QmpException e) {
             server.execute("block-dirty-bitmap-add", bitmap(node, name));
-            return e.description();
+            // The server's own advice is for clients of its monitor.
+            notPersistent = e.description().contains("persistent=false")
+                    ? "only an image in a regular file, or a qcow2 image, can store a dirty bitmap, and only in its format node"
+                    : e.description();
         }
+        server.execute(
+                "block-dirty-bitmap-add",
+                bitmap(node, endMarker(name)).put("disabled", true).put("persistent", notPersistent == null));
+        if (sizeBytes > 0) {
+            mark(node, endMarker(name), sizeBytes - 1);
+        }
+        return notPersistent;
+    }
+
+    /// Sets one bit without writing to the disk, by merging the bitmap of a written null node of one byte.
+    private void mark(String node, String name, long offset) throws IOException, InterruptedException {
+        String scratch = prefix + "mark";
+        server.execute(
+                "blockdev-add",
+                Json.object().put("driver", "null-co").put("node-name", scratch).put("size", 1));
+        server.execute("block-dirty-bitmap-add", bitmap(scratch, "mark"));
+        server.execute(
+                "human-monitor-command",
+                Json.object().put("command-line", "qemu-io %s \"write -q 0 1\"".formatted(scratch)));
+        ObjectNode merge = Json.object().put("node", node).put("target", name);
+        merge.putArray("bitmaps").add(bitmap(scratch, "mark").put("offset", offset));
+        server.execute("block-dirty-bitmap-merge", merge);
+        server.execute("blockdev-del", Json.object().put("node-name", scratch));
     }
 
     static ObjectNode bitmap(String node, String name) {
@@ -73,11 +107,13 @@ record ServerObjects(Server server, String prefix) {
 
     /// Removes every bitmap except those of each disk's newest backup.
     void removeUnusedBitmaps(Manifest manifest) throws IOException, InterruptedException {
-        Map<String, List<String>> newest = new HashMap<>();
-        manifest.allDisks().forEach(disk -> newest.put(disk.name(), disk.bitmaps()));
+        List<String> used = manifest.heads().stream()
+                .flatMap(disk -> disk.bitmaps().stream())
+                .flatMap(name -> Stream.of(name, endMarker(name)))
+                .toList();
         for (Map.Entry<String, JsonNode> node : server.nodes().entrySet()) {
             for (String name : node.getValue().path("dirty-bitmaps").findValuesAsText("name")) {
-                if (name.startsWith(prefix) && newest.values().stream().noneMatch(names -> names.contains(name))) {
+                if (name.startsWith(prefix) && !used.contains(name)) {
                     server.execute("block-dirty-bitmap-remove", bitmap(node.getKey(), name));
                 }
             }

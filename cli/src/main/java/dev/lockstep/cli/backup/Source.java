@@ -1,7 +1,11 @@
 package dev.lockstep.cli.backup;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.qmp.Json;
 import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.LinkedHashMap;
 import java.util.List;
@@ -9,6 +13,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
 import java.util.TreeMap;
+import org.jspecify.annotations.Nullable;
 
 /// A node that one backup job copies: a disk, or all disks of a pair in a row.
 ///
@@ -18,7 +23,26 @@ record Source(String node, long sizeBytes, List<Part> parts) {
     ///
     /// @param node the node that has the disk's dirty bitmaps
     /// @param peerNode the name of that node on the secondary of a pair
-    record Part(String name, String node, String peerNode, long offset, long sizeBytes) {}
+    /// @param identity distinguishes it from other disks of its name: the pair's ID, or the image's location
+    /// @param bitmaps the node's dirty bitmaps by name, as the server reports them
+    record Part(
+            String name,
+            String node,
+            String peerNode,
+            long offset,
+            long sizeBytes,
+            String identity,
+            Map<String, JsonNode> bitmaps) {
+        /// Returns the bitmap that records this disk's writes since a backup, or null.
+        @Nullable
+        JsonNode bitmapOf(Manifest.Disk backup) {
+            return backup.bitmaps().stream()
+                    .map(bitmaps::get)
+                    .filter(Objects::nonNull)
+                    .findFirst()
+                    .orElse(null);
+        }
+    }
 
     /// Returns the disks of a pair's primary. Their bitmaps are on the nodes of the local images,
     /// which store them and record writes in either role.
@@ -37,22 +61,26 @@ record Source(String node, long sizeBytes, List<Part> parts) {
         for (JsonNode disk : status.path("disks")) {
             String name = disk.path("name").asText();
             boolean unnamed = name.equals(pair);
+            String node = unnamed ? "local" : name;
             parts.add(new Part(
                     name,
-                    unnamed ? "local" : name,
+                    node,
                     unnamed ? "secondary-disk" : name,
                     disk.path("offsetBytes").asLong(),
-                    disk.path("sizeBytes").asLong()));
+                    disk.path("sizeBytes").asLong(),
+                    "the pair " + status.path("pairId").asText(pair),
+                    bitmaps(nodes, node)));
         }
         return new Source(pair, size(nodes, pair), parts);
     }
 
     /// Returns the named exports and nodes, or all exported nodes if no name is given.
-    static List<Source> ofExports(JsonNode exports, Map<String, JsonNode> nodes, List<String> names)
-            throws IOException {
+    static List<Source> ofExports(Server server, Map<String, JsonNode> nodes, List<String> names)
+            throws IOException, InterruptedException {
         Map<String, String> exported = new TreeMap<>();
-        exports.forEach(export -> exported.put(
-                export.path("id").asText(), export.path("node-name").asText()));
+        server.query("query-block-exports")
+                .forEach(export -> exported.put(
+                        export.path("id").asText(), export.path("node-name").asText()));
         Map<String, Source> byNode = new LinkedHashMap<>();
         for (String name : names.isEmpty() ? exported.keySet() : names) {
             String node = exported.getOrDefault(name, name);
@@ -62,12 +90,34 @@ record Source(String node, long sizeBytes, List<Part> parts) {
                                 .formatted(name));
             }
             long size = size(nodes, node);
-            byNode.putIfAbsent(node, new Source(node, size, List.of(new Part(name, node, node, 0, size))));
+            String identity = location(nodes.get(node).path("file").asText(), server.address());
+            Part part = new Part(name, node, node, 0, size, identity, bitmaps(nodes, node));
+            byNode.putIfAbsent(node, new Source(node, size, List.of(part)));
         }
         if (byNode.isEmpty()) {
             throw new IOException("the server has no exports; name the nodes to back up with --disk");
         }
         return List.copyOf(byNode.values());
+    }
+
+    /// Names an image and its host. It includes the monitor if the file name is relative, or if the server may be on
+    /// another host, as it is behind a tunnel.
+    private static String location(String file, Address monitor) throws IOException {
+        if (!monitor.isLoopback()) {
+            return "%s at %s".formatted(file, monitor);
+        }
+        String host = Files.readString(Path.of("/proc/sys/kernel/hostname")).strip();
+        return file.startsWith("/") && monitor instanceof Address.Unix
+                ? "%s on %s".formatted(file, host)
+                : "%s at %s on %s".formatted(file, monitor.absolute(), host);
+    }
+
+    private static Map<String, JsonNode> bitmaps(Map<String, JsonNode> nodes, String node) {
+        Map<String, JsonNode> bitmaps = new TreeMap<>();
+        nodes.getOrDefault(node, Json.object())
+                .path("dirty-bitmaps")
+                .forEach(bitmap -> bitmaps.put(bitmap.path("name").asText(), bitmap));
+        return bitmaps;
     }
 
     private static long size(Map<String, JsonNode> nodes, String node) {

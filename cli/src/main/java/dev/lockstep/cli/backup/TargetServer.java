@@ -9,12 +9,18 @@ import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.server.NbdServer;
+import dev.lockstep.nbd.server.ServerOptions;
+import dev.lockstep.nbd.tls.ServerTls;
+import dev.lockstep.nbd.tls.TlsCredentials;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
+import java.security.SecureRandom;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.HexFormat;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.UUID;
 import java.util.concurrent.ConcurrentHashMap;
 
@@ -22,13 +28,31 @@ import java.util.concurrent.ConcurrentHashMap;
 ///
 /// Export names are random and are not listed, so only a client of the server's monitor learns them.
 final class TargetServer implements Exports, AutoCloseable {
+    /// The option of the `nbd` driver that carries the TLS key.
+    static final String KEY_OPTION = "x-tls-key";
+
+    private static final int KEY_BYTES = 32;
+
     private final Map<String, Export> exports = new ConcurrentHashMap<>();
-    private final NbdServer server = NbdServer.start(this);
+    private final DataListener listener;
+    private final byte[] key = new byte[KEY_BYTES];
+    private final NbdServer server;
     private final Address address;
 
-    TargetServer(Address listen) throws IOException {
+    TargetServer(DataListener listener) throws IOException {
+        this.listener = listener;
+        new SecureRandom().nextBytes(key);
+        TlsCredentials credentials = TlsCredentials.pskKey(key, TlsCredentials.Endpoint.SERVER);
+        server = NbdServer.start(
+                this,
+                ServerOptions.DEFAULT.withTls(
+                        switch (listener.tls()) {
+                            case OFF -> null;
+                            case PREFERRED -> ServerTls.allowed(credentials);
+                            case REQUIRED -> ServerTls.required(credentials);
+                        }));
         try {
-            address = server.listen(listen);
+            address = server.listen(listener.address());
         } catch (IOException e) {
             server.closeNow();
             throw e;
@@ -48,13 +72,18 @@ final class TargetServer implements Exports, AutoCloseable {
         String name = UUID.randomUUID().toString();
         exports.put(name, new Export(name, new Concatenation(row)));
         ObjectNode options = Json.object().put("driver", "nbd").put("export", name);
+        if (listener.tls() != DataListener.Tls.OFF) {
+            options.put(KEY_OPTION, HexFormat.of().formatHex(key));
+        }
         ObjectNode place = options.putObject("server");
         switch (address) {
             case Address.Unix unix ->
                 place.put("type", "unix")
                         .put("path", unix.path().toAbsolutePath().toString());
             case Address.Tcp tcp ->
-                place.put("type", "inet").put("host", tcp.host()).put("port", Integer.toString(tcp.port()));
+                place.put("type", "inet")
+                        .put("host", Objects.requireNonNullElse(listener.host(), tcp.host()))
+                        .put("port", Integer.toString(tcp.port()));
         }
         return options;
     }

@@ -124,6 +124,11 @@ class BackupFaultTest {
         Server around(Server server) {
             return new Server() {
                 @Override
+                public Address address() {
+                    return server.address();
+                }
+
+                @Override
                 public JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException {
                     operation(false);
                     return server.execute(command, arguments);
@@ -177,7 +182,7 @@ class BackupFaultTest {
                 assertEquals(0, server.query("query-jobs").size());
                 assertEquals(2, server.nodes().size());
                 assertEquals(
-                        1,
+                        2,
                         server.query("query-named-block-nodes")
                                 .findPath("dirty-bitmaps")
                                 .size());

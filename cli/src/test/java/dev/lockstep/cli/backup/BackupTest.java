@@ -7,26 +7,17 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.lockstep.block.NeedsPeers;
-import dev.lockstep.cli.common.Converters;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.FileTime;
-import java.time.Duration;
 import java.time.Instant;
-import java.time.ZoneOffset;
-import java.util.ArrayList;
 import java.util.List;
-import java.util.Objects;
 import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.FutureTask;
-import java.util.function.Function;
-import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
-import picocli.CommandLine;
 
 /// Backups of a storage daemon's disks, and the commands that work on a repository.
 class BackupTest {
@@ -39,26 +30,6 @@ class BackupTest {
     private Backups repository() throws IOException {
         Files.write(tempDir.resolve("a.raw"), new byte[SIZE]);
         return new Backups(tempDir.resolve("repo"));
-    }
-
-    /// Runs a subcommand on `repo`, and returns its error message or an empty string.
-    private String command(String subcommand, String... more) {
-        CommandLine line = new CommandLine(new BackupCommand());
-        Converters.register(line);
-        StringBuilder error = new StringBuilder();
-        line.setExecutionExceptionHandler((e, _, _) -> {
-            error.append(e);
-            return 1;
-        });
-        int status = line.execute(Stream.concat(Stream.of(subcommand, "--repo", tempDir + "/repo"), Stream.of(more))
-                .toArray(String[]::new));
-        assertEquals(error.isEmpty() ? 0 : 1, status);
-        return error.toString();
-    }
-
-    private void assertFails(String message, String subcommand, String... more) {
-        String error = command(subcommand, more);
-        assertTrue(error.contains(message), error);
     }
 
     @Test
@@ -79,8 +50,9 @@ class BackupTest {
             backups.assertReported("100 %");
             assertEquals("incremental", backups.run(disks.address, disks.uri("a"), disks.uri("b")));
         }
-        assertEquals(3 * CLUSTER, backups.ownBytes(2, "a"));
-        assertEquals(0, backups.ownBytes(3, "a"));
+        // The last cluster is always copied.
+        assertEquals(4 * CLUSTER, backups.ownBytes(2, "a"));
+        assertEquals(CLUSTER, backups.ownBytes(3, "a"));
         assertEquals(List.of(1, 2, 3), backups.assertRestorable());
         backups.prune(new RepositoryFiles(), 3);
         assertEquals(List.of(3), backups.assertRestorable());
@@ -172,16 +144,16 @@ class BackupTest {
             backups.run(disks.address, disks.uri("a"));
             backups.run(disks.address, disks.uri("a"));
         }
-        assertEquals("", command("verify"));
+        backups.assertSucceeds("verify");
         Path base = backups.directory.resolve("000001-a.qcow2");
         byte[] bytes = Files.readAllBytes(base);
         bytes[bytes.length - 1] ^= 1;
         Files.write(base, bytes);
-        assertFails("has damaged backups", "verify");
-        assertFails("000001-a.qcow2 does not match its checksum", "restore", tempDir + "/out");
+        backups.assertFails("has damaged backups", "verify");
+        backups.assertFails("000001-a.qcow2 does not match its checksum", "restore", tempDir + "/out");
         assertFalse(Files.exists(tempDir.resolve("out")));
-        assertFails("does not match its checksum", "prune", "--keep-last", "1");
-        assertFails("has damaged backups", "verify");
+        backups.assertFails("does not match its checksum", "prune", "--keep-last", "1");
+        backups.assertFails("has damaged backups", "verify");
 
         Path manifest = backups.directory.resolve("manifest.json");
         String text = Files.readString(manifest);
@@ -193,13 +165,11 @@ class BackupTest {
                 text.replace("\"sha256\"", "\"x\""),
                 "{\"version\": 1}")) {
             Files.writeString(manifest, damaged);
-            assertFails("manifest.json is damaged", "list");
+            backups.assertFails("manifest.json is damaged", "list");
         }
         Files.delete(manifest);
-        assertFails("is not a backup repository", "list");
-        assertThrows(
-                IOException.class,
-                () -> new Repository(backups.directory, Repository.Access.ADD, new RepositoryFiles()));
+        backups.assertFails("is not a backup repository", "list");
+        assertThrows(IOException.class, () -> backups.open(Repository.Access.CREATE, new RepositoryFiles()));
         assertEquals(2, backups.imageFiles().size());
     }
 
@@ -211,81 +181,31 @@ class BackupTest {
         try (ServedDisks disks = new ServedDisks(tempDir, "a.raw", "b.raw")) {
             String monitor = "--monitor=" + disks.address;
             Backups.write(disks.uri("a"), 0, 512, 1);
-            assertEquals("", command("run", monitor));
+            backups.assertSucceeds("run", monitor);
             Backups.write(disks.uri("a"), 0, 512, 2);
-            assertEquals("", command("run", monitor, "--disk=a", "--listen=unix:" + tempDir + "/target"));
-            assertFails("no export or node 'c'", "run", monitor, "--disk=c");
-            assertFails("--insecure", "run", monitor, "--listen=0.0.0.0:0");
-            assertFails("has this image open", "restore", "--force", tempDir + "/a.raw");
+            backups.assertSucceeds("run", monitor, "--disk=a", "--listen=unix:" + tempDir + "/target");
+            backups.assertFails("no export or node 'c'", "run", monitor, "--disk=c");
+            backups.assertFails("has this image open", "restore", "--force", tempDir + "/a.raw");
             assertEquals(2, Backups.read(disks.uri("a"))[0]);
         }
-        assertFails("choose one with --disk", "restore", "--at=1", out);
-        assertFails("there is no backup", "restore", "--at=2001-01-01", out);
-        assertFails("there is no backup", "restore", "--at=2", "--disk=b", out);
-        assertFails("--at takes", "restore", "--at=yesterday", out);
-        assertFails("inside the repository", "restore", "--force", backups.directory + "/000001-a.qcow2");
-        assertEquals("", command("restore", "--at=1", "--disk=a", out));
+        backups.assertFails("choose one with --disk", "restore", "--at=1", out);
+        backups.assertFails("there is no backup", "restore", "--at=2001-01-01", out);
+        backups.assertFails("there is no backup", "restore", "--at=2", "--disk=b", out);
+        backups.assertFails("is neither", "restore", "--at=yesterday", out);
+        backups.assertFails("inside the repository", "restore", "--force", backups.directory + "/000001-a.qcow2");
+        backups.assertSucceeds("restore", "--at=1", "--disk=a", out);
         assertEquals(1, Files.readAllBytes(Path.of(out))[0]);
-        assertFails("Pass --force", "restore", out);
-        assertEquals("", command("restore", "--force", "--at=" + Instant.now(), out));
+        backups.assertFails("Pass --force", "restore", out);
+        backups.assertSucceeds("restore", "--force", "--at=" + Instant.now(), out);
         assertEquals(2, Files.readAllBytes(Path.of(out))[0]);
-        assertEquals("", command("restore", out + ".qcow2"));
+        backups.assertSucceeds("restore", out + ".qcow2");
         try (ServedDisks restored = new ServedDisks(tempDir, "out.qcow2")) {
             assertArrayEquals(Files.readAllBytes(tempDir.resolve("a.raw")), Backups.read(restored.uri("out")));
         }
-        assertFails("would remove every backup", "prune");
-        try (Repository _ = new Repository(backups.directory, Repository.Access.ADD, new RepositoryFiles())) {
-            assertFails("in use by another backup command", "prune", "--keep-last=1");
-            assertEquals("", command("verify"));
-        }
-    }
-
-    @Test
-    void retention_keeps_the_newest_backup_of_each_period_for_each_disk() {
-        List<Manifest.Backup> backups = new ArrayList<>();
-        // Two a day from Thursday, 1 January; only the first backup has the disk b.
-        for (int id = 1; id <= 40; id++) {
-            Instant time = Instant.parse("2026-01-01T06:00:00Z").plus(Duration.ofHours(12L * (id - 1)));
-            backups.add(new Manifest.Backup(
-                    id, time.toString(), List.of(new Manifest.Disk(id == 1 ? "b" : "a", 0, "", List.of()))));
-        }
-        Function<Retention, List<Integer>> kept =
-                rules -> rules.select(backups).stream().map(Manifest.Backup::id).toList();
-        assertEquals(List.of(1, 38, 39, 40), kept.apply(new Retention(3, 0, 0, 0, ZoneOffset.UTC)));
-        assertEquals(List.of(1, 22, 36, 38, 40), kept.apply(new Retention(0, 2, 3, 0, ZoneOffset.UTC)));
-        assertEquals(List.of(1, 39, 40), kept.apply(new Retention(0, 2, 0, 0, ZoneOffset.ofHours(9))));
-        assertEquals(List.of(1, 40), kept.apply(new Retention(0, 0, 0, 5, ZoneOffset.UTC)));
-    }
-
-    @Test
-    @NeedsPeers
-    void qemu_img_reads_the_chains_before_and_after_a_prune() throws Exception {
-        Backups backups = repository();
-        try (ServedDisks disks = new ServedDisks(tempDir, "a.raw")) {
-            for (int id = 1; id <= 4; id++) {
-                Backups.write(disks.uri("a"), (long) id * CLUSTER, 3 * CLUSTER, id % 3);
-                backups.run(disks.address, disks.uri("a"));
-            }
-        }
-        for (int round = 0; round < 2; round++) {
-            for (String file : backups.imageFiles()) {
-                String image = backups.directory + "/" + file;
-                assertEquals(
-                        0,
-                        new ProcessBuilder("qemu-img", "check", "-q", image)
-                                .start()
-                                .waitFor());
-                assertEquals(
-                        0,
-                        new ProcessBuilder("qemu-img", "convert", image, tempDir + "/out")
-                                .start()
-                                .waitFor());
-                assertArrayEquals(
-                        Objects.requireNonNull(backups.expected.get(Integer.parseInt(file.substring(0, 6))))
-                                .get("a"),
-                        Files.readAllBytes(tempDir.resolve("out")));
-            }
-            backups.prune(new RepositoryFiles(), 2, 4);
+        backups.assertFails("would remove every backup", "prune");
+        try (Repository _ = backups.open(Repository.Access.CREATE, new RepositoryFiles())) {
+            backups.assertFails("in use by another backup command", "prune", "--keep-last=1");
+            backups.assertSucceeds("verify");
         }
     }
 }

@@ -7,7 +7,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.image.OpenImage;
+import dev.lockstep.cli.common.Converters;
+import dev.lockstep.colo.Closing;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
@@ -18,6 +19,7 @@ import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.time.InstantSource;
 import java.util.Arrays;
 import java.util.HashMap;
 import java.util.List;
@@ -25,6 +27,8 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine;
 
 /// A repository under test, with the disk contents that each backup must restore.
 final class Backups {
@@ -36,6 +40,16 @@ final class Backups {
     /// What the last run reported.
     final List<String> reported = new CopyOnWriteArrayList<>();
 
+    /// The settings of later runs.
+    boolean compress;
+
+    boolean sameDisk;
+
+    @Nullable
+    EncryptionKey key;
+
+    InstantSource clock = InstantSource.system();
+
     Backups(Path directory) {
         this.directory = directory;
     }
@@ -43,6 +57,42 @@ final class Backups {
     static Server connect(Address monitor) throws IOException, InterruptedException {
         return new QmpConnection(
                 monitor, (address, listener) -> QmpClient.connect(address, Duration.ofMinutes(1), listener));
+    }
+
+    Repository open(Repository.Access access, RepositoryFiles files) throws IOException {
+        return new Repository(directory, access, files, key);
+    }
+
+    Manifest manifest() throws IOException {
+        return Repository.readManifest(directory);
+    }
+
+    /// Runs a subcommand on this repository, and returns its error message or an empty string.
+    String command(String subcommand, String... more) {
+        CommandLine line = new CommandLine(new BackupCommand());
+        Converters.register(line);
+        StringBuilder error = new StringBuilder();
+        line.setExecutionExceptionHandler((e, _, _) -> {
+            error.append(e);
+            return 1;
+        });
+        int status = line.execute(Stream.concat(Stream.of(subcommand, "--repo=" + directory), Stream.of(more))
+                .toArray(String[]::new));
+        assertEquals(error.isEmpty() ? 0 : 1, status);
+        return error.toString();
+    }
+
+    void assertSucceeds(String subcommand, String... more) {
+        assertEquals("", command(subcommand, more));
+    }
+
+    void assertFails(String message, String subcommand, String... more) {
+        String error = command(subcommand, more);
+        assertTrue(error.contains(message), error);
+    }
+
+    List<Integer> ids() throws IOException {
+        return manifest().backups().stream().map(Manifest.Backup::id).toList();
     }
 
     /// Backs up idle disks, and returns `full` or `incremental` for the first of them.
@@ -55,33 +105,44 @@ final class Backups {
     String run(Server server, RepositoryFiles files, long speed, NbdUri... disks)
             throws IOException, InterruptedException {
         reported.clear();
-        try (Repository repository = new Repository(directory, Repository.Access.ADD, files)) {
+        try (Repository repository = open(Repository.Access.CREATE, files)) {
             Map<String, byte[]> contents = new HashMap<>();
             for (NbdUri disk : disks) {
                 contents.put(disk.export(), read(disk));
             }
-            expected.put(repository.manifest().nextId(), contents);
-            BackupRun.Request request = new BackupRun.Request(List.of(), false, Address.parse("127.0.0.1:0"), speed);
+            expected.put(repository.nextId(), contents);
+            BackupRun.Request request = new BackupRun.Request(
+                    List.of(),
+                    false,
+                    sameDisk,
+                    compress,
+                    new DataListener(DataListener.LOOPBACK, null, DataListener.Tls.OFF),
+                    speed,
+                    null,
+                    clock);
             Manifest.Backup backup = new BackupRun(repository, server, request, reported::add).run();
             return BackupList.type(
                     repository.manifest().image(backup.disks().getFirst().file()));
         }
     }
 
-    void prune(RepositoryFiles files, Integer... kept) throws IOException {
-        try (Repository repository = new Repository(directory, Repository.Access.PRUNE, files)) {
-            Pruner.prune(
-                    repository,
-                    repository.manifest().backups().stream()
-                            .filter(backup -> List.of(kept).contains(backup.id()))
-                            .toList(),
-                    _ -> {});
+    void prune(RepositoryFiles files, Integer... kept) throws IOException, InterruptedException {
+        prune(
+                files,
+                (manifest, _) -> manifest.backups().stream()
+                        .filter(backup -> List.of(kept).contains(backup.id()))
+                        .toList());
+    }
+
+    void prune(RepositoryFiles files, Pruner.Policy policy) throws IOException, InterruptedException {
+        try (Repository repository = open(Repository.Access.PRUNE, files)) {
+            new Pruner(repository, reported::add).prune(policy);
         }
     }
 
     /// Restores every listed backup, checksums included, and returns their IDs.
-    List<Integer> assertRestorable() throws IOException {
-        try (Repository repository = new Repository(directory, Repository.Access.READ, new RepositoryFiles())) {
+    List<Integer> assertRestorable() throws IOException, InterruptedException {
+        try (Repository repository = open(Repository.Access.READ, new RepositoryFiles())) {
             for (Manifest.Backup backup : repository.manifest().backups()) {
                 Map<String, byte[]> contents = Objects.requireNonNull(expected.get(backup.id()));
                 assertEquals(contents.size(), backup.disks().size());
@@ -91,9 +152,7 @@ final class Backups {
                     assertArrayEquals(contents.get(disk.name()), Files.readAllBytes(target), disk.file());
                 }
             }
-            return repository.manifest().backups().stream()
-                    .map(Manifest.Backup::id)
-                    .toList();
+            return ids();
         }
     }
 
@@ -108,8 +167,9 @@ final class Backups {
 
     /// Returns how much of the disk an image has itself, rather than from its backing files.
     long ownBytes(int id, String disk) throws IOException {
-        try (OpenImage image = Repository.openImage(directory.resolve(Manifest.fileName(id, disk)))) {
-            Gate gate = image.connect(true);
+        try (Repository repository = open(Repository.Access.READ, new RepositoryFiles());
+                Closing images = new Closing()) {
+            Gate gate = repository.openChain(Manifest.fileName(id, disk), images);
             long bytes = 0;
             for (long at = 0; at < gate.size(); ) {
                 Extent extent = gate.extents(at, gate.size() - at).getFirst();

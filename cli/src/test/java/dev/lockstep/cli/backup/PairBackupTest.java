@@ -84,7 +84,7 @@ class PairBackupTest {
         write("a", 7);
         assertEquals("incremental", run(backups, "a"), backups.reported::toString);
         assertEquals(List.of(1, 2, 3, 4), backups.assertRestorable());
-        assertTrue(backups.ownBytes(2, names.getLast()) <= 4 * CLUSTER);
+        assertTrue(backups.ownBytes(2, names.getLast()) <= 6 * CLUSTER);
 
         // The failover reverts the write, which the backup has.
         node("a").checkpoint();

@@ -11,7 +11,8 @@ import java.io.IOException;
 import java.nio.file.Path;
 import java.time.InstantSource;
 
-/// A storage daemon in this process that exports files, each under the name before its extension.
+/// A storage daemon in this process that exports files, each under the name before its extension, or
+/// under `NAME` if it is given as `NAME=FILE`.
 final class ServedDisks implements AutoCloseable {
     private final QmpServer monitor = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
     private final Daemon daemon = new Daemon(monitor);
@@ -23,11 +24,11 @@ final class ServedDisks implements AutoCloseable {
         address = monitor.listen(new Address.Unix(directory.resolve("qmp")));
         execute("nbd-server-start", "{'addr': {'type': 'unix', 'data': {'path': '%s/nbd'}}}".formatted(directory));
         for (String file : files) {
-            String[] name = file.split("\\.", -1);
+            String[] name = file.replaceFirst("=.*\\.", ".").split("\\.", -1);
             execute(
                     "blockdev-add",
                     "{'driver': '%s', 'node-name': '%s-node', 'discard': 'unmap', 'file': {'driver': 'file', 'filename': '%s'}}"
-                            .formatted(name[1], name[0], directory.resolve(file)));
+                            .formatted(name[1], name[0], directory.resolve(file.replaceFirst(".*=", ""))));
             execute(
                     "block-export-add",
                     "{'type': 'nbd', 'id': '%1$s', 'name': '%1$s', 'node-name': '%1$s-node', 'writable': true}"

@@ -1,0 +1,46 @@
+package dev.lockstep.cli.backup;
+
+import java.io.IOException;
+import java.nio.file.Path;
+import java.util.concurrent.Callable;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Option;
+
+/// A subcommand of `lockstep backup`. A signal interrupts it, and the process exits once it has cleaned up.
+abstract class RepositoryCommand implements Callable<Integer> {
+    @Option(names = "--repo", required = true, paramLabel = "DIR", description = "The directory of the backups.")
+    @SuppressWarnings("NullAway.Init")
+    Path directory;
+
+    /// A subcommand that opens images.
+    abstract static class WithKey extends RepositoryCommand {
+        @Option(names = "--key-file", paramLabel = "FILE", description = "The key of an encrypted repository.")
+        @Nullable
+        Path keyFile;
+
+        @Override
+        @Nullable
+        EncryptionKey key() throws IOException {
+            return keyFile == null ? null : new EncryptionKey(keyFile);
+        }
+    }
+
+    @Override
+    public Integer call() throws IOException, InterruptedException {
+        try (Interruption _ = new Interruption()) {
+            execute();
+        }
+        return 0;
+    }
+
+    abstract void execute() throws IOException, InterruptedException;
+
+    @Nullable
+    EncryptionKey key() throws IOException {
+        return null;
+    }
+
+    Repository open(Repository.Access access) throws IOException {
+        return new Repository(directory, access, new RepositoryFiles(), key());
+    }
+}
