@@ -22,11 +22,11 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Tests the pull-mode backup in `docs/backup.md` while a guest writes and across a daemon restart. [ManualIT] runs
-/// the whole page.
+/// Tests the pull-mode backup in `docs/job-recipes.md` while a guest writes and across a daemon restart.
+/// [ManualIT] runs the whole page.
 @NeedsPeers
 class BackupGuideIT {
-    private static final Path PAGE = Lockstep.ROOT.resolve("docs/backup.md");
+    private static final Path PAGE = Lockstep.ROOT.resolve("docs/job-recipes.md");
     private static final Duration TIMEOUT = Duration.ofMinutes(1);
     private static final int SIZE = NumberedBlocks.BLOCKS * NumberedBlocks.BLOCK;
 

@@ -42,6 +42,7 @@ class ManualIT {
                 "filters",
                 "daemon",
                 "backup",
+                "job-recipes",
                 "hub",
                 "monitoring",
                 "configuration",
