@@ -32,16 +32,23 @@ final class ServingFilter extends FilterDevice implements Abortable {
     }
 
     // A valid lease at any time during a request shows that the disk had every write that was acknowledged before it.
+    // A read checks it last, because it may have waited for a write that was never acknowledged.
 
     @Override
     public void read(long offset, ByteBuffer target) throws BlockException {
+        child.read(offset, target.duplicate());
         awaitLease();
-        child.read(offset, target);
+        target.position(target.limit());
     }
 
     @Override
     public boolean readNow(long offset, ByteBuffer target) throws BlockException {
-        return mayRead(actor.node()) && child.readNow(offset, target);
+        int position = target.position();
+        if (child.readNow(offset, target) && mayRead(actor.node())) {
+            return true;
+        }
+        target.position(position);
+        return false;
     }
 
     @Override

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.primary;
 
+import dev.lockstep.block.Pending;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -31,9 +32,9 @@ import org.jspecify.annotations.Nullable;
 /// the caller. A failure of the peer is reported to the runtime, and the request waits for its
 /// decision.
 ///
-/// **Order.** Overlapping writes run one after the other, because the two disks might otherwise apply
-/// them in different orders. A request locks its range until both disks have finished, but not while it
-/// waits for a decision.
+/// **Order.** A write locks its range until it may be acknowledged. Overlapping writes therefore reach
+/// both disks in the same order, and a read never returns data that a failover could take back. Reads
+/// and the steps of a resync share the lock.
 ///
 /// **Discard** is a zero request that may unmap, because devices differ in what a discard leaves.
 ///
@@ -95,13 +96,17 @@ public final class PairDevice implements BlockDevice, Abortable {
     @Override
     public void read(long offset, ByteBuffer target) throws BlockException {
         throttle.noteGuestRequest();
-        local.read(offset, target);
+        try (var _ = ranges.shared(offset, target.remaining())) {
+            local.read(offset, target);
+        }
     }
 
     @Override
     public boolean readNow(long offset, ByteBuffer target) throws BlockException {
         throttle.noteGuestRequest();
-        return local.readNow(offset, target);
+        try (var range = ranges.tryShared(offset, target.remaining())) {
+            return range != null && local.readNow(offset, target);
+        }
     }
 
     @Override
@@ -114,19 +119,17 @@ public final class PairDevice implements BlockDevice, Abortable {
         throttle.noteGuestRequest();
         ackPolicy.awaitNoHold();
         int length = source.remaining();
-        ReplicatedRequest attempt;
         waits.begins();
         try (var _ = ranges.exclusive(offset, length)) {
             lacking.begin(offset, length);
-            attempt = new ReplicatedRequest(ackPolicy.policy().replica())
+            ReplicatedRequest attempt = new ReplicatedRequest(ackPolicy.policy().replica())
                     .runTogether(
                             peer -> peer.startWrite(offset, source.duplicate(), flags),
                             () -> writeLocal(offset, source, flags));
-            track(attempt, offset, length);
+            finishWrite(attempt, offset, length);
         } finally {
             waits.ends();
         }
-        acknowledge(attempt, Operation.WRITE, offset, length);
         writeThrottle.pause();
     }
 
@@ -165,13 +168,13 @@ public final class PairDevice implements BlockDevice, Abortable {
         }
     }
 
-    /// Writes to both disks from an event loop. If the peer is slow, returns false so that [#write]
-    /// repeats the request; the range stays locked until the peer has finished.
-    private boolean writeInline(AttachedPeer replica, long offset, ByteBuffer source) throws BlockException {
+    /// Writes to both disks from an event loop. If one is slow or fails, returns false so that [#write]
+    /// repeats the request. The range then stays locked until this attempt may be acknowledged.
+    private boolean writeInline(AttachedPeer replica, long offset, ByteBuffer source) {
         int length = source.remaining();
         if (length > INLINE_BYTES_MAX
                 || Thread.currentThread().isVirtual()
-                || !waits.mayWait() // Asked first: it is to notice that others are under way.
+                || !waits.mayWait() // Called first, because it must notice concurrent requests.
                 || replica.gate.inFlight() > 0) {
             return false;
         }
@@ -179,38 +182,35 @@ public final class PairDevice implements BlockDevice, Abortable {
         if (range == null) {
             return false;
         }
-        boolean onLocal = false;
-        try {
-            onLocal = lacking.beginNow(offset, length) && local.writeNow(offset, source.duplicate());
-        } finally {
-            if (!onLocal) {
-                range.close();
-            }
+        if (!lacking.beginNow(offset, length)) {
+            range.close();
+            return false;
         }
-        return onLocal && sendInline(replica, range, offset, copyOf(source.duplicate()));
-    }
-
-    private static ByteBuffer copyOf(ByteBuffer bytes) {
-        return ByteBuffer.allocate(bytes.remaining()).put(bytes).flip();
-    }
-
-    private boolean sendInline(AttachedPeer replica, RangeLock.Hold range, long offset, ByteBuffer sent) {
-        int length = sent.remaining();
+        // A late request outlives the caller's buffer.
+        ByteBuffer copy = ByteBuffer.allocate(length).put(source.duplicate()).flip();
         ReplicatedRequest attempt = new ReplicatedRequest(replica);
-        if (attempt.succeedsSoon(peer -> peer.startWrite(offset, sent, WriteFlag.NONE))) {
+        if (attempt.succeedsSoon(
+                peer -> peer.startWrite(offset, copy.duplicate(), WriteFlag.NONE),
+                () -> local.writeNow(offset, source.duplicate())
+                        ? Pending.DONE
+                        : local.startWrite(offset, copy.duplicate(), WriteFlag.NONE))) {
             lacking.add(offset, length);
             range.close();
             waits.inTime();
             return true;
         }
         waits.late();
-        Thread.startVirtualThread(() -> {
-            try (range) {
-                attempt.awaitPeer();
-                track(attempt, offset, length);
-            }
-        });
+        Thread.startVirtualThread(() -> finishLate(attempt, range, offset, length));
         return false;
+    }
+
+    private void finishLate(ReplicatedRequest attempt, RangeLock.Hold range, long offset, int length) {
+        try (range) {
+            attempt.awaitBoth();
+            finishWrite(attempt, offset, length);
+        } catch (BlockException _) {
+            // The client receives the outcome of the repeated request.
+        }
     }
 
     @Override
@@ -219,21 +219,19 @@ public final class PairDevice implements BlockDevice, Abortable {
             checkFastZero(offset, length);
         }
         ackPolicy.awaitNoHold();
-        ReplicatedRequest attempt;
         try (var _ = ranges.exclusive(offset, length)) {
             lacking.begin(offset, length);
             ReplicatedRequest.BeginOnPeer onPeer =
                     peer -> peer.startZero(offset, length, WriteFlag.without(flags, WriteFlag.FAST));
             ReplicatedRequest.OnLocal onLocal = () -> local.zero(offset, length, flags);
-            attempt = new ReplicatedRequest(ackPolicy.policy().replica());
+            ReplicatedRequest attempt = new ReplicatedRequest(ackPolicy.policy().replica());
             if (flags.contains(WriteFlag.FAST)) {
                 attempt.runInTurn(onLocal, onPeer);
             } else {
                 attempt.runTogether(onPeer, onLocal);
             }
-            track(attempt, offset, length);
+            finishWrite(attempt, offset, length);
         }
-        acknowledge(attempt, Operation.WRITE, offset, length);
     }
 
     @Override
@@ -404,17 +402,17 @@ public final class PairDevice implements BlockDevice, Abortable {
         }
     }
 
-    /// Tracks a finished request as out of sync until the next flush. A peer that failed it is failed
-    /// first, so that no flush can succeed there and clear the range.
-    private void track(ReplicatedRequest attempt, long offset, long length) {
+    /// Tracks a finished request as out of sync until the next flush, and returns when it may be acknowledged. A peer
+    /// that failed it is failed first, so that no flush can succeed there and clear the range.
+    private void finishWrite(ReplicatedRequest attempt, long offset, long length) throws BlockException {
         reportPeer(attempt, Operation.WRITE, offset, length);
-        if (attempt.refused()) {
-            return;
+        if (!attempt.refused()) {
+            lacking.add(offset, length);
+            if (attempt.localFailure != null && attempt.replica != null) {
+                OutOfSyncTracker.add(lacking.differing, offset, length);
+            }
         }
-        lacking.add(offset, length);
-        if (attempt.localFailure != null && attempt.replica != null) {
-            OutOfSyncTracker.add(lacking.differing, offset, length);
-        }
+        acknowledge(attempt, Operation.WRITE, offset, length);
     }
 
     /// Throws a local failure, or waits until the request may be acknowledged.

@@ -19,7 +19,8 @@ final class ReplicatedRequest {
     @Nullable
     BlockException peerFailure;
 
-    private @Nullable Pending pending;
+    private @Nullable Pending peerPending;
+    private @Nullable Pending localPending;
 
     ReplicatedRequest(@Nullable AttachedPeer replica) {
         this.replica = replica;
@@ -33,6 +34,11 @@ final class ReplicatedRequest {
     /// Does the request on the local disk.
     interface OnLocal {
         void run() throws BlockException;
+    }
+
+    /// Begins the request on the local disk.
+    interface BeginOnLocal {
+        Pending begin() throws BlockException;
     }
 
     /// Runs the request on both disks concurrently, and returns when both have finished.
@@ -56,12 +62,32 @@ final class ReplicatedRequest {
         return this;
     }
 
-    /// Starts the request on the peer, after the local disk has completed it, and waits up to 2 ms.
+    /// Starts the request on both disks, and waits up to 2 ms.
     ///
-    /// @return whether the peer succeeded in that time; if not, the caller must call [#awaitPeer]
-    boolean succeedsSoon(BeginOnPeer onPeer) {
+    /// @return whether both succeeded in that time; if not, the caller must call [#awaitBoth]
+    boolean succeedsSoon(BeginOnPeer onPeer, BeginOnLocal onLocal) {
+        long deadline = System.nanoTime() + InlineWaits.NANOS;
         begin(onPeer);
-        return pending != null && pending.succeedsWithin(InlineWaits.NANOS);
+        tryLocal(() -> localPending = onLocal.begin());
+        // The peer is the slower one, so the local disk seldom costs a second wake-up.
+        peerPending = unlessDone(peerPending, deadline);
+        localPending = unlessDone(localPending, deadline);
+        return peerPending == null && localPending == null && onBoth();
+    }
+
+    private static @Nullable Pending unlessDone(@Nullable Pending request, long deadline) {
+        return request == null || request.succeedsWithin(Math.max(0, deadline - System.nanoTime())) ? null : request;
+    }
+
+    /// Returns when both disks have finished the request that [#succeedsSoon] started.
+    void awaitBoth() {
+        try {
+            if (localPending != null) {
+                tryLocal(localPending::await);
+            }
+        } finally {
+            awaitPeer();
+        }
     }
 
     /// Returns whether the local disk rejected the request as unsupported, without changing anything.
@@ -92,19 +118,19 @@ final class ReplicatedRequest {
             return;
         }
         try {
-            pending = onPeer.begin(replica.gate);
+            peerPending = onPeer.begin(replica.gate);
         } catch (BlockException e) {
             peerFailure = e;
         }
     }
 
     /// Returns when the peer has done the request or failed.
-    void awaitPeer() {
-        if (pending == null) {
+    private void awaitPeer() {
+        if (peerPending == null) {
             return;
         }
         try {
-            pending.await();
+            peerPending.await();
         } catch (BlockException e) {
             peerFailure = e;
         }

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.primary;
 
+import java.util.concurrent.FutureTask;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -37,7 +38,7 @@ class InlineWriteTest {
     private final PairDevice pair = new PairDevice(new Gate(near), new OutOfSyncTracker(SIZE), new PairListener() {
         @Override
         public void peerFailed(Gate peer, Failure failure) {
-            throw new AssertionError(failure.cause());
+            peerFailed = true;
         }
 
         @Override
@@ -45,6 +46,7 @@ class InlineWriteTest {
             throw new AssertionError(failure.cause());
         }
     });
+    private volatile boolean peerFailed;
     private NbdServer server;
     private RemoteDevice remote;
 
@@ -115,17 +117,54 @@ class InlineWriteTest {
         assertHolds(far, value + 1);
     }
 
+    @Test
+    void a_read_waits_for_a_late_inline_write_until_the_peer_has_it() throws Exception {
+        int value = writeUntilDoneAtOnce();
+        FaultDevice.Rule hold = far.add(Fault.hold().on(Operation.WRITE));
+        assertFalse(pair.writeNow(0, bytes(value + 1)));
+        assertHolds(near, value + 1);
+        FutureTask<Void> read = waitingRead(value + 1);
+        hold.remove();
+        read.get();
+        assertHolds(far, value + 1);
+    }
+
+    @Test
+    void a_read_waits_for_an_inline_write_that_the_peer_failed_until_the_node_continues_alone() throws Exception {
+        int value = writeUntilDoneAtOnce();
+        far.add(Fault.error(BlockException.Kind.IO).on(Operation.WRITE));
+        assertFalse(pair.writeNow(0, bytes(value + 1)));
+        await().until(() -> peerFailed);
+        FutureTask<Void> read = waitingRead(value + 1);
+        pair.permit(Acknowledgement.LOCAL_ONLY);
+        read.get();
+    }
+
+    private FutureTask<Void> waitingRead(int expected) throws BlockException {
+        assertFalse(pair.readNow(0, ByteBuffer.allocate(LENGTH)));
+        FutureTask<Void> read = new FutureTask<>(() -> {
+            assertHolds(pair, expected);
+            return null;
+        });
+        Thread reader = Thread.ofPlatform().start(read);
+        await().until(() -> reader.getState() == Thread.State.WAITING);
+        return read;
+    }
+
     /// Writes until a write completes inline, and returns its value. Declined writes are handed off, as in a
-    /// server.
+    /// server. The next write is tried inline too.
     private int writeUntilDoneAtOnce() {
         int[] value = new int[1];
-        await().atMost(Duration.ofMinutes(1)).until(() -> {
+        boolean[] handedOff = new boolean[1];
+        await().atMost(Duration.ofMinutes(1)).pollInterval(Duration.ofMillis(10)).until(() -> {
             ByteBuffer bytes = bytes(++value[0]);
             boolean done = pair.writeNow(0, bytes);
             if (!done) {
                 pair.write(0, bytes, WriteFlag.NONE);
             }
-            return done;
+            boolean first = done && handedOff[0];
+            handedOff[0] = !done;
+            return first;
         });
         return value[0];
     }

@@ -1,5 +1,7 @@
 package dev.lockstep.colo.primary;
 
+import dev.lockstep.block.filter.fault.FaultDevice;
+import dev.lockstep.block.filter.fault.Fault;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
@@ -195,6 +197,19 @@ class PairDeviceTest {
     }
 
     @Test
+    void both_disks_flush_at_the_same_time() {
+        FaultDevice slow = new FaultDevice(new Gate(near));
+        PairDevice device = new PairDevice(new Gate(slow), new OutOfSyncTracker(SIZE), notifications);
+        device.attach(new Gate(far), true);
+        device.permit(Acknowledgement.BOTH);
+        FaultDevice.Rule hold = slow.add(Fault.hold());
+        Request flush = new Request(device::flush);
+        await().until(() -> hold.hits() == 1 && far.flushes.get() == 1);
+        hold.remove();
+        flush.succeeds();
+    }
+
+    @Test
     void the_replication_context_reports_the_out_of_sync_ranges() throws BlockException {
         pairUp();
         MetaContext context = MetaContext.replication(pair.lacking());
@@ -302,7 +317,7 @@ class PairDeviceTest {
     }
 
     @Test
-    void the_stop_policy_suspends_writes_but_not_reads_until_a_new_peer_connects() throws BlockException {
+    void the_stop_policy_suspends_writes_and_only_the_reads_that_overlap_them_until_a_new_peer_connects() throws BlockException {
         pairUp();
         far.failure = new BlockException(Kind.GONE, "cut");
         Request inFlight = new Request(() -> guest.write(0, bytes(512, 1), WriteFlag.NONE));
@@ -312,13 +327,16 @@ class PairDeviceTest {
         Request later = new Request(() -> guest.write(512, bytes(512, 2), WriteFlag.NONE));
         later.assertStillPending();
         inFlight.assertStillPending();
-        guest.read(0, ByteBuffer.allocate(4096));
+        guest.read(512, ByteBuffer.allocate(4096));
+        Request overlapping = new Request(() -> guest.read(0, ByteBuffer.allocate(512)));
+        overlapping.assertStillPending();
         FaultyDisk next = new FaultyDisk("next", SIZE, 3);
         next.fill((byte) 0x55);
         AttachedPeer replica = pair.attach(new Gate(next), false);
         pair.permit(Acknowledgement.BOTH);
         inFlight.succeeds();
         later.succeeds();
+        overlapping.succeeds();
         fullResync(pair, replica).run();
         assertArrayEquals(near.bytes(), next.bytes());
     }
