@@ -58,9 +58,6 @@ final class ClientRequest implements Pending {
     /// Set before the request is published in its slot.
     long cookie;
 
-    /// The watchdog tick at which the request was created.
-    final int bornTick;
-
     /// The parts of a read that have arrived. Only the reader accesses this until the request is settled.
     @Nullable
     Coverage coverage;
@@ -78,14 +75,12 @@ final class ClientRequest implements Pending {
 
     ClientRequest(
             NbdConnection connection,
-            int bornTick,
             int command,
             int flags,
             long offset,
             long length,
             @Nullable ByteBuffer payload) {
         this.connection = connection;
-        this.bornTick = bornTick;
         this.command = command;
         this.flags = flags;
         this.offset = offset;

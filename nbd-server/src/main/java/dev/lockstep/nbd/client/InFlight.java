@@ -65,6 +65,24 @@ final class InFlight {
         return request != null && request.cookie == cookie ? request : null;
     }
 
+    /// Returns the request that got its slot first, or null.
+    @Nullable
+    ClientRequest oldest() {
+        ClientRequest oldest = null;
+        for (int slot = 0; slot < slots.length(); slot++) {
+            ClientRequest request = slots.get(slot);
+            // Sequence numbers wrap around.
+            if (request != null && (oldest == null || number(request) - number(oldest) < 0)) {
+                oldest = request;
+            }
+        }
+        return oldest;
+    }
+
+    private static int number(ClientRequest request) {
+        return (int) (request.cookie >> SLOT_BITS);
+    }
+
     int count() {
         return slots.length() - free.availablePermits();
     }

@@ -33,7 +33,11 @@ public final class NbdConnection implements AutoCloseable {
     private final Outgoing outgoing;
     private final ReplyReader replies;
     private final AtomicReference<@Nullable BlockException> failure = new AtomicReference<>();
-    private volatile int tick;
+
+    /// The oldest request at the last tick, and for how many ticks it has been that. Used only by the watchdog.
+    private @Nullable ClientRequest oldest;
+
+    private int ticksOfOldest;
 
     private NbdConnection(
             RemoteOptions options,
@@ -222,7 +226,6 @@ public final class NbdConnection implements AutoCloseable {
         boolean announced = strict && command == NbdProtocol.CMD_WRITE && export.headers() == HeaderStyle.EXTENDED;
         ClientRequest request = new ClientRequest(
                 this,
-                tick,
                 command,
                 announced ? flags | NbdProtocol.CMD_FLAG_PAYLOAD_LEN : flags,
                 offset,
@@ -286,19 +289,15 @@ public final class NbdConnection implements AutoCloseable {
         }
     }
 
-    /// Advances the watchdog by one tick, and aborts the connection if a request is older than `ticksMax`. That
-    /// request fails with TIMEOUT, and the others with GONE.
+    /// Advances the watchdog by one tick, and aborts the connection if one request has been the oldest for more than
+    /// `ticksMax`. That request fails with TIMEOUT, and the others with GONE. The time that a request spends behind
+    /// older ones does not count, because a slow link with a long queue is not a dead server.
     void tick(int ticksMax) {
-        int now = tick + 1;
-        tick = now;
-        boolean[] late = new boolean[1];
-        inFlight.forEach(request -> {
-            if (now - request.bornTick > ticksMax * request.deadlines()) {
-                late[0] = true;
-                request.lose(Kind.TIMEOUT, "no reply within " + deadline(), null);
-            }
-        });
-        if (late[0]) {
+        ClientRequest now = inFlight.oldest();
+        ticksOfOldest = now != null && now.equals(oldest) ? ticksOfOldest + 1 : 0;
+        oldest = now;
+        if (now != null && ticksOfOldest >= ticksMax * now.deadlines()) {
+            now.lose(Kind.TIMEOUT, "no reply within " + deadline(), null);
             lose(new SocketTimeoutException("a request had no reply within " + deadline()));
         }
     }

@@ -6,7 +6,7 @@ import java.time.Duration;
 ///
 /// @param connectDeadline the limit for each connection attempt; if requests have a deadline, it also limits the
 ///     handshake
-/// @param requestDeadline how long a request may be unanswered before the server is considered dead; a zero,
+/// @param requestDeadline how long the oldest request may be unanswered before the server is considered dead; a zero,
 ///     discard or status request gets this time for each GiB. Zero means no limit while the server's host is alive
 /// @param openTimeout how long opening retries after a failure; zero for a single attempt
 /// @param reconnectDelay how long requests wait for a reconnect; zero disables reconnects

@@ -1,5 +1,6 @@
 package dev.lockstep.nbd.client;
 
+import java.util.concurrent.Semaphore;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -66,6 +67,42 @@ class LostServerTest {
                 assertEquals(Kind.GONE, failure(device.startFlush()).kind());
                 Awaitility.await().until(() -> !reported.isEmpty());
                 assertEquals(1, reported.size());
+            }
+        }
+    }
+
+    @Test
+    void only_the_oldest_request_times_out_so_a_long_queue_does_not() throws Exception {
+        Semaphore replies = new Semaphore(0);
+        try (FakeServer server = new FakeServer(wire -> {
+                    wire.handshake(true);
+                    for (int request = 0; request < 8; request++) {
+                        long cookie = wire.request().cookie();
+                        replies.acquireUninterruptibly();
+                        if (request != 4) {
+                            wire.simple(cookie, 0);
+                        }
+                    }
+                    replies.acquireUninterruptibly();
+                });
+                NbdConnection connection = NbdConnection.connect(server.options(), _ -> {})) {
+            List<Pending> queue = new ArrayList<>();
+            for (int request = 0; request < 8; request++) {
+                queue.add(connection.start(NbdProtocol.CMD_FLUSH, 0, 0, 0, null));
+            }
+            try {
+                for (int request = 0; request < 8; request++) {
+                    connection.tick(4);
+                    replies.release();
+                    if (request != 4) {
+                        queue.get(request).await();
+                    }
+                }
+                // The replies to later requests have not extended the deadline of the one that hangs.
+                connection.tick(4);
+                assertEquals(Kind.TIMEOUT, failure(queue.get(4)).kind());
+            } finally {
+                replies.release(9);
             }
         }
     }
