@@ -239,16 +239,16 @@ public final class PairNodes implements AutoCloseable {
     /// Adds the nodes of a secondary, and returns the guest's edge.
     ///
     /// @param device what the guest sees
-    /// @param hidden the disk at the checkpoint
+    /// @param hidden the disk at the checkpoint; null without buffers
     /// @param buffers where the checkpoint is kept; null if there is none
-    public Gate serve(BlockDevice device, BlockDevice hidden, SecondaryOptions.@Nullable Buffers buffers)
+    public Gate serve(BlockDevice device, @Nullable BlockDevice hidden, SecondaryOptions.@Nullable Buffers buffers)
             throws BlockException {
         Node local = target(disk);
         graph.rename(local, FOLLOWING, local.driver());
         String place = buffers == null ? local.filename() : buffers.toString();
         Map<String, Gate> children = new LinkedHashMap<>();
         Node below = null;
-        if (buffers != null) {
+        if (hidden != null) {
             below = new Node(free(HIDDEN), "replication", place, hidden, Map.of("backing", graph.connect(local, true)));
             graph.add(below);
             children.put("backing", connect(below));

@@ -1,5 +1,7 @@
 package dev.lockstep.colo.node;
 
+import dev.lockstep.colo.secondary.CheckpointBuffers;
+import dev.lockstep.colo.GuestGate;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -16,7 +18,6 @@ import dev.lockstep.colo.primary.OutOfSyncTracker;
 import dev.lockstep.colo.primary.PrimaryExecutor;
 import dev.lockstep.colo.primary.RequestSplitter;
 import dev.lockstep.colo.secondary.SecondaryExecutor;
-import dev.lockstep.colo.secondary.SecondaryStack;
 import java.io.IOException;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
@@ -35,8 +36,11 @@ final class DataPath implements AutoCloseable {
     private final Gate disk;
     private final OutOfSyncTracker outOfSync;
     private final SecondaryExecutor secondary;
-    private final SecondaryStack stack;
+    private final GuestGate guest;
     private @Nullable Gate edge;
+
+    /// The gate below the primary's device: [#disk], or another edge after a failover to the checkpoint.
+    private volatile Gate local;
 
     /// Whether the last state was that of a secondary whose session has lost its connection.
     private boolean primaryLost;
@@ -53,14 +57,15 @@ final class DataPath implements AutoCloseable {
         rawDisk = options.diskDecorator.apply(nodes.disk());
         watched = watch.watch(rawDisk);
         disk = new Gate(watched);
+        local = disk;
+        guest = new GuestGate(disk);
         outOfSync = OutOfSyncTracker.open(options.state, nodes, watched);
         try {
-            secondary = new SecondaryExecutor(host, disk, options.buffers);
+            secondary = new SecondaryExecutor(host, disk, guest, options.buffers);
         } catch (IOException e) {
             outOfSync.close();
             throw e;
         }
-        stack = secondary.stack();
     }
 
     /// Adds the path to the graph, and returns the edge that the clients use.
@@ -68,7 +73,7 @@ final class DataPath implements AutoCloseable {
         if (node.role() == Role.SECONDARY || node.state() == State.FAILING_OVER) {
             secondary.restore(node);
         }
-        Gate served = nodes.serve(new RequestSplitter(stack.guest()), stack.hiddenView(), options.buffers.place());
+        Gate served = nodes.serve(new RequestSplitter(guest.gate()), secondary.buffers().map(CheckpointBuffers::hiddenView).orElse(null), options.buffers.place());
         edge = served;
         return served;
     }
@@ -103,7 +108,7 @@ final class DataPath implements AutoCloseable {
         }
         primaryLost = lost;
         if (node.state() == State.FAILED) {
-            stack.refuseGuest(node.error().orElseThrow());
+            fail(new BlockException(Kind.IO, node.error().orElseThrow()));
         }
     }
 
@@ -125,7 +130,7 @@ final class DataPath implements AutoCloseable {
             case Action.Commit(long ticket) -> commit(ticket, actor, peer);
             case Action.DropBuffers _ -> {
                 promote(actor, peer);
-                Thread.ofVirtual().name("colo-settle").start(stack::settle);
+                secondary.buffers().ifPresent(it -> Thread.ofVirtual().name("colo-settle").start(it::settle));
             }
             case Action.TestDisk(long ticket) -> actor.begin(ticket, () -> testDisk(current == null));
             default -> {
@@ -139,7 +144,9 @@ final class DataPath implements AutoCloseable {
     /// Serves the disk as the primary, unless the path does so already. The guest is drained.
     void promote(Actor actor, Supplier<Peer> peer) {
         if (primary == null) {
-            stack.serve(newPrimary(false, actor, peer));
+            guest.serve(newPrimary(actor, peer));
+            secondary.buffers().ifPresent(CheckpointBuffers::discard);
+            guest.release();
             nodes.promote();
         }
     }
@@ -148,27 +155,32 @@ final class DataPath implements AutoCloseable {
     private void commit(long ticket, Actor actor, Supplier<Peer> peer) {
         BlockDevice device;
         if (primary == null) {
-            stack.shutGuest();
-            device = newPrimary(true, actor, peer);
+            guest.gate().shut();
+            guest.release();
+            secondary.buffers().ifPresent(buffers -> {
+                droppedBytes = buffers.hiddenBytes();
+                local = buffers.beginCommit();
+            });
+            device = newPrimary(actor, peer);
             nodes.promote();
         } else {
             device = null;
         }
         actor.begin(ticket, () -> {
             if (device != null) {
-                stack.serve(device);
+                guest.serve(device);
+                guest.gate().open();
             }
             secondary.commit(outOfSync);
         });
     }
 
-    private BlockDevice newPrimary(boolean toCheckpoint, Actor actor, Supplier<Peer> peer) {
-        droppedBytes = toCheckpoint ? stack.hiddenBytes() : 0;
+    private BlockDevice newPrimary(Actor actor, Supplier<Peer> peer) {
         PrimaryExecutor created = new PrimaryExecutor(
                 nodes,
-                stack.promote(toCheckpoint),
+                local,
                 outOfSync,
-                stack.guest(),
+                guest,
                 peer,
                 options.ioTimeout,
                 actor::post,
@@ -185,7 +197,8 @@ final class DataPath implements AutoCloseable {
         if (watch.hasOverdueRequests()) {
             throw new BlockException(Kind.TIMEOUT, "the disk has not answered an earlier request yet");
         }
-        disk.drain();
+        Gate used = local;
+        used.drain();
         try {
             watch.test(rawDisk);
         } catch (BlockException e) {
@@ -195,14 +208,18 @@ final class DataPath implements AutoCloseable {
             nodes.renewDisk();
             watch.test(rawDisk);
         } finally {
-            disk.open();
+            used.open();
         }
     }
 
     /// Fails every client request, including those that wait for the disk or for a decision. It does not block.
     void fail(String reason) {
-        stack.guest().fail(new BlockException(Kind.GONE, reason));
-        stack.refuseGuest(reason);
+        fail(new BlockException(Kind.GONE, reason));
+    }
+
+    private void fail(BlockException cause) {
+        guest.gate().fail(cause);
+        secondary.buffers().ifPresent(it -> it.failFlushes(new BlockException(Kind.IO, cause.getMessage())));
     }
 
     /// Stops waiting for a disk that may never answer.

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.node;
 
+import dev.lockstep.colo.secondary.CheckpointBuffers;
 import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.SecondaryOptions;
 import dev.lockstep.colo.Status;
@@ -45,8 +46,8 @@ record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
                 node.record().map(it -> it.identity().generation().toString()).orElse(null),
                 node.inSync(),
                 node.holdsWrites(),
-                path.secondary().stack().bufferedBytes(),
-                path.secondary().stack().hiddenBytes(),
+                path.secondary().buffers().map(CheckpointBuffers::bufferedBytes).orElse(0L),
+                path.secondary().buffers().map(CheckpointBuffers::hiddenBytes).orElse(0L),
                 buffers == null ? null : buffers.outlivesProcess() ? "durable" : "volatile",
                 (isSecondary ? path.secondary().bufferUse() : node.peerBuffers()).orElse(null),
                 peer == null ? null : new Status.Peer(peer, node.isConnected(), lastHeardMs(node)),

@@ -4,9 +4,9 @@
 /// live as long as the process. `NodeExecutor` carries out the actions of the state machine on a `DataPath`,
 /// which is rebuilt when a primary is demoted or a disk grows:
 ///
-///     client -> Volume -> block graph -> SecondaryStack -> ServingFilter -> PairDevice -> WatchedDisk -> disk
-///                  \                                                           \
-///                   forwarded to the primary                                    replicated to the secondary
+///     client -> Volume -> block graph -> GuestGate -> ServingFilter -> PairDevice -> WatchedDisk -> disk
+///                  \                                                      \
+///                   forwarded to the primary                               replicated to the secondary
 @NullMarked
 package dev.lockstep.colo.node;
 

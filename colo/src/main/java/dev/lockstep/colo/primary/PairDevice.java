@@ -59,6 +59,9 @@ public final class PairDevice implements BlockDevice, Abortable {
     /// Slows the guest before a switchover.
     final WriteThrottle writeThrottle = new WriteThrottle();
 
+    /// Whether the local disk has failed. Its tests drain its gate, at which an event loop must not wait.
+    volatile boolean diskFailed;
+
     /// Creates a pair without a peer, which acknowledges requests from the local disk alone.
     public PairDevice(Gate local, OutOfSyncTracker lacking, PairListener listener) {
         this.local = local;
@@ -137,7 +140,7 @@ public final class PairDevice implements BlockDevice, Abortable {
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
         throttle.noteGuestRequest();
-        if (writeThrottle.isActive()) {
+        if (writeThrottle.isActive() || diskFailed) {
             return false;
         }
         Policy now = ackPolicy.policy();

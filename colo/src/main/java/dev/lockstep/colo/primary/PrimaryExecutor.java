@@ -1,5 +1,7 @@
 package dev.lockstep.colo.primary;
 
+import dev.lockstep.colo.machine.DiskState;
+import dev.lockstep.colo.GuestGate;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Gate;
@@ -46,7 +48,7 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
     private static final Duration CLEAR_INTERVAL = Duration.ofSeconds(20);
 
     private final PairNodes nodes;
-    private final Gate guest;
+    private final GuestGate guest;
     private final Supplier<Peer> peer;
     private final Duration ioTimeout;
     private final Consumer<Event> post;
@@ -64,9 +66,6 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
 
     private @Nullable Attachment attached;
     private @Nullable ResyncTask copy;
-
-    /// Used only by the actor's thread.
-    private boolean guestShut;
 
     private volatile Mode mode = Mode.CHECKPOINT;
 
@@ -88,7 +87,7 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
             PairNodes nodes,
             Gate local,
             OutOfSyncTracker lacking,
-            Gate guest,
+            GuestGate guest,
             Supplier<Peer> peer,
             Duration ioTimeout,
             Consumer<Event> post,
@@ -154,6 +153,7 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
     public void installed(ReplicaState node) {
         pair.permit(Acknowledgement.of(node));
         mode = node.mode();
+        pair.diskFailed = node.diskState() == DiskState.FAILED;
         if (node.state() == State.RUNNING) {
             pair.peerInSync();
         }
@@ -241,7 +241,7 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
     }
 
     private void drain(long ticket) throws BlockException {
-        if (!guest.awaitQuiet()) {
+        if (!guest.gate().awaitQuiet()) {
             post.accept(new Event.Failed(ticket, FailureSource.LOCAL, "the guest was resumed before it was drained"));
             return;
         }
@@ -364,18 +364,14 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
     }
 
     private void shutGuest() {
-        if (!guestShut) {
+        if (guest.hold()) {
             pauses.begin();
-            guest.shut();
-            guestShut = true;
             unthrottle();
         }
     }
 
     private void openGuest() {
-        if (guestShut) {
-            guest.open();
-            guestShut = false;
+        if (guest.release()) {
             pauses.end().ifPresent(pause -> LOG.info("{}", pause));
         }
     }

@@ -76,7 +76,8 @@ final class ReplicatedRequest {
     }
 
     private static @Nullable Pending unlessDone(@Nullable Pending request, long deadline) {
-        return request == null || request.succeedsWithin(Math.max(0, deadline - System.nanoTime())) ? null : request;
+        boolean done = request == null || request.equals(Pending.DONE) || request.succeedsWithin(Math.max(0, deadline - System.nanoTime()));
+        return done ? null : request;
     }
 
     /// Returns when both disks have finished the request that [#succeedsSoon] started.

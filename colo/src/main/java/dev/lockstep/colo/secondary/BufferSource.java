@@ -11,11 +11,6 @@ import dev.lockstep.colo.machine.Identity;
 /// Buffers are created empty, named after their checkpoint, used and released. At most two sets are in
 /// use at once: the current checkpoint's and the next one's.
 interface BufferSource extends AutoCloseable {
-    /// The source of a node without buffers, which is never asked for any.
-    BufferSource NONE = of((_, _) -> {
-        throw new IllegalStateException("this node has no buffers");
-    });
-
     /// Returns empty buffers that belong to no checkpoint yet.
     Layers fresh(Gate disk, ByteBudget budget) throws BlockException;
 

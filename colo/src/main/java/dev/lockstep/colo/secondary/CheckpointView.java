@@ -12,7 +12,7 @@ import java.util.Set;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
-/// A read-only view of the hidden or the active disk of whichever checkpoint is current.
+/// A read-only view of the hidden disk of whichever checkpoint is current.
 ///
 /// A reader never delays a checkpoint: a request that overlaps one is repeated on the new buffers. Each
 /// request therefore sees one checkpoint, but two requests may see different ones.

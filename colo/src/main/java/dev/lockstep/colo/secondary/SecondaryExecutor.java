@@ -1,5 +1,6 @@
 package dev.lockstep.colo.secondary;
 
+import dev.lockstep.colo.GuestGate;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.overlay.BufferStore;
@@ -29,9 +30,7 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Carries out a secondary's actions on its buffers, its [SecondaryStack] and its replication target.
-///
-/// After a promotion the stack stays above the primary's device, so that a guest keeps its edge.
+/// Carries out a secondary's actions on its replication target and its buffers.
 ///
 /// @hidden
 public final class SecondaryExecutor implements SecondaryStack.Listener, AutoCloseable {
@@ -57,7 +56,6 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
 
     private final Host host;
     private final BufferSettings settings;
-    private final BufferSource buffers;
     private final SecondaryStack stack;
     private final AtomicBoolean targetFailed = new AtomicBoolean();
 
@@ -66,18 +64,18 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
     private volatile boolean flushFailed;
 
     /// Opens the buffers. The guest is refused until [#restore] or a session gives it a checkpoint.
-    public SecondaryExecutor(Host host, Gate disk, BufferSettings settings) throws BlockException {
+    public SecondaryExecutor(Host host, Gate disk, GuestGate guest, BufferSettings settings) throws BlockException {
         this.host = host;
         this.settings = settings;
-        this.buffers = switch (settings.place()) {
-            case null -> BufferSource.NONE;
+        BufferSource source = switch (settings.place()) {
+            case null -> null;
             case SecondaryOptions.Buffers.Ram _ ->
                 BufferSource.of(settings.decorator().apply(BufferStore.inMemory()));
             case SecondaryOptions.Buffers.Folder(Path path) ->
                 BufferSource.of(settings.decorator().apply(BufferStore.inFolder(path)));
             case SecondaryOptions.Buffers.Durable(Path path) -> DurableBuffers.open(new BufferFolder(path));
         };
-        this.stack = new SecondaryStack(disk, buffers, settings.limitBytes(), this);
+        this.stack = new SecondaryStack(disk, guest, source, settings.limitBytes(), this);
     }
 
     /// Empties durable buffers that are not open, because the disk is about to get another size.
@@ -89,7 +87,7 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
 
     /// Returns a stored record, corrected by whether its buffers are there.
     public DurableRecord verified(DurableRecord stored) {
-        boolean found = buffers instanceof DurableBuffers kept && kept.has(stored);
+        boolean found = buffers().filter(it -> it.has(stored)).isPresent();
         boolean expected = switch (stored.standing()) {
             case FOLLOWING, STALE, FAILING_OVER -> stored.open() && !stored.volatileBuffers();
             case PAIRED, CHECKPOINTING, ALONE, PROMOTED, INCONSISTENT -> false;
@@ -97,7 +95,7 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
         if (expected && !found) {
             LOG.warn("the buffers of checkpoint {} are missing", stored.epoch());
         }
-        return stored.found(found, buffers.isDurable());
+        return stored.found(found, buffers().filter(CheckpointBuffers::areDurable).isPresent());
     }
 
     /// Shows the checkpoint that a state has, from durable buffers or from the disk itself.
@@ -105,38 +103,39 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
         boolean committing = node.state() == State.FAILING_OVER;
         if (committing || node.hasCheckpoint()) {
             DurableRecord record = node.record().orElseThrow();
-            if (!(buffers instanceof DurableBuffers kept && stack.adopt(kept, record))) {
-                stack.begin(record.identity());
-            } else if (stack.holdsGuestsWrites()) {
+            CheckpointBuffers buffers = stack.requireBuffers();
+            if (!buffers.adopt(record)) {
+                buffers.begin(record.identity());
+            } else if (buffers.holdsGuestsWrites()) {
                 guestWrites();
             }
         }
-        if (!committing) {
+        if (!committing && buffers().isPresent()) {
             // The next checkpoint uses them, and a failure to create them is better known now.
-            stack.prepare();
+            stack.requireBuffers().prepare();
         }
     }
 
-    public SecondaryStack stack() {
-        return stack;
+    /// Returns the buffers; empty on a node that has none.
+    public Optional<CheckpointBuffers> buffers() {
+        return stack.buffers();
     }
 
     /// Returns how full the buffers are; empty if there are none.
     public Optional<BufferUse> bufferUse() {
-        return Optional.ofNullable(settings.place())
-                .map(_ -> new BufferUse(stack.bufferedBytes(), settings.limitBytes()));
+        return buffers().map(it -> new BufferUse(it.bufferedBytes(), settings.limitBytes()));
     }
 
     /// Carries out an action, and returns false if it is not a secondary's.
     public boolean carryOut(Action action, Actor actor) {
         switch (action) {
-            case Action.ShutGuest _ -> stack.shutGuest();
-            case Action.OpenGuest _ -> stack.openGuest();
+            case Action.ShutGuest _ -> stack.guest().hold();
+            case Action.OpenGuest _ -> stack.resume();
             case Action.Drain(long ticket, Optional<Identity> next) -> actor.begin(ticket, () -> stack.drain(next));
             case Action.Fence(long ticket) -> fence(ticket, actor);
             case Action.OpenTarget(Nonce session, boolean saving) -> openTarget(session, saving);
             case Action.SwapBuffers _ -> stack.swapBuffers();
-            case Action.StopSaving _ -> stack.forgetState();
+            case Action.StopSaving _ -> stack.stopSaving();
             default -> {
                 return false;
             }
@@ -175,11 +174,15 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
     ///
     /// @param outOfSync records each range before it is written
     public void commit(OutOfSyncTracker outOfSync) throws BlockException {
+        CheckpointBuffers buffers = buffers().orElse(null);
+        if (buffers == null) {
+            return;
+        }
         if (flushFailed) {
-            stack.renewDisk(host.nodes()::renewDisk);
+            buffers.renewDisk(host.nodes()::renewDisk);
             flushFailed = false;
         }
-        stack.commit(outOfSync::change);
+        buffers.commit(outOfSync::change);
     }
 
     @Override
@@ -220,6 +223,5 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
             boolean _ = session.awaitQuiet();
         }
         stack.close();
-        buffers.close();
     }
 }

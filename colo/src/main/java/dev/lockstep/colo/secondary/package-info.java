@@ -9,8 +9,9 @@
 ///          |                                    |
 ///          +----------- secondary disk ---------+
 ///
-/// [SecondaryStack] holds these devices and switches them at a checkpoint, at a failover, and when a session
-/// begins or ends. It does not depend on the peer or on commands. [Layers] are the two buffers of one
+/// `SecondaryStack` holds the target, and switches it at a checkpoint and when a session begins or ends. A node
+/// that has buffers keeps them in [CheckpointBuffers]. Neither depends on the peer or on commands.
+/// [Layers] are the two buffers of one
 /// checkpoint. A [BufferSource] creates them, and [DurableBuffers] survive a restart. After a failover to the
 /// checkpoint, the guest uses the [CommitDevice] while a [Committer] writes the buffers to the disk.
 ///

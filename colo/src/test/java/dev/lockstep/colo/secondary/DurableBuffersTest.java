@@ -1,5 +1,6 @@
 package dev.lockstep.colo.secondary;
 
+import dev.lockstep.colo.GuestGate;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
@@ -78,8 +79,8 @@ class DurableBuffersTest implements SecondaryStack.Listener {
             assertEquals(2, latest[4 * KIB]);
             Identity next = checkpoint.at(checkpoint.epoch() + 1);
             try (SecondaryStack stack = restart(disk, checkpoint)) {
-                assertArrayEquals(guestSees, DiskModel.read(stack.guest(), 0, MIB));
-                assertArrayEquals(filled(MIB, 1), DiskModel.read(stack.hiddenView(), 0, MIB));
+                assertArrayEquals(guestSees, DiskModel.read(stack.guest().gate(), 0, MIB));
+                assertArrayEquals(filled(MIB, 1), DiskModel.read(stack.requireBuffers().hiddenView(), 0, MIB));
                 Gate target = stack.openTarget(true);
                 checkpoint(stack, next);
                 write(target, 0, MIB, 5);
@@ -98,7 +99,7 @@ class DurableBuffersTest implements SecondaryStack.Listener {
         Identity checkpoint = unpackReleasedBuffers();
         try (FileDevice disk = FileDevice.open(FileOptions.of(directory.resolve("S.raw")));
                 SecondaryStack stack = restart(disk, checkpoint)) {
-            byte[] guestSees = DiskModel.read(stack.guest(), 0, MIB);
+            byte[] guestSees = DiskModel.read(stack.guest().gate(), 0, MIB);
             rollBack(stack);
             assertArrayEquals(guestSees, DiskModel.read(disk, 0, MIB));
         }
@@ -112,15 +113,15 @@ class DurableBuffersTest implements SecondaryStack.Listener {
             BlockDevice disk = new Concatenation(List.of(new Gate(first), new Gate(second)));
             long last = 2 * half - 4 * KIB;
             try (SecondaryStack stack =
-                    new SecondaryStack(new Gate(disk), BufferSource.of(BufferStore.inFolder(directory)), MIB, this)) {
-                stack.begin(FIRST);
-                write(stack.guest(), last, 4 * KIB, 6);
-                assertArrayEquals(filled(4 * KIB, 6), DiskModel.read(stack.guest(), last, 4 * KIB));
+                    new SecondaryStack(new Gate(disk), new GuestGate(disk), BufferSource.of(BufferStore.inFolder(directory)), MIB, this)) {
+                stack.requireBuffers().begin(FIRST);
+                write(stack.guest().gate(), last, 4 * KIB, 6);
+                assertArrayEquals(filled(4 * KIB, 6), DiskModel.read(stack.guest().gate(), last, 4 * KIB));
             }
             try (SecondaryStack stack = begin(disk)) {
-                write(stack.guest(), last, 4 * KIB, 7);
+                write(stack.guest().gate(), last, 4 * KIB, 7);
                 stack.openTarget(true).zero(0, 8L << 30, WriteFlag.UNMAP);
-                assertEquals(Layers.CLUSTER_BYTES + 4 * KIB, stack.bufferedBytes());
+                assertEquals(Layers.CLUSTER_BYTES + 4 * KIB, stack.requireBuffers().bufferedBytes());
             }
             try (SecondaryStack stack = restart(disk, FIRST)) {
                 rollBack(stack);
@@ -133,20 +134,15 @@ class DurableBuffersTest implements SecondaryStack.Listener {
     @Test
     void the_three_views_follow_writes_and_checkpoints() throws Exception {
         try (SecondaryStack stack = begin(new MemoryDevice(MIB))) {
-            List<BlockDevice> views = List.of(stack.targetView(), stack.hiddenView(), stack.activeView());
             Gate target = stack.openTarget(true);
-            write(stack.guest(), 0, 512, 2);
+            List<BlockDevice> views = List.of(target, stack.requireBuffers().hiddenView(), stack.guest().gate());
+            write(stack.guest().gate(), 0, 512, 2);
             write(target, 0, 512, 1);
             assertFirstBytes(views, 1, 0, 2);
             checkpoint(stack, FIRST.at(2));
             write(target, 0, 512, 3);
             assertFirstBytes(views, 3, 1, 1);
-            for (BlockDevice view : views) {
-                assertEquals(
-                        Kind.READ_ONLY,
-                        assertThrows(BlockException.class, () -> write(view, 0, 512, 4))
-                                .kind());
-            }
+            assertEquals(Kind.READ_ONLY, assertThrows(BlockException.class, () -> write(views.get(1), 0, 512, 4)).kind());
         }
     }
 
@@ -161,10 +157,11 @@ class DurableBuffersTest implements SecondaryStack.Listener {
             broken.remove();
             assertThrows(BlockException.class, target::flush);
             assertThrows(BlockException.class, () -> checkpoint(stack, FIRST.at(2)));
-            stack.openGuest();
+            stack.resume();
             stack.fence(stack.closeTarget("the session failed"));
-            write(stack.openTarget(true), 0, 512, 2);
-            assertFirstBytes(List.of(stack.targetView(), stack.hiddenView()), 2, 0);
+            Gate next = stack.openTarget(true);
+            write(next, 0, 512, 2);
+            assertFirstBytes(List.of(next, stack.requireBuffers().hiddenView()), 2, 0);
         }
     }
 
@@ -188,30 +185,30 @@ class DurableBuffersTest implements SecondaryStack.Listener {
 
     private SecondaryStack begin(BlockDevice disk) throws BlockException {
         SecondaryStack stack =
-                new SecondaryStack(new Gate(disk), DurableBuffers.open(new BufferFolder(directory)), 16 * MIB, this);
-        stack.begin(FIRST);
+                new SecondaryStack(new Gate(disk), new GuestGate(disk), DurableBuffers.open(new BufferFolder(directory)), 16 * MIB, this);
+        stack.requireBuffers().begin(FIRST);
         return stack;
     }
 
     private SecondaryStack restart(BlockDevice disk, Identity checkpoint) throws BlockException {
         DurableBuffers buffers = DurableBuffers.open(new BufferFolder(directory));
-        SecondaryStack stack = new SecondaryStack(new Gate(disk), buffers, 16 * MIB, this);
-        assertTrue(stack.adopt(buffers, new DurableRecord(Standing.FOLLOWING, checkpoint, true, false)));
-        stack.prepare();
+        SecondaryStack stack = new SecondaryStack(new Gate(disk), new GuestGate(disk), buffers, 16 * MIB, this);
+        assertTrue(stack.requireBuffers().adopt(new DurableRecord(Standing.FOLLOWING, checkpoint, true, false)));
+        stack.requireBuffers().prepare();
         return stack;
     }
 
     private static void checkpoint(SecondaryStack stack, Identity next) throws BlockException {
-        stack.shutGuest();
+        stack.guest().hold();
         stack.drain(Optional.of(next));
         stack.swapBuffers();
-        stack.openGuest();
+        stack.resume();
     }
 
     private static void rollBack(SecondaryStack stack) throws BlockException {
-        stack.serve(stack.promote(true));
-        stack.commit((_, _) -> {});
-        stack.settle();
+        stack.guest().serve(stack.requireBuffers().beginCommit());
+        stack.requireBuffers().commit((_, _) -> {});
+        stack.requireBuffers().settle();
     }
 
     /// Returns the checkpoint of the set that holds data.

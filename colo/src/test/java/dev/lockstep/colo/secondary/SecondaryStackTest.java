@@ -49,10 +49,10 @@ class SecondaryStackTest {
             for (int round = 0; round < 4; round++) {
                 run.run(60, round);
                 run.verifyGuest();
-                run.verifyDisk(run.stack.targetView(), run.primarySees);
+                run.verifyDisk(run.target(), run.primarySees);
                 if (random.nextBoolean()) {
                     run.checkpoint();
-                    assertEquals(0, run.stack.bufferedBytes());
+                    assertEquals(0, run.stack.requireBuffers().bufferedBytes());
                     run.verifyGuest();
                 }
             }
@@ -92,17 +92,18 @@ class SecondaryStackTest {
             run.checkpoint();
             run.run(50, 1);
             run.stack.fence(run.stack.closeTarget("failover"));
-            run.stack.shutGuest();
-            Gate below = run.stack.promote(true);
+            run.stack.guest().hold();
+            Gate below = run.stack.requireBuffers().beginCommit();
             try (ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
                 Future<?> commit = threads.submit(() -> {
-                    run.stack.serve(below);
-                    run.stack.commit((_, _) -> {});
-                    run.stack.settle();
+                    run.stack.guest().serve(below);
+                    run.stack.resume();
+                    run.stack.requireBuffers().commit((_, _) -> {});
+                    run.stack.requireBuffers().settle();
                     return null;
                 });
                 run.write(run.guest(0, 2), 40);
-                run.stack.guest().flush();
+                run.stack.guest().gate().flush();
                 disk.crash(new Random(seed + history));
                 run.verifyDisk(memory, run.guestSees);
                 // The operation may have completed before the cut, or may fail because of it.
@@ -117,11 +118,13 @@ class SecondaryStackTest {
         StackHistory run = new StackHistory(disk, BufferStore.inMemory(), NO_LIMIT, Seeds.next("to the latest"));
         run.run(100, 0);
         run.stack.fence(run.stack.closeTarget("failover"));
-        run.stack.shutGuest();
+        run.stack.guest().hold();
         run.stack.drain(Optional.empty());
-        run.stack.serve(run.stack.promote(false));
-        assertEquals(0, run.stack.bufferedBytes());
-        run.verifyDisk(run.stack.guest(), run.primarySees);
+        run.stack.guest().serve(disk);
+        run.stack.requireBuffers().discard();
+        run.stack.resume();
+        assertEquals(0, run.stack.requireBuffers().bufferedBytes());
+        run.verifyDisk(run.stack.guest().gate(), run.primarySees);
     }
 
     @Test
@@ -189,10 +192,10 @@ class SecondaryStackTest {
             run.checkpoint();
             run.target().write(0, page.clear(), WriteFlag.NONE);
             assertThrows(BlockException.class, run::checkpoint);
-            run.stack.openGuest();
+            run.stack.resume();
             assertThrows(BlockException.class, () -> run.target().flush());
             assertThrows(BlockException.class, run::checkpoint, "the flush failed");
-            run.stack.openGuest();
+            run.stack.resume();
             broken.remove();
         }
     }
@@ -204,15 +207,15 @@ class SecondaryStackTest {
         FaultDevice.Rule hold = disk.add(Fault.hold().on(Operation.READ));
         try (ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
             Future<?> read = threads.submit(() -> {
-                run.stack.guest().read(0, ByteBuffer.allocate(512));
+                run.stack.guest().gate().read(0, ByteBuffer.allocate(512));
                 return null;
             });
             await().until(() -> hold.hits() == 1);
-            run.stack.shutGuest();
+            run.stack.guest().hold();
             Future<BlockException> drain =
                     threads.submit(() -> assertThrows(BlockException.class, () -> run.stack.drain(Optional.empty())));
             await().until(() -> run.target().readNow(0, ByteBuffer.allocate(512)) || !read.isDone());
-            run.stack.openGuest();
+            run.stack.resume();
             assertEquals(Kind.GONE, drain.get().kind());
             hold.remove();
             read.get();
@@ -228,9 +231,9 @@ class SecondaryStackTest {
         run.run(30, 0);
         Files.move(location, directory.resolve("aside"));
         Files.createFile(location);
-        run.stack.shutGuest();
+        run.stack.guest().hold();
         assertThrows(BlockException.class, () -> run.stack.drain(Optional.empty()));
-        run.stack.openGuest();
+        run.stack.resume();
         run.verifyGuest();
         run.run(30, 1);
         run.verifyGuest();
@@ -245,18 +248,18 @@ class SecondaryStackTest {
         assertTrue(run.target().writeNow(0, page.clear()), "a first write");
         assertTrue(run.target().writeNow(0, page.clear()), "a rewrite");
         assertTrue(run.target().readNow(0, page.clear()));
-        Gate guest = run.stack.guest();
+        Gate guest = run.stack.guest().gate();
         assertTrue(guest.readNow(0, page.clear()), "from the hidden buffer");
         assertTrue(guest.readNow(Layers.CLUSTER_BYTES, page.clear()), "from the disk");
         guest.write(0, page.clear(), WriteFlag.NONE);
         assertTrue(guest.writeNow(8192, page.clear()));
         assertTrue(guest.readNow(0, page.clear()), "from the active buffer");
         run.stack.fence(run.stack.closeTarget("failover"));
-        run.stack.serve(run.stack.promote(true));
+        run.stack.guest().serve(run.stack.requireBuffers().beginCommit());
         assertTrue(guest.writeNow(5L * Layers.CLUSTER_BYTES, page.clear()), "not buffered");
         assertFalse(guest.writeNow(0, page.clear()), "buffered");
-        run.stack.commit((_, _) -> {});
-        run.stack.settle();
+        run.stack.requireBuffers().commit((_, _) -> {});
+        run.stack.requireBuffers().settle();
         assertTrue(guest.writeNow(0, page.clear()));
         assertTrue(guest.readNow(0, page.clear()));
     }
@@ -271,13 +274,13 @@ class SecondaryStackTest {
                 tasks.add(threads.submit(() -> run.write(run.guest(index, 99), 120)));
             }
             tasks.add(threads.submit(() -> {
-                run.stack.serve(run.stack.promote(true));
+                run.stack.guest().serve(run.stack.requireBuffers().beginCommit());
                 commitUntilDone(run.stack);
                 return null;
             }));
             StackHistory.await(tasks);
         }
-        assertEquals(0, run.stack.bufferedBytes());
+        assertEquals(0, run.stack.requireBuffers().bufferedBytes());
         run.verifyDisk(disk, run.guestSees);
         run.verifyGuest();
     }
@@ -285,8 +288,8 @@ class SecondaryStackTest {
     private static void commitUntilDone(SecondaryStack stack) {
         await().atMost(Duration.ofMinutes(1)).pollInterval(Duration.ofMillis(2)).until(() -> {
             try {
-                stack.commit((_, _) -> {});
-                stack.settle();
+                stack.requireBuffers().commit((_, _) -> {});
+                stack.requireBuffers().settle();
                 return true;
             } catch (BlockException e) {
                 return false;

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.secondary;
 
+import dev.lockstep.colo.GuestGate;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -95,29 +96,29 @@ class StackCrashTest implements SecondaryStack.Listener {
     }
 
     private SecondaryStack stack(CrashingHost host, DurableBuffers buffers) {
-        return new SecondaryStack(new Gate(host.disk()), buffers, Long.MAX_VALUE, this);
+        return new SecondaryStack(new Gate(host.disk()), new GuestGate(host.disk()), buffers, Long.MAX_VALUE, this);
     }
 
     /// Takes a checkpoint in the state machine's order, so that the stored record always names existing buffers.
     private void checkpoint(CrashingHost host, SecondaryStack stack, long epoch) throws BlockException {
-        stack.shutGuest();
+        stack.guest().hold();
         stack.drain(Optional.of(CrashingHost.checkpoint(epoch)));
         histories.put(epoch, new GuestHistory(host.diskContents()));
         host.store(Standing.FOLLOWING, epoch);
         stack.swapBuffers();
-        stack.openGuest();
+        stack.resume();
     }
 
     /// Fails over to the checkpoint while the guest keeps running.
     private void failOver(CrashingHost host, SecondaryStack stack, Random random) throws Exception {
         stack.fence(stack.closeTarget("failover"));
         host.store(Standing.FAILING_OVER, 3);
-        stack.serve(stack.promote(true));
+        stack.guest().serve(stack.requireBuffers().beginCommit());
         // Writes from now on converge while all buffers are still present.
         guestSteps(host, stack, 3, random, 4);
         try (ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
             Future<?> commit = threads.submit(() -> {
-                stack.commit((_, _) -> {});
+                stack.requireBuffers().commit((_, _) -> {});
                 return null;
             });
             guestSteps(host, stack, 3, random, 8);
@@ -126,7 +127,7 @@ class StackCrashTest implements SecondaryStack.Listener {
         guestSteps(host, stack, 3, random, 4);
         host.store(Standing.PROMOTED, 3);
         guestSteps(host, stack, 3, random, 2);
-        stack.settle();
+        stack.requireBuffers().settle();
         // The buffers' space is released in the background.
         await().until(host::hasNothingBuffered);
         guestSteps(host, stack, 3, random, 4);
@@ -153,14 +154,14 @@ class StackCrashTest implements SecondaryStack.Listener {
         for (int step = 0; step < steps; step++) {
             long began = host.tick();
             if (random.nextInt(3) == 0) {
-                stack.guest().flush();
+                stack.guest().gate().flush();
                 guest.flushed(began, host.tick());
                 continue;
             }
             boolean durable = random.nextInt(4) == 0;
             int offset = random.nextInt(SIZE / SECTOR) * SECTOR;
             byte[] bytes = sector(random);
-            stack.guest().write(offset, ByteBuffer.wrap(bytes), durable ? WriteFlag.DURABLE : WriteFlag.NONE);
+            stack.guest().gate().write(offset, ByteBuffer.wrap(bytes), durable ? WriteFlag.DURABLE : WriteFlag.NONE);
             guest.changed(began, host.tick(), offset, bytes, durable);
         }
     }
@@ -187,12 +188,12 @@ class StackCrashTest implements SecondaryStack.Listener {
             DurableBuffers buffers = host.openBuffers();
             assertTrue(buffers.has(record), () -> "no buffers for " + record);
             SecondaryStack stack = stack(host, buffers);
-            assertTrue(stack.adopt(buffers, record));
-            byte[] seen = DiskModel.read(stack.guest(), 0, SIZE);
+            assertTrue(stack.requireBuffers().adopt(record));
+            byte[] seen = DiskModel.read(stack.guest().gate(), 0, SIZE);
             expected.checkCrashed(crash.instant(), seen);
-            stack.serve(stack.promote(true));
-            stack.commit((_, _) -> {});
-            stack.settle();
+            stack.guest().serve(stack.requireBuffers().beginCommit());
+            stack.requireBuffers().commit((_, _) -> {});
+            stack.requireBuffers().settle();
             assertArrayEquals(seen, host.diskContents(), "what is committed");
         } catch (AssertionError e) {
             throw new AssertionError("%s at %d, %s".formatted(record.standing(), crash.instant(), crash.choice()), e);

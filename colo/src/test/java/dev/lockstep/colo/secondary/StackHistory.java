@@ -1,5 +1,6 @@
 package dev.lockstep.colo.secondary;
 
+import dev.lockstep.colo.GuestGate;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
@@ -51,7 +52,7 @@ final class StackHistory implements SecondaryStack.Listener {
 
     StackHistory(BlockDevice disk, BufferSource buffers, long limit, long seed) throws BlockException {
         this.seed = seed;
-        stack = new SecondaryStack(new Gate(disk), buffers, limit, this);
+        stack = new SecondaryStack(new Gate(disk), new GuestGate(disk), buffers, limit, this);
         target = join();
     }
 
@@ -77,11 +78,11 @@ final class StackHistory implements SecondaryStack.Listener {
     /// Performs the state machine's steps for a session that needs no resync.
     Gate join() throws BlockException {
         stack.fence(stack.closeTarget("a new session"));
-        stack.shutGuest();
+        stack.guest().hold();
         drain();
         stack.swapBuffers();
         Gate edge = stack.openTarget(true);
-        stack.openGuest();
+        stack.resume();
         target = edge;
         return edge;
     }
@@ -99,10 +100,10 @@ final class StackHistory implements SecondaryStack.Listener {
     }
 
     void checkpoint() throws BlockException {
-        stack.shutGuest();
+        stack.guest().hold();
         drain();
         stack.swapBuffers();
-        stack.openGuest();
+        stack.resume();
         System.arraycopy(primarySees, 0, guestSees, 0, SIZE);
     }
 
@@ -130,7 +131,7 @@ final class StackHistory implements SecondaryStack.Listener {
     }
 
     void verifyGuest() throws BlockException {
-        assertArrayEquals(guestSees, readAll(stack.guest()), "what the guest sees");
+        assertArrayEquals(guestSees, readAll(stack.guest().gate()), "what the guest sees");
     }
 
     void verifyDisk(BlockDevice disk, byte[] expected) throws BlockException {
@@ -144,7 +145,7 @@ final class StackHistory implements SecondaryStack.Listener {
     }
 
     Writer guest(int index, int round) {
-        return new Writer(stack.guest(), guestSees, index, random(index, round), true);
+        return new Writer(stack.guest().gate(), guestSees, index, random(index, round), true);
     }
 
     private Writer primary(int index, int round) {

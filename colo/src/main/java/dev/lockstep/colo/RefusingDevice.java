@@ -1,4 +1,4 @@
-package dev.lockstep.colo.secondary;
+package dev.lockstep.colo;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
