@@ -4,7 +4,6 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
-import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
@@ -53,7 +52,7 @@ public final class PrimaryVolume implements Route, AutoCloseable {
 
     private final String pair;
     private final List<VolumeDisk> disks;
-    private final List<BlockDevice> ordered;
+    private final List<BlockDevice> served;
     private final Actor actor;
     private final NbdServer server;
 
@@ -74,10 +73,10 @@ public final class PrimaryVolume implements Route, AutoCloseable {
         this.disks = disks;
         this.actor = actor;
         this.server = server;
-        ordered = disks.stream()
-                .<BlockDevice>map(disk -> new OrderedDisk(disk.device()))
+        served = disks.stream()
+                .<BlockDevice>map(disk -> new ServedDisk(disk.device()))
                 .toList();
-        readers = channel(ordered, false);
+        readers = channel(served, false);
     }
 
     private Nonce generation() {
@@ -94,7 +93,7 @@ public final class PrimaryVolume implements Route, AutoCloseable {
     public void update() {
         Channel before = readers;
         if (!before.generation().equals(generation())) {
-            readers = channel(ordered, false);
+            readers = channel(served, false);
             hangUp(before);
         }
     }
@@ -142,7 +141,7 @@ public final class PrimaryVolume implements Route, AutoCloseable {
 
     @Override
     public BlockDevice reader(int disk) {
-        return ordered.get(disk);
+        return served.get(disk);
     }
 
     @Override
@@ -162,7 +161,7 @@ public final class PrimaryVolume implements Route, AutoCloseable {
                 fence(before);
                 before.gates().forEach(Gate::drain);
             }
-            List<Gate> gates = ordered.stream().map(Gate::new).toList();
+            List<Gate> gates = served.stream().map(Gate::new).toList();
             Channel channel = remote ? channel(gates, true) : null;
             writer = new OpenWriter(gates, channel);
             requireGeneration(readers.generation());
@@ -264,26 +263,22 @@ public final class PrimaryVolume implements Route, AutoCloseable {
         void run() throws BlockException;
     }
 
-    /// A disk on which a read waits for overlapping writes, and whose errors wait for the state machine's reaction.
-    private final class OrderedDisk extends FilterDevice {
-        private final RangeLock ranges = new RangeLock();
-
-        OrderedDisk(Gate disk) {
+    /// A disk whose errors wait for the state machine's reaction.
+    private final class ServedDisk extends FilterDevice {
+        ServedDisk(Gate disk) {
             super(disk);
         }
 
         @Override
         public void read(long offset, ByteBuffer target) throws BlockException {
-            try (var _ = ranges.shared(offset, target.remaining())) {
-                run(() -> child.read(offset, target));
-            }
+            run(() -> child.read(offset, target));
         }
 
         @Override
         public boolean readNow(long offset, ByteBuffer target) {
             int position = target.position();
-            try (RangeLock.Hold hold = ranges.tryShared(offset, target.remaining())) {
-                return hold != null && child.readNow(offset, target);
+            try {
+ return child.readNow(offset, target);
             } catch (BlockException _) {
                 target.position(position);
                 return false;
@@ -292,15 +287,15 @@ public final class PrimaryVolume implements Route, AutoCloseable {
 
         @Override
         public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-            change(offset, source.remaining(), () -> child.write(offset, source, flags));
+            run(() -> child.write(offset, source, flags));
         }
 
         /// An event loop cannot wait for a role change, so a failure is left to the blocking call.
         @Override
         public boolean writeNow(long offset, ByteBuffer source) {
             int position = source.position();
-            try (RangeLock.Hold hold = ranges.tryExclusive(offset, source.remaining())) {
-                return hold != null && child.writeNow(offset, source);
+            try {
+ return child.writeNow(offset, source);
             } catch (BlockException _) {
                 source.position(position);
                 return false;
@@ -309,12 +304,12 @@ public final class PrimaryVolume implements Route, AutoCloseable {
 
         @Override
         public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
-            change(offset, length, () -> child.zero(offset, length, flags));
+            run(() -> child.zero(offset, length, flags));
         }
 
         @Override
         public void discard(long offset, long length) throws BlockException {
-            change(offset, length, () -> child.discard(offset, length));
+            run(() -> child.discard(offset, length));
         }
 
         @Override
@@ -328,12 +323,6 @@ public final class PrimaryVolume implements Route, AutoCloseable {
             List<Extent> extents = new ArrayList<>();
             run(() -> extents.addAll(child.extents(offset, length)));
             return extents;
-        }
-
-        private void change(long offset, long length, Request request) throws BlockException {
-            try (var _ = ranges.exclusive(offset, length)) {
-                run(request);
-            }
         }
 
         private void run(Request request) throws BlockException {
