@@ -58,6 +58,8 @@ record PairCommands(Supplier<Side> side) {
             @Argument(value = "Overwrite a secondary that was promoted or has newer data.", otherwise = "false")
             boolean force) {}
 
+    private record ResyncRate(@Argument("The limit in bytes per second; 0 for none.") long rate) {}
+
     private record Verify(
             @Argument("Where to start, in bytes: 0, or `endBytes` of the previous call.")
             long offset,
@@ -118,6 +120,15 @@ record PairCommands(Supplier<Side> side) {
                         "Connects a degraded primary to a secondary and starts a resync.",
                         Resync.class,
                         this::resync),
+                Command.action(
+                        "colo-set-resync-rate",
+                        "Replaces the node's `--resync-rate` until it stops, also for a resync in progress.",
+                        ResyncRate.class,
+                        given -> side.get().setResyncRate(given.rate())),
+                Command.query(
+                        "colo-query-resync-rate",
+                        "Returns the node's limit for a resync as `rate`, in bytes per second; 0 for none.",
+                        _ -> Json.object().put("rate", side.get().resyncRate())),
                 new Command<>(
                         "colo-verify",
                         "Compares the disks of both nodes for about one second and returns the ranges that differ.",

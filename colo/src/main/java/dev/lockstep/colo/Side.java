@@ -76,6 +76,16 @@ public interface Side extends AutoCloseable {
         throw SideQueries.unsupported("colo-resync without a secondary");
     }
 
+    /// Returns the limit for the resyncs that this node runs as the primary, in bytes per second; 0 for none.
+    default long resyncRate() throws QmpException {
+        throw SideQueries.unsupported("colo-query-resync-rate");
+    }
+
+    /// Sets [#resyncRate] until the node stops, also for a resync in progress. Rejected on the target of a resync.
+    default void setResyncRate(long bytesPerSecond) throws QmpException {
+        throw SideQueries.unsupported("colo-set-resync-rate");
+    }
+
     /// Compares both disks of a running pair from an offset on, for about a second. Rejected on a
     /// secondary.
     ///

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.colo;
 
+import dev.lockstep.cli.common.Converters.Bytes;
 import dev.lockstep.cli.common.DiskArgument;
 import dev.lockstep.cli.common.PairTlsOptions;
 import dev.lockstep.cli.common.UsageError;
@@ -127,6 +128,13 @@ final class ReplicaOptions {
     private Duration ioTimeout = PrimaryOptions.IO_TIMEOUT_DEFAULT;
 
     @Option(
+            names = "--resync-rate",
+            paramLabel = "BYTES",
+            description = "As the primary, copy at most this many bytes per second in a resync, such as 50M."
+                    + " `lockstep colo resync --rate` changes it while the node runs. Default: 0, for no limit.")
+    private Bytes resyncRate = new Bytes(0);
+
+    @Option(
             names = "--arbiter",
             paramLabel = "etcd://[USER@]HOST:PORT,...",
             description =
@@ -211,6 +219,7 @@ final class ReplicaOptions {
                 .state(state())
                 .onPeerLoss(onPeerLoss)
                 .ioTimeout(ioTimeout)
+                .resyncRate(resyncRate.count())
                 .arbiter(arbiter())
                 .force(force)
                 .insecure(insecure)

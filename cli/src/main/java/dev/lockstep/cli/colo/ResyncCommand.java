@@ -1,5 +1,6 @@
 package dev.lockstep.cli.colo;
 
+import dev.lockstep.cli.common.Converters.Bytes;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cli.common.MonitorOption;
@@ -27,7 +28,7 @@ import picocli.CommandLine.Spec;
             "",
             "Run it on the primary. Without --secondary and --secondary-monitor, the node uses its last or configured"
                     + " peer. The previous peer receives only the out-of-sync blocks, and any other secondary the whole"
-                    + " disk. Clients keep running.",
+                    + " disk. An interrupted resync resumes. Clients keep running.",
             "",
             "The command returns once the copy has begun; `colo status` shows its progress. The secondary is"
                     + " inconsistent until the copy is complete."
@@ -36,6 +37,7 @@ import picocli.CommandLine.Spec;
             "",
             "Examples:",
             "  lockstep colo resync --wait vm1",
+            "  lockstep colo resync --rate 50M vm1",
             "  lockstep colo resync --secondary nbd://hostc:10809/vm1 --secondary-monitor hostc:4444 \\",
             "      --monitor unix:/run/vm1.mon"
         })
@@ -65,6 +67,13 @@ final class ResyncCommand implements Callable<Integer> {
     private boolean force;
 
     @Option(
+            names = {"--rate", "--resync-rate"},
+            paramLabel = "BYTES",
+            description = "Replace the node's --resync-rate until it stops: bytes per second, or 0 for no limit."
+                    + " A resync in progress continues at the new rate.")
+    private @Nullable Bytes rate;
+
+    @Option(
             names = "--wait",
             description =
                     "Wait until the copy is complete, and print its progress on standard error. The exit status is 1 if it fails.")
@@ -83,13 +92,37 @@ final class ResyncCommand implements Callable<Integer> {
             throw new UsageError("pass both --secondary and --secondary-monitor, or neither to use the node's peer");
         }
         try (QmpClient client = monitor.connect()) {
-            JsonNode _ = client.execute("colo-resync", arguments, MonitorOption.ANSWER_TIMEOUT);
+            if (rate != null) {
+                String state = setRate(client, rate.count());
+                if (state.equals(State.DEGRADED.label()) || force || secondary != null) {
+                    start(client, arguments);
+                } else if (!wait || !state.equals(State.SYNCING.label())) {
+                    return 0;
+                }
+            } else {
+                start(client, arguments);
+            }
             boolean complete = awaitCopy(client);
             System.out.printf(
                     "the copy to %s %s%n",
                     secondary == null ? "the peer" : secondary.format(), complete ? "is complete" : "has begun");
         }
         return 0;
+    }
+
+    private static void start(QmpClient client, ObjectNode arguments) throws IOException, InterruptedException {
+        JsonNode _ = client.execute("colo-resync", arguments, MonitorOption.ANSWER_TIMEOUT);
+    }
+
+    /// Sets the node's rate, and returns its state.
+    private static String setRate(QmpClient client, long bytesPerSecond) throws IOException, InterruptedException {
+        JsonNode _ = client.execute(
+                "colo-set-resync-rate", Json.object().put("rate", bytesPerSecond), MonitorOption.ANSWER_TIMEOUT);
+        System.out.println(
+                bytesPerSecond == 0
+                        ? "the resync rate is not limited"
+                        : "the resync rate is limited to %d bytes per second".formatted(bytesPerSecond));
+        return client.execute("colo-status", Json.object(), MonitorOption.ANSWER_TIMEOUT).path("state").asText();
     }
 
     /// Waits until the copy has begun or, with `--wait`, is complete.

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.node;
 
+import java.util.function.LongSupplier;
 import dev.lockstep.colo.secondary.CheckpointBuffers;
 import dev.lockstep.colo.GuestGate;
 import dev.lockstep.block.BlockDevice;
@@ -31,6 +32,7 @@ final class DataPath implements AutoCloseable {
     private final PairNodes nodes;
     private final ColoMonitor monitor;
     private final WatchedDisk watch;
+    private final LongSupplier resyncRate;
     private final Gate rawDisk;
     private final WatchedDisk.Device watched;
     private final Gate disk;
@@ -49,7 +51,8 @@ final class DataPath implements AutoCloseable {
     private volatile long droppedBytes;
 
     /// Opens the write-intent bitmap and the buffers.
-    DataPath(NodeOptions options, SecondaryExecutor.Host host, WatchedDisk watch) throws IOException {
+    DataPath(NodeOptions options, SecondaryExecutor.Host host, WatchedDisk watch, LongSupplier resyncRate) throws IOException {
+        this.resyncRate = resyncRate;
         this.options = options;
         this.nodes = host.nodes();
         this.monitor = host.monitor();
@@ -182,7 +185,7 @@ final class DataPath implements AutoCloseable {
                 outOfSync,
                 guest,
                 peer,
-                options.ioTimeout,
+                new PrimaryExecutor.Settings(options.ioTimeout, options.clearInterval, resyncRate),
                 actor::post,
                 monitor::report);
         created.pair().limitHold(options.clientTimeoutNanos);

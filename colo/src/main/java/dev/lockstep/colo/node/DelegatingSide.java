@@ -62,6 +62,16 @@ public abstract class DelegatingSide implements Side {
     }
 
     @Override
+    public long resyncRate() {
+        return node.resyncRate();
+    }
+
+    @Override
+    public void setResyncRate(long bytesPerSecond) throws QmpException {
+        node.setResyncRate(bytesPerSecond);
+    }
+
+    @Override
     public Verified verify(long offset, boolean repair) throws IOException {
         return node.verify(offset, repair);
     }

@@ -50,6 +50,9 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     /// Replaced between two stores, while the machine waits for a demotion or a resize.
     private volatile DataPath path;
 
+    /// The limit of a resync in bytes per second; 0 for none.
+    private volatile long resyncRate;
+
     /// Whether the path is being replaced. Only the actor's thread sets it, and only the replacement clears it.
     private volatile boolean rebuilding;
 
@@ -69,6 +72,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         this.monitor = monitor;
         this.nodes = nodes;
         this.stateFile = stateFile;
+        resyncRate = options.resyncRate;
         watch = new WatchedDisk(options.ioTimeout, options.settings.negotiates(), this::post, this::flushPeer);
         peer = resources.add(new PeerConnection(options.ioTimeout, this));
         if (options.peer != null) {
@@ -77,7 +81,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         exports = new NodeExports(options, monitor, nodes, this::actor);
         resources.add(exports::closeTarget);
         host = new SecondaryExecutor.Host(nodes, monitor, exports.target(), exports::targetServer, this::post);
-        path = new DataPath(options, host, watch);
+        path = new DataPath(options, host, watch, this::resyncRate);
         resources.add(this);
         Step first = firstStep();
         fence = PeerProbe.fence(options);
@@ -116,6 +120,18 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
 
     DataPath path() {
         return path;
+    }
+
+    long resyncRate() {
+        return resyncRate;
+    }
+
+    void setResyncRate(long bytesPerSecond) {
+        resyncRate = bytesPerSecond;
+        PrimaryExecutor primary = path.primary();
+        if (primary != null) {
+            primary.applyResyncRate();
+        }
     }
 
     PeerConnection peer() {
@@ -255,7 +271,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     /// Builds a new path. A node that cannot do so enters the state `failed`.
     private void replacePath(ReplicaState node) throws IOException {
         try {
-            path = new DataPath(options, host, watch);
+            path = new DataPath(options, host, watch, this::resyncRate);
             serve(node);
         } catch (IOException e) {
             post(new Event.Failed(0, Event.FailureSource.STATE_FILE, String.valueOf(e.getMessage())));

@@ -70,6 +70,8 @@ public final class NodeOptions {
     final @Nullable Path keepDiverged;
     final PairTls tls;
     final Duration ioTimeout;
+    final long resyncRate;
+    final Duration clearInterval;
     final long clientTimeoutNanos;
     final boolean primaryFollowsWriter;
     final Map<Role, String> hooks;
@@ -99,6 +101,8 @@ public final class NodeOptions {
         arbiter = given.arbiter;
         keepDiverged = given.keepDiverged;
         ioTimeout = given.ioTimeout;
+        resyncRate = given.resyncRate;
+        clearInterval = given.clearInterval;
         primaryFollowsWriter = given.primaryFollowsWriter;
         hooks = Map.copyOf(given.hooks);
         hookTimeout = given.hookTimeout;
@@ -191,6 +195,7 @@ public final class NodeOptions {
     private void checkCombinations(Builder given) {
         Mode mode = settings.mode().mode();
         OptionRules.checkTimeout(ioTimeout);
+        check(resyncRate >= 0, "--resync-rate must not be negative");
         check(
                 given.heartbeatTimeout.compareTo(HEARTBEAT_TIMEOUT_MIN) >= 0,
                 "--heartbeat-timeout must be at least 0.5 seconds");
@@ -237,6 +242,8 @@ public final class NodeOptions {
         private OnPeerLoss onPeerLoss = OnPeerLoss.CONTINUE;
         private SyncMode sync = SyncMode.UNSPECIFIED;
         private boolean autoResync;
+        private long resyncRate;
+        private Duration clearInterval = Duration.ofSeconds(20);
         private Duration ioTimeout = PrimaryOptions.IO_TIMEOUT_DEFAULT;
         private Duration heartbeatTimeout = Duration.ofNanos(Timing.HEARTBEAT_TIMEOUT_NANOS);
         private Optional<Duration> clientTimeout = Optional.empty();
@@ -338,6 +345,18 @@ public final class NodeOptions {
         /// Sets how long the peer or the local disk may leave a request unanswered. The default is 10 s.
         public Builder ioTimeout(Duration ioTimeout) {
             this.ioTimeout = ioTimeout;
+            return this;
+        }
+
+        /// Limits a resync to this many bytes per second. The default is 0, for no limit.
+        public Builder resyncRate(long bytesPerSecond) {
+            this.resyncRate = bytesPerSecond;
+            return this;
+        }
+
+        /// Sets how often idle regions of the write-intent bitmap are cleared.
+        Builder clearInterval(Duration clearInterval) {
+            this.clearInterval = clearInterval;
             return this;
         }
 

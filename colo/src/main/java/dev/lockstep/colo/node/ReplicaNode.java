@@ -235,6 +235,23 @@ public final class ReplicaNode implements Side {
     }
 
     @Override
+    public long resyncRate() {
+        return executor.resyncRate();
+    }
+
+    @Override
+    public void setResyncRate(long bytesPerSecond) throws QmpException {
+        ReplicaState node = actor.node();
+        if (bytesPerSecond < 0) {
+            throw new QmpException("the resync rate must not be negative; pass 0 for no limit");
+        }
+        if (node.role() == Role.SECONDARY && node.state() == State.SYNCING) {
+            throw new QmpException("this node is the target of the resync; set the rate on the primary");
+        }
+        executor.setResyncRate(bytesPerSecond);
+    }
+
+    @Override
     public Verified verify(long offset, boolean repair) throws IOException {
         awaitRunningPair();
         return primary().pair().verify(offset, repair);

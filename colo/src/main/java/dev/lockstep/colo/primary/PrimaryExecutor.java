@@ -1,5 +1,6 @@
 package dev.lockstep.colo.primary;
 
+import java.util.function.LongSupplier;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.GuestGate;
 import dev.lockstep.block.BlockException;
@@ -43,14 +44,18 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
     private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(5);
     private static final long WARN_INTERVAL_NANOS = 1_000_000_000L;
 
-    /// A region of the write-intent bitmap is cleared after one to two such intervals without a write. The next write
-    /// to it then costs a sync.
-    private static final Duration CLEAR_INTERVAL = Duration.ofSeconds(20);
+    /// The settings of a primary's data path.
+    ///
+    /// @param ioTimeout how long a request may stay unanswered before the peer counts as lost
+    /// @param clearInterval a region of the write-intent bitmap is cleared after one to two such intervals without a
+    ///     write. The next write to it then costs a sync
+    /// @param resyncRate supplies the limit of a resync in bytes per second; 0 for none
+    public record Settings(Duration ioTimeout, Duration clearInterval, LongSupplier resyncRate) {}
 
     private final PairNodes nodes;
     private final GuestGate guest;
     private final Supplier<Peer> peer;
-    private final Duration ioTimeout;
+    private final Settings settings;
     private final Consumer<Event> post;
     private final Consumer<QuorumEvent> reports;
     private final PairDevice pair;
@@ -81,7 +86,6 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
     /// @param local the disk, from which reads are served
     /// @param guest the gate above the pair device, which only the state machine shuts
     /// @param peer supplies the secondary's addresses when a session begins
-    /// @param ioTimeout how long a request may stay unanswered before the peer counts as lost
     /// @param reports receives failures from any thread, and must not block
     public PrimaryExecutor(
             PairNodes nodes,
@@ -89,17 +93,17 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
             OutOfSyncTracker lacking,
             GuestGate guest,
             Supplier<Peer> peer,
-            Duration ioTimeout,
+            Settings settings,
             Consumer<Event> post,
             Consumer<QuorumEvent> reports) {
         this.nodes = nodes;
         this.guest = guest;
         this.peer = peer;
-        this.ioTimeout = ioTimeout;
+        this.settings = settings;
         this.post = post;
         this.reports = reports;
         this.pair = new PairDevice(local, lacking, this);
-        this.clearing = new Periodic("colo-clear-marks", CLEAR_INTERVAL, this::clearIdleMarks);
+        this.clearing = new Periodic("colo-clear-marks", settings.clearInterval(), this::clearIdleMarks);
     }
 
     /// The other modes clear marks at checkpoints, because `--keep-diverged` must find the writes that a failover
@@ -125,6 +129,18 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
         lock.lock();
         try {
             return Optional.ofNullable(copy).map(ResyncTask::progress);
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    /// Applies the present [Settings#resyncRate] to the resync, if one is running.
+    public void applyResyncRate() {
+        lock.lock();
+        try {
+            if (copy != null) {
+                copy.limitRate(settings.resyncRate().getAsLong());
+            }
         } finally {
             lock.unlock();
         }
@@ -273,7 +289,7 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
 
     private void attach(long ticket, Nonce session) {
         try {
-            RemoteOptions options = peer.get().options(session.toString()).withDeadlines(CONNECT_TIMEOUT, ioTimeout);
+            RemoteOptions options = peer.get().options(session.toString()).withDeadlines(CONNECT_TIMEOUT, settings.ioTimeout());
             attach(session, RemoteDevice.open(options, cause -> connectionLost(session, cause)));
             endFlush(ticket, pair.flushNow());
         } catch (BlockException e) {
@@ -337,6 +353,7 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
             if (attached != null) {
                 ResyncTask sync = new ResyncTask(pair, attached.replica());
                 copy = sync;
+                applyResyncRate();
                 Thread.ofVirtual().name("colo-copy").start(() -> runCopy(sync));
             }
         } finally {

@@ -49,7 +49,11 @@ final class ResyncTask {
     private final DeviceCopy copy;
     private final LongAdder done = new LongAdder();
     private final Deque<Extent> peerExtents = new ArrayDeque<>();
-    private final long begunNanos = System.nanoTime();
+
+    /// When the present rate limit began. The time left is estimated from the progress since.
+    private volatile Sample rateBegan = new Sample(System.nanoTime(), 0);
+
+    private record Sample(long nanos, long doneBytes) {}
 
     /// The clusters to copy, from which [#save] removes those that the peer has.
     private volatile ClusterBitmap uncopied = new ClusterBitmap(0);
@@ -109,6 +113,7 @@ final class ResyncTask {
     ///
     /// @param bytesPerSecond 0 for no limit
     void limitRate(long bytesPerSecond) {
+        rateBegan = new Sample(System.nanoTime(), doneBytes());
         throttle.limitRate(bytesPerSecond);
     }
 
@@ -124,11 +129,13 @@ final class ResyncTask {
 
     /// Returns the progress.
     Status.SyncProgress progress() {
+        Sample since = rateBegan;
         long copied = doneBytes();
+        long recent = copied - since.doneBytes();
         long total = totalBytes();
-        double seconds = (System.nanoTime() - begunNanos) / 1e9;
+        double seconds = (System.nanoTime() - since.nanos()) / 1e9;
         return new Status.SyncProgress(
-                copied, total, copied == 0 ? 0 : Math.round(seconds * (total - copied) / copied));
+                copied, total, recent == 0 ? 0 : Math.round(seconds * (total - copied) / recent));
     }
 
     /// How many bytes have been copied.

@@ -383,6 +383,19 @@ class PairDeviceTest {
     }
 
     @Test
+    void a_resync_that_ends_late_does_not_count_for_the_next_peer() throws BlockException {
+        FaultyDisk next = new FaultyDisk("next", SIZE, 3);
+        near.fill((byte) 1);
+        ResyncTask late = fullResync(pair, pair.attach(new Gate(far), false));
+        pair.detach();
+        AttachedPeer replica = pair.attach(new Gate(next), false);
+        pair.lacking().invalidate();
+        late.run();
+        assertEquals(0, next.writes.get());
+        assertFalse(replica.inSync || replica.hasRecentWrites);
+    }
+
+    @Test
     void a_resync_stops_on_the_first_failure_or_on_cancellation() {
         AttachedPeer replica = pair.attach(new Gate(far), false);
         pair.permit(Acknowledgement.BOTH);
